@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, Union, get_args, get_origin, is_typeddict
 
-from typing_extensions import TypeAliasType, TypeForm
+from typing_extensions import TypeForm
 
 from calliope.errors import (
     EventDecodingError,
@@ -24,6 +24,7 @@ from calliope.limits import PAYLOAD_BYTES_MAX, TYPE_NAME_BYTES_MAX, checked_numb
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import shown
 from calliope.personal.sharing import Encrypting
+from calliope.runtime.hints import is_alias
 from calliope.stores.record import StoredRecord, StoredType
 
 E = TypeVar("E")
@@ -231,7 +232,7 @@ def event_classes(event_type: Any) -> Iterable[type]:
     Raises:
         TypeError: it contains something that cannot be the class of an event.
     """
-    if isinstance(event_type, TypeAliasType):
+    if is_alias(event_type):
         yield from event_classes(event_type.__value__)
     elif get_origin(event_type) in (Union, types.UnionType):
         for member in get_args(event_type):

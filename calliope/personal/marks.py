@@ -16,8 +16,8 @@ from functools import lru_cache
 from typing import Annotated, Any, NamedTuple, NewType, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
-from typing_extensions import TypeAliasType
 
+from calliope.runtime.hints import is_alias, unaliased, written_hints
 from calliope.stores.record import decode_plain, encode_plain
 
 C = TypeVar("C", bound=type)
@@ -150,8 +150,7 @@ def _hints_of(event_class: type) -> dict[str, Any]:
     try:
         return get_type_hints(event_class, include_extras=True)
     except Exception as error:  # a name that is known only to the function that defines the class
-        written = [str(vars(each).get("__annotations__", {})) for each in event_class.__mro__]
-        if "Personal" in "".join(written) or hasattr(event_class, _CLASS_MARK):
+        if "Personal" in str(written_hints(event_class)) or hasattr(event_class, _CLASS_MARK):
             raise TypeError(f"the personal fields of {event_class.__qualname__} cannot be found: {error}") from error
         return {}
 
@@ -170,8 +169,7 @@ def _keys_of(event_class: type, hints: dict[str, Any]) -> dict[str, str]:
 
 def _mark_in(hint: Any) -> Personal | None:
     """Return the mark of a field, or None."""
-    if isinstance(hint, TypeAliasType):
-        return _mark_in(hint.__value__)
+    hint = unaliased(hint)
     if get_origin(hint) is Annotated:
         return next((each for each in hint.__metadata__ if isinstance(each, Personal)), None)
     return None
@@ -179,12 +177,16 @@ def _mark_in(hint: Any) -> Personal | None:
 
 def _parts_of(hint: Any, within: tuple[Any, ...]) -> Iterator[Any]:
     """Yield all types within the type of a field, those of the fields of nested classes too."""
-    if isinstance(hint, TypeAliasType):
-        hint = hint.__value__
     if any(hint is each for each in within):
         return
     inner: list[Any] = list(get_args(hint))
-    if isinstance(hint, type) and (hasattr(hint, "__annotations__") and hint.__module__ != "builtins"):
+    if (origin := get_origin(hint)) is not None:  # a generic class or alias may have marks of its own
+        inner.append(origin)
+    elif is_alias(hint):
+        inner.append(hint.__value__)
+    elif isinstance(hint, NewType):
+        inner.append(hint.__supertype__)
+    elif isinstance(hint, type) and (hasattr(hint, "__annotations__") and hint.__module__ != "builtins"):
         inner += _hints_of(hint).values()
     for part in inner:
         yield part
@@ -193,10 +195,7 @@ def _parts_of(hint: Any, within: tuple[Any, ...]) -> Iterator[Any]:
 
 def _empty_value(hint: Any) -> Any:
     """Return what a forgotten value of a type becomes, as plain data, or `_NOT_GIVEN`."""
-    if isinstance(hint, TypeAliasType):
-        return _empty_value(hint.__value__)
-    if isinstance(hint, NewType):
-        return _empty_value(hint.__supertype__)
+    hint = unaliased(hint)
     origin = get_origin(hint)
     if origin is Annotated:
         return _empty_value(get_args(hint)[0])

@@ -1,0 +1,120 @@
+"""Aliases, generics and the syntax of newer Pythons: a type means the same however it is written."""
+
+import sys
+from itertools import count
+from textwrap import dedent
+from types import ModuleType
+
+import pytest
+
+from calliope import EventEncodingError, Journal
+from calliope.events.shapes import shape_of
+from calliope.personal.marks import marks_of
+from calliope.stores.record import StoredType
+from calliope.streams.saved_state import OutdatedStateError, decoded_state, encoded_state
+
+pytestmark = pytest.mark.anyio
+
+from_3_12 = pytest.mark.skipif(sys.version_info < (3, 12), reason="the type statement needs Python 3.12")
+from_3_14 = pytest.mark.skipif(sys.version_info < (3, 14), reason="deferred annotations need Python 3.14")
+
+IMPORTS = """
+from dataclasses import dataclass
+from typing import Annotated, ClassVar, Generic, NewType, TypeVar
+from typing_extensions import TypeAliasType
+from calliope.personal import Personal
+T, U = TypeVar("T"), TypeVar("U")
+MARK = Personal("customer")
+"""
+REGISTERED = "@dataclass\nclass Registered:\n    customer: str\n    email: Email"
+BASKET = "@dataclass\nclass Basket:\n    total: Total"
+NUMBERS = count()
+
+
+@pytest.fixture
+def program(monkeypatch):
+    """Run source text as a module. Python 3.11 could not import a file with this syntax."""
+
+    def run(*parts: str) -> ModuleType:
+        module = ModuleType(f"program_{next(NUMBERS)}")
+        monkeypatch.setitem(sys.modules, module.__name__, module)
+        exec("\n".join(map(dedent, (IMPORTS, *parts))), vars(module))
+        return module
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "email",
+    [
+        "Email = TypeAliasType('Email', Annotated[str, MARK])",
+        "Email = TypeAliasType('Secret', Annotated[T, MARK], type_params=(U, T))[int, str]",
+        "Email = NewType('Email', Annotated[str, MARK])",
+        pytest.param("type Email = Annotated[str, MARK]", marks=from_3_12),
+        pytest.param("type Text = str\nEmail = Annotated[Text, MARK]", marks=from_3_12),
+        pytest.param("type Secret[V] = Annotated[V, MARK]\ntype Email = Secret[str]", marks=from_3_12),
+        pytest.param("type Same[V] = V\nEmail = Same[Annotated[str, MARK]]", marks=from_3_12),
+    ],
+)
+def test_a_mark_behind_another_name_counts(program, email):
+    (mark,) = marks_of(program(email, REGISTERED).Registered)
+    assert (mark.attribute, mark.forgotten) == ("email", "")
+
+
+@from_3_12
+async def test_events_with_type_statements_are_stored_encrypted_and_forgotten(program, tmp_path):
+    shop = program(
+        "type Email = Annotated[str, MARK]", REGISTERED, "@dataclass\nclass Left: ...\ntype Event = Registered | Left"
+    )
+    async with Journal.open("memory://", keys=tmp_path / "keys") as journal:
+        stream = journal.event_stream("customers", shop.Event)
+        await stream.persist([shop.Registered("17", "ada@example.org"), shop.Left()])
+        assert b"ada@" not in (await journal.store.read_stream("customers", after=0, limit=1)).records[0].payload
+        await journal.forget("17")
+        assert await stream.query().run_collect() == [shop.Registered("17", ""), shop.Left()]
+
+
+@pytest.mark.parametrize(
+    "email",
+    [
+        "@dataclass\nclass Box(Generic[T]):\n    content: Annotated[T, MARK]\nEmail = Box[str]",
+        "Email = list[NewType('Address', Annotated[str, MARK])]",
+        "Email = NewType('Email', list[Annotated[str, MARK]])",
+        pytest.param("type Email = list[Annotated[str, MARK]]", marks=from_3_12),
+        pytest.param("type Tree[V] = list[Tree[V]] | Annotated[V, MARK]\nEmail = Tree[str]", marks=from_3_12),
+    ],
+)
+def test_a_mark_inside_a_field_is_rejected(program, email):
+    with pytest.raises(TypeError, match="email has personal data inside"):
+        marks_of(program(email, REGISTERED).Registered)
+
+
+@pytest.mark.parametrize("unknown", ["'Unknown'", pytest.param("Unknown", marks=from_3_14)])
+async def test_an_unknown_name_in_another_field_does_not_hide_a_mark(program, unknown, tmp_path):
+    shop = program("Email = Annotated[str, MARK]", f"{REGISTERED}\n    other: {unknown} = None")
+    with pytest.raises(TypeError, match="personal fields of Registered cannot be found"):
+        marks_of(shop.Registered)
+    async with Journal.open("memory://", keys=tmp_path / "keys") as journal:
+        with pytest.raises((TypeError, EventEncodingError), match="Unknown"):
+            await journal.event_stream("customers", shop.Registered).persist(shop.Registered("17", "ada@example.org"))
+
+
+@from_3_12
+def test_an_alias_may_contain_itself(program):
+    ints, texts = (program(f"type Tree[V] = list[Tree[V]] | V\nTotal = Tree[{t}]", BASKET) for t in ("int", "str"))
+    assert marks_of(ints.Basket) == ()
+    assert shape_of(ints.Basket) != shape_of(texts.Basket)
+
+
+@from_3_12
+def test_a_snapshot_is_outdated_when_the_type_behind_an_alias_changes(program):
+    saved = encoded_state(program("type Total = int", BASKET).Basket(3), 1)
+    assert decoded_state(saved, program("Total = int", BASKET).Basket, StoredType("Basket", 1), 1).total == 3
+    with pytest.raises(OutdatedStateError):
+        decoded_state(saved, program("type Total = float", BASKET).Basket, StoredType("Basket", 1), 1)
+
+
+@from_3_12
+def test_a_snapshot_that_release_0_2_0_saved_with_an_alias_stays_usable(program):
+    saved = bytes.fromhex("c70c535fd2ba2c24e0697a0000000181a5746f74616c03")  # on Python 3.13
+    assert decoded_state(saved, program("type Total = int", BASKET).Basket, StoredType("Basket", 1), 1).total == 3

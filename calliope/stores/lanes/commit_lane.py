@@ -25,6 +25,7 @@ Invariant: the thread has at most one batch; one more batch may be committed whi
 Invariant: batches are announced in the order in which they were committed.
 """
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -35,7 +36,7 @@ from typing import Any, Generic, TypeVar
 
 import anyio
 
-from calliope.errors import JournalClosedError
+from calliope.errors import JournalClosedError, StorageError
 from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
 from calliope.stores.lanes.turns import TURN_REQUESTS_MIN, Turns
 
@@ -45,6 +46,8 @@ Outcome = TypeVar("Outcome")
 
 LANE_REQUESTS_MAX = 16_384
 """The maximum number of requests that gather for the next commit; further callers wait until there is room."""
+
+_log = logging.getLogger(__name__)
 
 
 class Pending(Generic[Request, Reply]):
@@ -89,6 +92,8 @@ class CommitLane(Generic[Request, Reply, Outcome]):
         self._handing_over = False
         self._committing = False
         self._closed = False
+        self._failure: Exception | None = None
+        self._batch: list[Pending[Request, Reply]] = []
         self._clock = clock
         self._turns = Turns()
         self._untold: Callable[[], None] | None = None
@@ -106,12 +111,15 @@ class CommitLane(Generic[Request, Reply, Outcome]):
 
         Raises:
             JournalClosedError: the lane is closed; nothing was written.
+            StorageError: an unexpected error has ended the lane's thread.
             Exception: the error that `commit` set for this request.
         """
         while len(self._gathering) >= LANE_REQUESTS_MAX:
             self._loop.check()
             await self._turn()
         if self._closed:
+            if self._failure is not None:
+                raise self._stopped("nothing was written")
             raise JournalClosedError("the journal is closed; nothing was written")
         pending: Pending[Request, Reply] = Pending(request, self._loop.new_waiter())
         self._gathering.append(pending)
@@ -207,10 +215,34 @@ class CommitLane(Generic[Request, Reply, Outcome]):
     def _work(self) -> None:
         with suppress(EventLoopEndedError):
             try:
-                self._commit_batches()
-            finally:
-                self._release()
+                try:
+                    self._commit_batches()
+                finally:
+                    self._release()
+            except EventLoopEndedError:
+                raise
+            except Exception as error:  # such as MemoryError, or a warning that the program turns into an error
+                _log.exception("the journal's writer has stopped")
+                self._tell()
+                self.post(self._fail, error)
             self.post(self._ended.set)
+
+    def _fail(self, error: Exception) -> None:
+        """Close the lane and wake all callers. It cannot continue, because readers may have missed a commit."""
+        self._closed, self._failure = True, error
+        waiting, self._gathering = self._batch + self._gathering, []
+        while not self._queue.empty():
+            waiting += self._queue.get() or []
+        for pending in waiting:
+            if not pending.waiter.done():
+                pending.error = self._stopped("the request may have been written")
+                pending.waiter.set_result(None)
+        self._end_turn()
+
+    def _stopped(self, outcome: str) -> StorageError:
+        error = StorageError(f"the journal's writer has stopped ({self._failure!r}); {outcome}: open the journal again")
+        error.__cause__ = self._failure
+        return error
 
     def _commit_batches(self) -> None:
         pause = self._idle()
@@ -230,7 +262,9 @@ class CommitLane(Generic[Request, Reply, Outcome]):
 
     def _commit_and_tell(self, batch: list[Pending[Request, Reply]]) -> list[Pending[Request, Reply]]:
         """Commit a batch. Return the next batch if it should start before the callers of this one are woken."""
+        self._batch = batch
         outcome = self._commit(batch)
+        self._batch = []
         since, self._underway_since = self._underway_since, None
         self._tell()
         following: list[Pending[Request, Reply]] = []

@@ -6,7 +6,7 @@ import anyio
 import pytest
 from anyio.lowlevel import checkpoint
 
-from calliope.errors import JournalClosedError
+from calliope.errors import JournalClosedError, StorageError
 from calliope.stores.lanes import commit_lane
 from calliope.stores.lanes.commit_lane import CommitLane, Pending
 
@@ -341,3 +341,29 @@ async def test_a_lane_closed_while_halves_take_turns_commits_and_answers_both() 
             await checkpoint()
         await database.lane.aclose()
     assert [count for what, count in database.happened if what == "told"] == [130, 65, 65]
+
+
+@pytest.mark.parametrize("failing", ["commit", "idle"])
+async def test_when_the_thread_fails_all_callers_get_an_error_and_the_lane_closes(failing: str, caplog) -> None:
+    disk = Disk(open_gate=False)
+
+    def fail(batch=()):
+        disk.commit(batch)
+        raise MemoryError
+
+    async def refused(outcome: str) -> None:
+        with pytest.raises(StorageError, match=outcome) as raised:
+            await lane.submit(1)
+        assert isinstance(raised.value.__cause__, MemoryError)
+
+    lane = CommitLane(fail, disk.announced.extend, fail if failing == "idle" else lambda: 60.0, disk.release)
+    with anyio.fail_after(PATIENCE_SECONDS):
+        async with anyio.create_task_group() as tasks:
+            for _ in range(2):  # the first request is handed over, and the second gathers
+                tasks.start_soon(refused, "may have been written")
+                await anyio.wait_all_tasks_blocked()
+            disk.gate.set()
+    await refused("nothing was written")
+    await lane.aclose()
+    assert disk.released.is_set()
+    assert "MemoryError" in caplog.text

@@ -4,8 +4,8 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
-import hypothesis  # noqa: F401 - its import asks the garbage collector about objects, so it must precede gc.freeze
 import pytest
+from hypothesis import find, settings, strategies
 
 from tests.folders import folder_in_memory
 from tests.postgres import server
@@ -27,6 +27,8 @@ def pytest_sessionstart() -> None:
 
 def pytest_collection_finish() -> None:
     """Let the garbage collector skip the imported modules and the tests, and run less often."""
+    # At its first use, Hypothesis asks the garbage collector about its own objects, so they must not be frozen yet.
+    find(strategies.none(), lambda _: True, settings=settings(database=None))
     gc.freeze()
     gc.set_threshold(5_000, 20, 20)
 

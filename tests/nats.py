@@ -14,6 +14,7 @@ import subprocess
 import sysconfig
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -205,7 +206,10 @@ class OwnServer:
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{self._monitoring}/{path}", timeout=30) as answer:
                 return json.load(answer)
-        except (OSError, ValueError):  # the server is down or still starting
+        except urllib.error.HTTPError as refusal:  # the server is still starting
+            refusal.close()
+            return None
+        except (OSError, ValueError):  # the server is down
             return None
 
     def check_that_it_runs(self) -> None:

@@ -9,6 +9,7 @@ import inspect
 import subprocess
 import sys
 import warnings
+from enum import EnumType
 from pathlib import Path
 
 import pytest
@@ -76,7 +77,7 @@ def test_a_released_module_still_offers_its_names(release: str, name: str):
             found = getattr(place, word)
             if not listed.startswith(" "):
                 owner = found
-            if "(" in listed and callable(found):
+            if "(" in listed and callable(found) and not isinstance(found, EnumType):  # Python defines its arguments
                 faults += [f"{word}: {argument}" for argument in lacking(found, listed)]
     assert not faults
 

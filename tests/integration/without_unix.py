@@ -51,6 +51,7 @@ def remove() -> Callable[[], None]:
         for name in names.split():
             if hasattr(owner, name):
                 delattr(owner, name)
+    os.process_cpu_count = os.cpu_count  # as Python 3.13 defines it where sched_getaffinity is missing
     sys.modules["msvcrt"] = locks_of_windows()
     return lambda: kill(process, signal.SIGINT)
 

@@ -2,7 +2,7 @@
 
 import re
 from dataclasses import dataclass
-from urllib.parse import parse_qsl, unquote, urlencode, urlsplit, urlunsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlencode, urlsplit, urlunsplit
 
 from calliope.limits import checked_text
 
@@ -58,7 +58,7 @@ class NatsAddress:
         Raises:
             ValueError: the URL is invalid.
         """
-        parts = urlsplit(url)
+        parts = _split(url)
         shown = _without_secrets(url)
         who, _, hosts = parts.netloc.rpartition("@")
         servers = tuple(f"nats://{_checked_host(host, shown)}" for host in hosts.split(","))
@@ -95,12 +95,19 @@ class NatsAddress:
         )
 
 
+def _split(url: str) -> SplitResult:
+    """Split a URL. Newer Pythons reject a list of hosts with an IPv6 address, so they do not get the hosts."""
+    scheme, _, rest = url.strip().partition("//")
+    hosts = re.split("[/?#]", rest, maxsplit=1)[0]
+    return urlsplit(f"{scheme}//host{rest.removeprefix(hosts)}")._replace(netloc=hosts)
+
+
 def _checked_host(host: str, shown: str) -> str:
-    parts = urlsplit(f"//{host}")
     try:
+        parts = urlsplit(f"//{host}")
         port = 4222 if parts.port is None else parts.port
     except ValueError:
-        port = 0
+        parts, port = urlsplit(""), 0
     if not parts.hostname or not port or any(character in host for character in "*> \t"):
         raise ValueError(f"{shown!r} must name its servers as host or host:port, not {host!r}")
     named = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
@@ -119,7 +126,7 @@ def _checked_seconds(text: str) -> float:
 
 def _without_secrets(url: str) -> str:
     """Return a URL without its password or token."""
-    parts = urlsplit(url)
+    parts = _split(url)
     who, at, hosts = parts.netloc.rpartition("@")
     user, colon, _ = who.partition(":")
     query = urlencode(parse_qsl(parts.query, keep_blank_values=True))

@@ -10,7 +10,6 @@ from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from operator import itemgetter
-from os.path import commonprefix
 from zlib import crc32
 
 import msgspec
@@ -123,8 +122,9 @@ def _branches(ids: Sequence[str], start: int, end: int, count_max: int) -> list[
     """Divide a slice by the first character in which its ids differ; return nothing if there are too many parts."""
     if end - start == 1 or count_max == 1:
         return []
-    shared = commonprefix([ids[start], ids[end - 1]])  # noqa: RUF071 - these are not paths
-    beginning = itemgetter(slice(len(shared) + 1))
+    first, last = ids[start], ids[end - 1]
+    shared = next((place for place, character in enumerate(first) if character != last[place]), len(first))
+    beginning = itemgetter(slice(shared + 1))
     branches: list[tuple[int, int]] = []
     while start < end and len(branches) < count_max:
         following = bisect_right(ids, beginning(ids[start]), start, end, key=beginning)

@@ -190,7 +190,7 @@ class Journal:
         and the events that its newest snapshot needs.
 
         Replicated events move only if all members hold them, in the journal of a `Node`, to that node's archive, and
-        without `whole_streams`. They cannot move in a journal on NATS.
+        without `whole_streams`.
 
         Args:
             to: the path or URL of the archive, or an open journal. The default is the archive given to `open`.

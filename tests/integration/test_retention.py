@@ -145,9 +145,6 @@ async def test_with_a_rule_of_30_days_a_journal_stops_growing(storage):
     assert max(sizes) < 1.5 * sizes[0]  # without the rules it would be four times as large
 
 
-of_replicas = pytest.mark.parametrize("storage", ["sqlite", "postgres"], indirect=True)
-
-
 async def node_killed_and_continued(storage: Storage, fatal: int) -> int:
     prefix = new_name()
     async with MemoryNetwork() as network:
@@ -167,12 +164,11 @@ async def node_killed_and_continued(storage: Storage, fatal: int) -> int:
 
 
 @pytest.mark.soak
-async def test_a_node_that_is_killed_while_it_archives_still_gives_a_newcomer_all_events(on_sqlite):
-    assert await node_killed_and_continued(on_sqlite, 13) == -signal.SIGKILL  # while it removes the first entries
+async def test_a_node_that_is_killed_while_it_archives_still_gives_a_newcomer_all_events(storage):
+    assert await node_killed_and_continued(storage, 13) == -signal.SIGKILL  # while it removes the first entries
 
 
 @pytest.mark.soak
-@of_replicas
 async def test_with_a_rule_of_30_days_the_journals_of_replicas_stop_growing(storage):
     names, site, chance, sizes = (new_name(), new_name()), Site(), Random(1), []
 

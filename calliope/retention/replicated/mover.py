@@ -51,7 +51,7 @@ class LogMover:
             page = await self.log.read_log(have=held, after=after, bytes_max=SEGMENT_BYTES)
             for entry in page.entries:
                 if entry.kind == "events":  # rows have the order of the log, so all earlier rows are held
-                    return min(head, await self._position_before(entry.changes[0]))
+                    return min(head, *[await self._position_before(change) for change in self._first_changes(entry)])
             if page.complete:
                 return head
             after = page.through
@@ -104,6 +104,12 @@ class LogMover:
                     " restored backup; they were not removed: restore the archive from the same backup"
                 )
             after = through
+
+    def _first_changes(self, entry: LogEntry) -> list[Versioned]:
+        """Return the changes of an entry that may have its first row. NATS writes each stream separately."""
+        if self.store.places_in_order:
+            return [entry.changes[0]]
+        return list({change.stream_id: change for change in reversed(entry.changes)}.values())
 
     async def _position_before(self, change: Versioned) -> int:
         """Return the position before the first event of a change; 0 if that event is archived."""

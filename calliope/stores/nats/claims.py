@@ -28,8 +28,9 @@ from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import Message, MessageRows, sequence_of
 from calliope.stores.nats.publishing import Publisher
+from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.subjects import NatsSubjects
-from calliope.stores.record import StoredRecord, decode_attributes, position_of_minted_id
+from calliope.stores.record import StoredRecord, StreamKind, decode_attributes, position_of_minted_id
 
 
 class StaleEndError(Exception):
@@ -74,6 +75,7 @@ class Claims:
         self._events = events
         self._notes = notes
         self._subjects = subjects
+        self._replica_notes = NatsNotes(publisher, notes, subjects)
         self._rows = rows
         self._journal_id = journal_id
 
@@ -121,11 +123,13 @@ class Claims:
         found = await self._note(self._subjects.of_event_id(stream_id, event_id), stream_id, event_id)
         return None if found is None else (await self._records(found[1]))[0]
 
-    async def forget(self, message: Message) -> None:
+    async def forget(self, message: Message, kind: StreamKind = "plain") -> None:
         """Delete the notes on the event ids in a message that is about to be removed."""
         stream_id = message.body.stream_id
         for event_id in [decode_attributes(row[3]).event_id for row in message.body.rows if row[3]]:
-            if event_id is not None:
+            if event_id is not None and kind == "replicated":
+                await self._replica_notes.forget_event_id(stream_id, event_id, message.body.last)
+            elif event_id is not None:
                 subject = self._subjects.of_event_id(stream_id, event_id)
                 found = await self._note(subject, stream_id, event_id)
                 if found is not None and found[1].follows < message.sequence:  # otherwise a newer event has the id

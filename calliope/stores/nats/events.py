@@ -12,8 +12,9 @@ from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.removed.gaps import RemovedMessages
 from calliope.stores.nats.removed.starts import RemovedStarts
 from calliope.stores.nats.stream_info import StreamInfo
-from calliope.stores.nats.streams import has_removals, set_format_with_removals
+from calliope.stores.nats.streams import FORMAT_WITH_REPLICATED_REMOVALS, has_removals, set_format_with_removals
 from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.record import StreamKind
 
 T = TypeVar("T")
 
@@ -48,12 +49,14 @@ class NatsEvents(NatsLog):
         """Return whether the journal has the format with removals, even if another process has just changed it."""
         return self.has_removals or has_removals((await self.info()).config)
 
-    async def allow_removals(self) -> None:
-        """Change the journal to the format with removals, unless it has it."""
+    async def allow_removals(self, kind: StreamKind = "plain") -> None:
+        """Change the journal to the format with removals from one kind of streams, unless it has it."""
         async with self._changing_format:
-            if not await self.has_removals_now():
+            if kind == "replicated":
+                await set_format_with_removals(self.connection, self.stream, FORMAT_WITH_REPLICATED_REMOVALS)
+            elif not await self.has_removals_now():
                 await set_format_with_removals(self.connection, self.stream)
-                self.has_removals = True
+            self.has_removals = True
 
     async def despite_removals(self, read: Callable[[], Awaitable[T]]) -> T:
         """Repeat a read that finds damage, because a message that is purged between two requests looks the same."""

@@ -144,6 +144,13 @@ class NatsLog:
         if answer.error is not None:
             raise refusal(answer.error, self.connection.address.shown, doing=doing)
 
+    async def delete(self, sequence: int, *, doing: str) -> None:
+        """Delete one message, unless it is gone already. `doing` is for the error."""
+        subject, question = f"$JS.API.STREAM.MSG.DELETE.{self.stream}", {"seq": sequence, "no_erase": True}
+        answer = await asked_of_jetstream(self.connection, subject, question, _decode_got)
+        if answer.error is not None and await self.at(sequence) is not None:
+            raise refusal(answer.error, self.connection.address.shown, doing=doing)
+
     async def last(self, subject: str) -> Raw | None:
         """Return the last acknowledged message that matches a filter, or None if there is none.
 

@@ -96,7 +96,7 @@ class NatsReader:
     async def all_page(self, selection: Selection, after: int, limit: int) -> Page:
         """Return records of all streams; see `EventStore.read_all`."""
         page = await self._all_page(selection, after, limit)
-        if not selection.skip_removed and selection.kind != "replicated" and await self._log.has_removals_now():
+        if not selection.skip_removed and await self._log.has_removals_now():
             await self._log.starts.check(selection, after)
         return page
 
@@ -182,10 +182,10 @@ class NatsReader:
         return rows, not left
 
     async def _check_not_removed(self, stream_id: str, subject: str, after: int) -> None:
-        if subject == self._subjects.streams.of(stream_id):
-            through = await self._log.starts.lacking((await self._log.starts.of(stream_id)).start)
-            if through > after:
-                raise EventsRemovedError(stream_id, through) from None
+        _, kind = self._subjects.stream_in(subject)
+        through = await self._log.starts.lacking((await self._log.starts.of(stream_id, kind)).start)
+        if through > after:
+            raise EventsRemovedError(stream_id, through) from None
 
     def _take(self, raw: Sequence[Raw], rows: list[Row], stream_id: str, after: int, limit: int) -> bool:
         """Add the rows of messages after an event number; return whether there was room for all."""

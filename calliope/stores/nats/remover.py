@@ -22,6 +22,7 @@ from calliope.stores.nats.message import Message
 from calliope.stores.nats.removed.starts import Noted
 from calliope.stores.nats.searching.summaries import NatsSummaries
 from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.record import StreamKind
 
 STEP_MESSAGES_MAX = 512
 """The maximum number of messages that one step removes."""
@@ -40,14 +41,14 @@ class NatsRemover:
         self._summaries = summaries
         self._turns = asyncio.Semaphore(STEPS_TOGETHER_MAX)
 
-    async def remove(self, stream_id: str, through: int) -> int | None:
+    async def remove(self, stream_id: str, through: int, kind: StreamKind = "plain") -> int | None:
         """Remove the next events of a stream; see `RemovingStore.remove_events`."""
         async with self._turns:
-            noted, last = await self._looked_up(stream_id)
+            noted, last = await self._looked_up(stream_id, kind)
             if last is None:
                 return 0
             through = min(through, last.body.first - 1)
-            oldest = await self._oldest(last, through - noted.start.through + 1)
+            oldest = await self._oldest(last, kind, through - noted.start.through + 1)
             superfluous = [message for message in oldest if message.body.last <= through]
             if not superfluous:
                 return min(noted.start.through, oldest[0].body.first - 1) if oldest else None
@@ -57,16 +58,16 @@ class NatsRemover:
     async def delete(self, stream_id: str, last_position: int) -> bool | None:
         """Delete the next part of a stream; see `RemovingStore.delete_stream`."""
         async with self._turns:
-            noted, last = await self._looked_up(stream_id)
+            noted, last = await self._looked_up(stream_id, "plain")
             if last is None:
                 return await self._events.starts.finish_deletion(noted)
             if last.last_position > last_position or last.sequence >= (await self._events.info()).state.last_seq:
                 return False
-            if oldest := await self._oldest(last, STEP_MESSAGES_MAX):
+            if oldest := await self._oldest(last, "plain", STEP_MESSAGES_MAX):
                 await self._purge(noted, oldest, deleting=last.sequence)
             return None
 
-    async def _looked_up(self, stream_id: str) -> tuple[Noted, Message | None]:
+    async def _looked_up(self, stream_id: str, kind: StreamKind) -> tuple[Noted, Message | None]:
         """Return a stream's note and its last message. The note is read first, so that it guards the whole step."""
         if (await self._events.info()).config.deny_purge:
             raise JournalFormatError(
@@ -74,29 +75,31 @@ class NatsRemover:
                 " as in all journals that release 0.1.0 created; nothing was removed. JetStream cannot change this"
                 " setting: restore a backup of the stream without it, or use `calliope copy` to fill a new journal"
             )
-        noted = await self._events.starts.of(stream_id)
-        last = await self._events.last(self._subjects.streams.of(stream_id))
-        if last is None and await self._events.last(self._subjects.of_stream(stream_id, "replicated")) is not None:
-            raise StreamKindError(stream_id, "plain", "replicated")
+        noted = await self._events.starts.of(stream_id, kind)
+        last = await self._events.last(self._subjects.of_stream(stream_id, kind))
+        other: StreamKind = "replicated" if kind == "plain" else "plain"
+        must_be_alone = last is None or kind == "replicated"  # of two streams with one id, only the plain one is cut
+        if must_be_alone and await self._events.last(self._subjects.of_stream(stream_id, other)) is not None:
+            raise StreamKindError(stream_id, kind, other)
         return noted, None if last is None else last.checked()
 
-    async def _oldest(self, last: Message, count: int) -> list[Message]:
+    async def _oldest(self, last: Message, kind: StreamKind, count: int) -> list[Message]:
         """Return about `count` first messages of a stream, but none after `last`."""
-        subject = self._subjects.streams.of(last.body.stream_id)
+        subject = self._subjects.of_stream(last.body.stream_id, kind)
         found, _ = await self._events.read(subject, 1, min(max(count, 16), STEP_MESSAGES_MAX), last.sequence)
         return [raw.checked() for raw in found if raw.sequence <= last.sequence]
 
     async def _purge(self, noted: Noted, messages: Sequence[Message], deleting: int = 0) -> bool:
         """Remove the first messages of a stream; return False if another removal was faster."""
-        events, last = self._events, messages[-1]
-        await events.allow_removals()
+        events, last, kind = self._events, messages[-1], noted.start.kind
+        await events.allow_removals(kind)
         await self._summaries.delete_outdated()  # a purged message can no longer show that a summary is outdated
         if not await events.starts.advance(noted, last.body.last, last.last_position, deleting):
             return False
         for block in await events.removed.add([message.sequence for message in messages]):
             await self._summaries.delete(block)
         for message in messages:
-            await self._claims.forget(message)
-        subject = self._subjects.streams.of(noted.start.stream_id)
+            await self._claims.forget(message, kind)
+        subject = self._subjects.of_stream(noted.start.stream_id, kind)
         await events.purge(subject, before=last.sequence + 1, doing="to remove events")
         return True

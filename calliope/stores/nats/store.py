@@ -22,7 +22,7 @@ nats-py supports only asyncio, so a separate thread runs an asyncio loop. Calls 
 A user that only uses the journal NAME needs permission to publish to `calliope.NAME.>`, `$JS.API.STREAM.INFO.*`,
 `$JS.API.STREAM.MSG.GET.*`, `$JS.API.DIRECT.GET.*`, `$JS.API.STREAM.PURGE.NAME_notes` and, for a node,
 `$JS.API.STREAM.PURGE.NAME_log`; and to subscribe to `_INBOX.>` and `calliope.NAME.new`. Removing events also needs
-`$JS.API.STREAM.PURGE.NAME` and `$JS.API.STREAM.UPDATE.NAME`.
+`$JS.API.STREAM.PURGE.NAME` and `$JS.API.STREAM.UPDATE.NAME`, and for a node `$JS.API.STREAM.MSG.DELETE.NAME_log`.
 """
 
 import os
@@ -66,6 +66,7 @@ from calliope.stores.protocol import (
     before_last_seen,
 )
 from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.replica.archiving import ArchivedLog, entry_removal
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
 
@@ -107,6 +108,7 @@ class NatsStore(NatsReplica):
         self._searches_summarise = True
         self._remover = NatsRemover(opened.events, subjects, claims, summaries)
         self._despite_removals = opened.events.despite_removals
+        self._allow_removals = opened.events.allow_removals
         self._reader = NatsReader(opened.events, subjects, arrivals, summaries)
         self._listing = NatsListing(connection, opened.events, subjects)
         self._snapshots = NatsSnapshots(publisher, opened.notes, subjects)
@@ -181,6 +183,19 @@ class NatsStore(NatsReplica):
     async def delete_stream(self, stream_id: str, *, last_position: int = POSITION_MAX) -> bool:
         """Delete a stream; see `RemovingStore.delete_stream`."""
         return await self._in_steps(lambda: self._remover.delete(stream_id, last_position))
+
+    async def remove_replicated_events(self, stream_id: str, *, through: int) -> int:
+        """Remove the first messages of a replicated stream; see `ArchivingReplicaStore`."""
+        if not self._trimmer.is_done:
+            await self._in_steps(lambda: self._trimmer.step(self._head))
+        return await self._in_steps(lambda: self._remover.remove(stream_id, through, "replicated"))
+
+    async def remove_event_entries(self, after: int, archived: ArchivedLog) -> None:
+        """Delete archived entries from the log, as far as whole commits can go; see `ArchivingReplicaStore`."""
+        self._trimmer.is_done = False
+        await self._run(lambda: self._allow_removals("replicated"))
+        await self._write(entry_removal(after, archived))
+        await self._in_steps(lambda: self._trimmer.step(self._head))
 
     async def stream(self, stream_id: str, *, kind: StreamKind | None = None) -> StreamSummary | None:
         """Return the summary of a stream; see `EventStore.stream`."""

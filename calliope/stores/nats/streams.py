@@ -3,7 +3,7 @@
     NAME          the events; only `remover.py` removes any
     NAME_notes    everything except the events: the places of event ids, snapshots, states; only the last message of
                   each subject is kept
-    NAME_log      the commits of the replica's log; operations are removed from it
+    NAME_log      the commits of the replica's log; old operations and archived events are removed from it
 
 All streams are stored in files. The URL sets the number of replicas when the journal is created. The metadata of a
 stream (ADR-33) contains the format of its messages and the journal's id. A stream without this metadata belongs to
@@ -31,6 +31,9 @@ FORMAT_VERSION = 1
 
 FORMAT_WITH_REMOVALS = 2
 """The format of a journal with the notes of `removed/`. Earlier releases would report its gaps as damage."""
+
+FORMAT_WITH_REPLICATED_REMOVALS = 3
+"""The format of a journal that has archived replicated events. Its log has gaps, and its notes name a stream's kind."""
 
 NO_JETSTREAM_SECONDS = 2.0
 """How long a server may report that it has no JetStream before it is believed, because it may just have started."""
@@ -86,8 +89,8 @@ async def is_there(connection: NatsConnection) -> bool:
 
 
 def has_removals(config: StreamConfig) -> bool:
-    """Return whether the stream of events has the format with removals."""
-    return config.metadata.get(_FORMAT) == str(FORMAT_WITH_REMOVALS)
+    """Return whether the stream of events has a format with removals."""
+    return config.metadata.get(_FORMAT) in (str(FORMAT_WITH_REMOVALS), str(FORMAT_WITH_REPLICATED_REMOVALS))
 
 
 class _Configured(msgspec.Struct):
@@ -97,12 +100,12 @@ class _Configured(msgspec.Struct):
     config: dict[str, Any] = {}
 
 
-async def set_format_with_removals(connection: NatsConnection, name: str) -> None:
-    """Change the format in the metadata of the stream of events, and keep all its settings."""
+async def set_format_with_removals(connection: NatsConnection, name: str, form: int = FORMAT_WITH_REMOVALS) -> None:
+    """Raise the format in the metadata of the stream of events, and keep all its settings."""
     decode = msgspec.json.Decoder(_Configured).decode
     answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.INFO.{name}", {}, decode)
-    if answer.error is None:
-        answer.config["metadata"][_FORMAT] = str(FORMAT_WITH_REMOVALS)
+    if answer.error is None and int(answer.config["metadata"][_FORMAT]) < form:
+        answer.config["metadata"][_FORMAT] = str(form)
         answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.UPDATE.{name}", answer.config, decode)
     if answer.error is not None:
         raise _refused(answer.error, connection, f"to change the format of the stream {name!r}")
@@ -171,9 +174,10 @@ def _check(found: StreamConfig, name: str, content: str, shown: str) -> None:
     form, metadata = found.metadata.get(_FORMAT, ""), found.metadata
     if not form.isdecimal() or _JOURNAL not in metadata or metadata.get(_CONTENT) != content:
         raise JournalFormatError(f"{shown}: the stream {name!r} is not part of a journal; it was not changed")
-    if int(form) > FORMAT_WITH_REMOVALS:
+    if int(form) > FORMAT_WITH_REPLICATED_REMOVALS:
         raise JournalFormatError(
-            f"{shown} is a journal of format {form}; this version of Calliope reads up to {FORMAT_WITH_REMOVALS}"
+            f"{shown} is a journal of format {form}; this version of Calliope reads up to"
+            f" {FORMAT_WITH_REPLICATED_REMOVALS}"
         )
     if not (found.allow_direct and found.allow_atomic):
         raise JournalFormatError(f"{shown}: the stream {name!r} no longer allows direct gets and atomic batches")

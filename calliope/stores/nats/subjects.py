@@ -12,6 +12,7 @@
     calliope.NAME.n.p.<digest>.<commit>.<part>                    a part of a large state
     calliope.NAME.n.f.<name>                                      a small named fact about the replica or its peers
     calliope.NAME.n.r.<stream id>                                 how many events a stream lost: see `starts.py`
+    calliope.NAME.n.r.<stream id>.++                              the same for a replicated stream
     calliope.NAME.n.g.<level>.<number>                            which messages were removed: see `gaps.py`
     calliope.NAME.n.b.<group>.<block>                             the summary of a block: see `summaries.py`
     calliope.NAME.n.m                                             how much was acknowledged: see `mark.py`
@@ -152,6 +153,10 @@ class NatsSubjects:
     def of_stream(self, stream_id: str, kind: StreamKind) -> str:
         """Return the subject of a stream's events."""
         return self.streams.of(stream_id) + (REPLICATED if kind == "replicated" else "")
+
+    def of_start(self, stream_id: str, kind: StreamKind) -> str:
+        """Return the subject of the note on a stream's removed events."""
+        return self.starts.of(stream_id) + (REPLICATED if kind == "replicated" else "")
 
     def stream_in(self, subject: str) -> tuple[str, StreamKind]:
         """Return the id and the kind of the stream in a subject."""

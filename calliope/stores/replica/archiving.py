@@ -76,5 +76,7 @@ class ArchivingReplicaStore(ReplicaStore, RemovingStore, SearchingStore, Protoco
 
         The same commit stores `archived` as a fact. By then the journal has a format that earlier releases refuse: they
         would send peers a log without these entries. Only the node that holds the journal may call this.
+
+        An entry may stay if the store keeps it in one piece with entries that are still needed.
         """
         ...

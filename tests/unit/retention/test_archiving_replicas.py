@@ -14,6 +14,7 @@ from calliope.copying import copy_journal
 from calliope.errors import ArchiveError, EventsRemovedError, StreamKindError
 from calliope.retention import Removed
 from calliope.retention.replicated import mover
+from calliope.stores.record import Selection
 from calliope.stores.replica.archiving import ArchivedLog
 from calliope.verification import verify_journal
 from crdts import ORSet
@@ -26,7 +27,13 @@ from tests.unit.retention.replicas import PATIENCE, Cluster, Said, agree, chat, 
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
-on_each_store = pytest.mark.parametrize("url", ["memory", "sqlite", "postgres"], indirect=True)
+on_each_store = pytest.mark.parametrize("url", ["memory", "sqlite", "postgres", "nats"], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def nats_url():
+    with nats.server() as url:
+        yield url
 
 
 @pytest.fixture
@@ -35,8 +42,11 @@ def url(request, folder_in_memory):
     kind = getattr(request, "param", "sqlite")
     if kind == "postgres":
         annas = postgres.url_of_schema(request.getfixturevalue("postgres_url"), f"j{uuid4().hex}")
-        return lambda name: annas if name == "anna" else str(folder_in_memory / name)
-    return lambda name: "memory://" if kind == "memory" else str(folder_in_memory / name)
+    elif kind == "nats":
+        annas = nats.url_of_journal(request.getfixturevalue("nats_url"), nats.new_journal())
+    else:
+        return lambda name: "memory://" if kind == "memory" else str(folder_in_memory / name)
+    return lambda name: annas if name == "anna" else str(folder_in_memory / name)
 
 
 @pytest.fixture
@@ -51,8 +61,9 @@ async def cluster(url, anyio_backend, monkeypatch):
 async def test_rows_and_entries_leave_every_journal_and_a_newcomer_gets_all_events(cluster):
     async with cluster.node("anna") as anna, cluster.node("ben", "anna") as ben:
         for node, texts in ((anna, "abcd"), (ben, "efg")):
-            await say(node, texts, tags="red", metadata={"by": node.replica_id})
-            await agree(anna, ben)
+            for text in texts:  # one by one: on NATS, events that arrive together also leave together
+                await say(node, text, tags="red", metadata={"by": node.replica_id})
+                await agree(anna, ben)
         for node in (anna, ben):
             before = await read(node.journal)
             assert await node.journal.archive(prefix="chat") == Removed(6)
@@ -158,18 +169,27 @@ async def test_replicated_events_go_nowhere_but_to_the_archive_of_their_node(clu
         assert len(await entries_in(anna.journal.store)) == 3
 
 
-@pytest.mark.soak
-async def test_a_journal_on_nats_refuses_but_nats_can_be_the_archive(cluster, url):
-    with nats.server() as server:
-        cluster.url = lambda name: nats.url_of_journal(server, name) if name in ("anna", "ben_old") else url(name)
-        async with cluster.node("anna") as anna, cluster.node("ben") as ben:
-            await say(ben, "abc")
-            assert await ben.journal.archive(stream_id="chat") == Removed(2)
-            ben.add_peer("anna")
-            await agree(ben, anna)
-            with pytest.raises(StreamKindError, match="NatsStore cannot archive"):
-                await anna.journal.archive(stream_id="chat")
-            assert await heard(anna) == "abc"
+@on_each_store
+async def test_the_id_of_an_archived_event_is_forgotten_and_other_ids_are_not(cluster):
+    async with cluster.node("anna") as anna:
+        for text in "ab":
+            await say(anna, text, event_id=text)
+        await anna.journal.archive(prefix="chat")
+        for text in "abab":
+            await say(anna, text, event_id=text)
+        assert await heard(anna) == "aba"
+
+
+@on_each_store
+async def test_only_readers_that_may_need_replicated_events_hear_of_their_removal(cluster):
+    async with cluster.node("anna") as anna:
+        await say(anna, "ab")
+        await anna.journal.archive(prefix="chat")
+        for selection in (Selection(), Selection(stream_id="chat"), Selection(prefix="ch", kind="replicated")):
+            with pytest.raises(EventsRemovedError, match="'chat'"):
+                await anna.journal.store.read_all(selection, after=0, limit=9)
+        for selection in (Selection(prefix="ch", kind="plain"), Selection(prefix="other")):
+            assert not (await anna.journal.store.read_all(selection, after=0, limit=9)).records
 
 
 @pytest.mark.parametrize("archive", [None, "memory://"])

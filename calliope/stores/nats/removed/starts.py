@@ -10,11 +10,12 @@ from typing import NamedTuple
 import msgspec
 
 from calliope.errors import CorruptJournalError, EventsRemovedError
+from calliope.stores.nats.listing import KINDS
 from calliope.stores.nats.log import ANSWER_MESSAGES_MAX, NatsLog, Raw
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.snapshots import NatsSnapshots
 from calliope.stores.nats.subjects import NatsSubjects
-from calliope.stores.record import Selection
+from calliope.stores.record import Selection, StreamKind
 
 PREFIXES_MAX = 256
 """The maximum number of prefixes for which the last removed position is remembered."""
@@ -28,12 +29,18 @@ class Start(NamedTuple):
         through: the sequence number of the last removed event.
         position: its position.
         deleting: while the stream is being deleted, the sequence number of its last message; otherwise 0.
+        kind: the kind of the stream. "plain" is not stored, so that the note keeps format 2.
     """
 
     stream_id: str
     through: int = 0
     position: int = 0
     deleting: int = 0
+    kind: StreamKind = "plain"
+
+    def concerns(self, selection: Selection) -> bool:
+        """Return whether the stream has the prefix and the kind of a selection."""
+        return self.stream_id.startswith(selection.prefix) and selection.kind in (None, self.kind)
 
 
 class Noted(NamedTuple):
@@ -55,18 +62,19 @@ class RemovedStarts:
         self._notes = notes
         self._subjects = subjects
         self._snapshots = NatsSnapshots(publisher, notes, subjects)
-        self._highest: dict[tuple[str, int], tuple[int, int]] = {}
+        self._highest: dict[tuple[str, StreamKind | None, int], tuple[int, int]] = {}
 
-    async def of(self, stream_id: str) -> Noted:
+    async def of(self, stream_id: str, kind: StreamKind = "plain") -> Noted:
         """Return the note of a stream."""
-        raw = await self._notes.last(self._subjects.starts.of(stream_id))
-        return Noted(0, Start(stream_id)) if raw is None else _noted(raw)
+        raw = await self._notes.last(self._subjects.of_start(stream_id, kind))
+        return Noted(0, Start(stream_id, kind=kind)) if raw is None else _noted(raw)
 
     async def advance(self, noted: Noted, through: int, position: int, deleting: int = 0) -> bool:
         """Replace a note; return False if it has changed since it was read."""
         old = noted.start
-        new = Start(old.stream_id, max(old.through, through), max(old.position, position), deleting)
-        message = self._subjects.starts.of(old.stream_id), msgspec.msgpack.encode(new)
+        new = Start(old.stream_id, max(old.through, through), max(old.position, position), deleting, old.kind)
+        fields = new[:-1] if new.kind == "plain" else new
+        message = self._subjects.of_start(old.stream_id, old.kind), msgspec.msgpack.encode(fields)
         return await self._publisher.publish([message], noted.sequence) is not None
 
     async def finish_deletion(self, noted: Noted) -> bool:
@@ -83,21 +91,23 @@ class RemovedStarts:
     async def check(self, selection: Selection, after: int) -> None:
         """Raise `EventsRemovedError` if a selected stream lost events after a position. Call it after reading."""
         if selection.stream_id is not None:
-            starts = [(await self.of(selection.stream_id)).start]
-        elif await self._highest_position(selection.prefix) > after:
+            kinds = KINDS if selection.kind is None else (selection.kind,)
+            starts = [(await self.of(selection.stream_id, kind)).start for kind in kinds]
+        elif await self._highest_position(selection) > after:
             starts = [start async for _, start in self._since(selection.prefix, 0) if start.position > after]
         else:
             return
-        starts = [start for start in starts if start.position > after and start.stream_id.startswith(selection.prefix)]
+        starts = [start for start in starts if start.position > after and start.concerns(selection)]
         for start in sorted(starts, key=lambda start: -start.position):
             if not await self._counts_as_deleted(start) and (through := await self.lacking(start)):
                 raise EventsRemovedError(start.stream_id, through, start.position)
         if not starts and selection.stream_id is None:  # the highest position was that of a stream that is deleted now
-            self._highest.pop((selection.prefix, self._notes.connection.number), None)
+            self._highest.pop((selection.prefix, selection.kind, self._notes.connection.number), None)
 
     async def lacking(self, start: Start) -> int:
         """Return how many of the events that a note names its stream lacks."""
-        first = await self._events.next(self._subjects.streams.of(start.stream_id), 1) if start.through else None
+        subject = self._subjects.of_stream(start.stream_id, start.kind)
+        first = await self._events.next(subject, 1) if start.through else None
         return 0 if first is None else min(start.through, first.checked().body.first - 1)
 
     async def _counts_as_deleted(self, start: Start) -> bool:
@@ -105,13 +115,13 @@ class RemovedStarts:
         subject = self._subjects.streams.of(start.stream_id)
         return start.deleting > 0 and await self._events.next(subject, start.deleting + 1) is None
 
-    async def _highest_position(self, prefix: str) -> int:
-        """Return a position above which streams with a prefix lost nothing. Only new notes are read for this."""
-        key = prefix, self._notes.connection.number  # a restarted server may reuse the numbers of notes
+    async def _highest_position(self, selection: Selection) -> int:
+        """Return a position above which the selected streams lost nothing. Only new notes are read for this."""
+        key = selection.prefix, selection.kind, self._notes.connection.number  # a restarted server may reuse numbers
         seen, highest = self._highest.get(key, (0, 0))
-        async for noted in self._since(prefix, seen):
+        async for noted in self._since(selection.prefix, seen):
             seen = noted.sequence
-            if noted.start.stream_id.startswith(prefix):
+            if noted.start.concerns(selection):
                 highest = max(highest, noted.start.position)
         if len(self._highest) >= PREFIXES_MAX:
             self._highest.clear()

@@ -97,7 +97,7 @@ class Commit(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def has_events(self) -> bool:
-        """Whether any of the new entries contains events, and so stays forever."""
+        """Whether any of the new entries contains events, and so stays until it is archived."""
         return any(entry.kind == "events" for entry in self.entries)
 
 

@@ -1,7 +1,7 @@
 """`NatsCommits`: reads and writes the commits of a replica's log in JetStream; see `commit.py`.
 
 Commits are found by log position, by entry number or by vector. All of these only grow from commit to commit, so a
-binary search finds the commit. Deleted operations leave gaps; any other gap is damage.
+binary search finds the commit. Deleted operations and archived events leave gaps; any other gap is damage.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,9 +15,11 @@ from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import NatsLog, Raw
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commit import NO_COMMIT, Commit, joined, messages_of, part_of
+from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.stream_info import asked_of_jetstream
 from calliope.stores.nats.streams import log_of
 from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.replica.archiving import ARCHIVED_FACT, archived_log
 from calliope.stores.versioned import LogEntry
 
 READ_MESSAGES_MAX = 256
@@ -61,13 +63,24 @@ class NatsCommits:
         publisher: publishes the messages.
         log: the stream that contains them.
         subjects: the subjects of the journal.
+        notes: the notes, which say how much of the log is archived.
     """
 
-    def __init__(self, publisher: Publisher, log: NatsLog, subjects: NatsSubjects) -> None:
+    def __init__(
+        self, publisher: Publisher, log: NatsLog, subjects: NatsSubjects, notes: NatsNotes | None = None
+    ) -> None:
         self._publisher = publisher
         self._log = log
         self._subjects = subjects
+        self._notes = notes
         self._head = NOTHING_STORED
+        self._archived_through = 0
+
+    async def archived_through(self) -> int:
+        """Return the log position up to which entries of events are in an archive."""
+        fact = None if self._notes is None else await self._notes.fact(ARCHIVED_FACT)
+        self._archived_through = 0 if fact is None else archived_log({ARCHIVED_FACT: fact}).through
+        return self._archived_through
 
     async def head(self) -> StoredCommit:
         """Return the last commit."""
@@ -177,7 +190,10 @@ class NatsCommits:
 
     async def _check_that_it_follows(self, stored: StoredCommit, sequence: int) -> None:
         """Raise an error if commits are missing between a message and a commit, unless they were deleted on purpose."""
-        if stored.first != sequence + 1 and stored.start > (await self.head()).commit.fields.forgotten_through:
+        if stored.first == sequence + 1 or stored.start <= self._archived_through:
+            return
+        forgotten_through = (await self.head()).commit.fields.forgotten_through
+        if stored.start > forgotten_through and stored.start > await self.archived_through():
             raise CorruptJournalError(f"the replica's log lacks the commits before commit {stored.commit.number}")
 
     async def purge(self, before: int) -> None:

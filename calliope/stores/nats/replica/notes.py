@@ -214,6 +214,13 @@ class NatsNotes:
                 return
             await self._wait(pauses)  # another note is being stored
 
+    async def forget_event_id(self, stream_id: str, event_id: str, through: int) -> None:
+        """Delete the note on an event id, unless it names events after a sequence number."""
+        subject = self._subjects.of_event_id(stream_id, event_id, "replicated")
+        raw = await self._notes.last(subject)
+        if raw is not None and _decoded(subject, raw.data, _decode_event_id).first <= through:
+            await self._notes.purge(subject, before=raw.sequence + 1, doing="to forget an event id")
+
     async def put_state(self, commit: int, state: StoredState) -> None:
         """Replace a state."""
         subject, checksum = self._subjects.states.of(state.key), state_checksum(state)

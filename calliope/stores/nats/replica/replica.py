@@ -28,6 +28,7 @@ from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.replica.replica_writer import Hold, Learn, LogAdvance, NatsReplicaWriter, Request
 from calliope.stores.nats.replica.replicated import NatsReplicated
+from calliope.stores.nats.replica.trimming import LogTrimmer
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.log_batch import Receive
 from calliope.stores.replica.log_state import LogState
@@ -63,7 +64,8 @@ class NatsReplica(ReplicaBacked):
         listing: NatsListing,
     ) -> None:
         events, notes_log, log = logs
-        notes, commits = NatsNotes(publisher, notes_log, subjects), NatsCommits(publisher, log, subjects)
+        notes = NatsNotes(publisher, notes_log, subjects)
+        commits = NatsCommits(publisher, log, subjects, notes)
         redo = Redo(publisher, events, subjects, arrivals, notes)
         streams = NatsReplicated(thread, events, reader, subjects, notes)
         self.log_tail = LogTail()
@@ -72,6 +74,7 @@ class NatsReplica(ReplicaBacked):
         self._servers = publisher.connection
         self._new_lease = partial(NatsLease, publisher, notes_log, subjects)
         self._log_reader = NatsLogReader(publisher.connection, commits, notes, listing, subjects)
+        self._trimmer = LogTrimmer(commits, log, subjects)
         self._log_writer = NatsReplicaWriter(
             thread, publisher.connection.address, commits, redo, streams, arrivals, self._say
         )
@@ -84,7 +87,7 @@ class NatsReplica(ReplicaBacked):
         if (await self._run(self._log_reader.head)).last > self._head.last:
             await self._learn_log()  # another process has written
         head = self._head
-        page = await self._run(lambda: self._log_reader.page(head, have, after, bytes_max))
+        page = await self._run(lambda: self._log_reader.page(head, have, after, bytes_max), reading=True)
         return replace(page, floor=self.floor)  # the current floor: it includes operations that were deleted meanwhile
 
     async def load_state(self, key: str) -> StoredState | None:

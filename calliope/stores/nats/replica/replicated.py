@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import islice, takewhile
 from typing import cast
 
-from calliope.errors import CorruptJournalError, MalformedEntryError
+from calliope.errors import CorruptJournalError, EventsRemovedError, MalformedEntryError
 from calliope.stores.nats.client.crossing import NatsThread
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.reader import NatsReader
@@ -165,7 +165,11 @@ class NatsReplicated:
         first, count = named
         records: list[StoredRecord] = []
         while len(records) < count:
-            page = self.stored_records(stream_id, first - 1 + len(records), count - len(records))
+            try:
+                page = self.stored_records(stream_id, first - 1 + len(records), count - len(records))
+            except EventsRemovedError as archived:  # archived just now, or a slow process wrote the note once more
+                self._thread.run(self._notes.forget_event_id(stream_id, event_id, archived.through))
+                return None
             if not page:
                 raise CorruptJournalError(
                     f"a note names event {first + len(records)} of stream {stream_id!r}, but the event is missing"

@@ -13,6 +13,7 @@ import types
 from collections.abc import Callable, Iterator
 from dataclasses import fields, is_dataclass
 from functools import lru_cache
+from inspect import signature
 from typing import Annotated, Any, NamedTuple, NewType, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
@@ -105,15 +106,10 @@ def _marks_of(event_class: type) -> tuple[Mark, ...]:
     hints = _hints_of(event_class)
     of_class = getattr(event_class, _CLASS_MARK, None)
     found = {name: mark for name, hint in hints.items() if (mark := _mark_in(hint)) is not None}
-    for name, hint in hints.items():
-        if name not in found and any(_mark_in(part) for part in _parts_of(hint, ())):
-            raise TypeError(
-                f"{event_class.__qualname__}.{name} has personal data inside: mark the whole field as"
-                f' {name}: Annotated[…, Personal("…")]'
-            )
     keys = _keys_of(event_class, hints)
     if of_class is not None:
         found = {name: found.get(name, of_class) for name in keys if name in found or name not in of_class.subjects}
+    _check_unmarked(event_class, {name: hint for name, hint in hints.items() if name not in found})
     return tuple([_mark(event_class, name, mark, hints.get(name, Any), keys) for name, mark in found.items()])
 
 
@@ -123,6 +119,32 @@ marks_of: Callable[[type], tuple[Mark, ...]] = lru_cache(CLASSES_REMEMBERED_MAX)
 It raises `TypeError` if a mark names a field that the class does not have, needs a value for `forgotten`, or is inside
 another type, where it would have no effect.
 """
+
+
+def _check_unmarked(event_class: type, hints: dict[str, Any]) -> None:
+    """Raise `TypeError` if a field that is not encrypted has a mark in a place where it has no effect."""
+    bases = [base for each in event_class.__mro__ for base in vars(each).get("__orig_bases__", ())]
+    defaults = _defaults_of(event_class) if hints else {}
+    for name, hint in hints.items():
+        parts = [hint, *_parts_of(hint, ())]
+        if any(isinstance(part, TypeVar) for part in parts):  # its type is an argument of a base class
+            parts += [part for base in bases for each in get_args(base) for part in (each, *_parts_of(each, ()))]
+        if isinstance(defaults.get(name), Personal) or any(map(_is_mark, parts)):
+            raise TypeError(
+                f"{event_class.__qualname__}.{name} has personal data inside: mark the whole field as"
+                f' {name}: Annotated[…, Personal("…")]'
+            )
+
+
+def _is_mark(part: Any) -> bool:
+    return part is Personal or isinstance(part, Personal) or (isinstance(part, type) and hasattr(part, _CLASS_MARK))
+
+
+def _defaults_of(event_class: type) -> dict[str, Any]:
+    try:
+        return {name: parameter.default for name, parameter in signature(event_class).parameters.items()}
+    except (NameError, TypeError, ValueError):  # the class has no signature that can be read
+        return {}
 
 
 def _mark(event_class: type, name: str, mark: Personal, hint: Any, keys: dict[str, str]) -> Mark:
@@ -171,7 +193,7 @@ def _mark_in(hint: Any) -> Personal | None:
     """Return the mark of a field, or None."""
     hint = unaliased(hint)
     if get_origin(hint) is Annotated:
-        return next((each for each in hint.__metadata__ if isinstance(each, Personal)), None)
+        return next((each for each in hint.__metadata__ if isinstance(each, Personal)), _mark_in(hint.__origin__))
     return None
 
 
@@ -184,6 +206,8 @@ def _parts_of(hint: Any, within: tuple[Any, ...]) -> Iterator[Any]:
         inner.append(origin)
     elif is_alias(hint):
         inner.append(hint.__value__)
+    elif isinstance(hint, TypeVar):
+        inner += [hint.__bound__, *hint.__constraints__]
     elif isinstance(hint, NewType):
         inner.append(hint.__supertype__)
     elif isinstance(hint, type) and (hasattr(hint, "__annotations__") and hint.__module__ != "builtins"):

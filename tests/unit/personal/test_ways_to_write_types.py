@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from calliope import EventEncodingError, Journal
+from calliope import EventEncodingError, Journal, UntypedEvent
 from calliope.events.shapes import shape_of
 from calliope.personal.marks import marks_of
 from calliope.stores.record import StoredType
@@ -20,9 +20,9 @@ from_3_14 = pytest.mark.skipif(sys.version_info < (3, 14), reason="deferred anno
 
 IMPORTS = """
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Generic, NewType, TypeVar
+from typing import Annotated, Generic, NewType, TypeVar
 from typing_extensions import TypeAliasType
-from calliope.personal import Personal
+from calliope.personal import Personal, personal
 T, U = TypeVar("T"), TypeVar("U")
 MARK = Personal("customer")
 """
@@ -50,6 +50,7 @@ def program(monkeypatch):
         "Email = TypeAliasType('Email', Annotated[str, MARK])",
         "Email = TypeAliasType('Secret', Annotated[T, MARK], type_params=(U, T))[int, str]",
         "Email = NewType('Email', Annotated[str, MARK])",
+        "Email = Annotated[TypeAliasType('Address', Annotated[str, MARK]), 'a remark']",
         pytest.param("type Email = Annotated[str, MARK]", marks=from_3_12),
         pytest.param("type Text = str\nEmail = Annotated[Text, MARK]", marks=from_3_12),
         pytest.param("type Secret[V] = Annotated[V, MARK]\ntype Email = Secret[str]", marks=from_3_12),
@@ -78,6 +79,8 @@ async def test_events_with_type_statements_are_stored_encrypted_and_forgotten(pr
     "email",
     [
         "@dataclass\nclass Box(Generic[T]):\n    content: Annotated[T, MARK]\nEmail = Box[str]",
+        "@personal('id')\n@dataclass\nclass Email:\n    id: str\n    address: str",
+        "Email = TypeVar('Email', bound=Annotated[str, MARK])",
         "Email = list[NewType('Address', Annotated[str, MARK])]",
         "Email = NewType('Email', list[Annotated[str, MARK]])",
         pytest.param("type Email = list[Annotated[str, MARK]]", marks=from_3_12),
@@ -87,6 +90,38 @@ async def test_events_with_type_statements_are_stored_encrypted_and_forgotten(pr
 def test_a_mark_inside_a_field_is_rejected(program, email):
     with pytest.raises(TypeError, match="email has personal data inside"):
         marks_of(program(email, REGISTERED).Registered)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        f"Email = Annotated[str, Personal]\n{REGISTERED}",
+        f"Email = str\n{REGISTERED} = MARK",
+        "import msgspec\nclass Registered(msgspec.Struct):\n    customer: str\n    email: str = MARK",
+        "import pydantic\nclass Registered(pydantic.BaseModel):\n    customer: str\n    email: str = MARK",
+        "import attrs\n@attrs.define\nclass Registered:\n    customer: str\n    email: str = MARK",
+        "@dataclass\nclass Base(Generic[T]):\n    email: T\nclass Registered(Base[Annotated[str, MARK]]): ...",
+    ],
+)
+def test_a_mark_where_it_has_no_effect_is_rejected(program, source):
+    with pytest.raises(TypeError, match=r"Registered.*Annotated\["):
+        marks_of(program(source).Registered)
+
+
+def test_a_field_that_is_encrypted_as_a_whole_may_contain_marks(program):
+    inner = "@personal('id')\n@dataclass\nclass Address:\n    id: str\n    text: str\nEmail = list[Address]"
+    (mark,) = marks_of(program(inner, "@personal('customer')", REGISTERED).Registered)
+    assert mark.attribute == "email"
+
+
+@pytest.mark.parametrize("email", ["NewType('Email', Annotated[str, MARK])", "Annotated[str, Personal]"])
+async def test_events_that_were_stored_while_their_mark_was_ignored_still_read(program, email):
+    shop = program(f"Email = {email}", REGISTERED)
+    async with Journal.open("memory://") as journal:
+        stored = UntypedEvent("Registered", {"customer": "17", "email": "ada"})
+        await journal.event_stream("customers", UntypedEvent).persist(stored)
+        stream = journal.event_stream("customers", shop.Registered)
+        assert await stream.query().run_collect() == [shop.Registered("17", "ada")]
 
 
 @pytest.mark.parametrize("unknown", ["'Unknown'", pytest.param("Unknown", marks=from_3_14)])

@@ -60,7 +60,7 @@ def on_nats():
     async def byte_count(name):
         async with await nats_client.connect(url) as client:
             streams = await client.jetstream(timeout=120).streams_info()
-        return sum(each.state.bytes for each in streams if name in each.config.name.lower())
+        return sum(each.state.bytes for each in streams if each.config.name.startswith(name))
 
     with nats.server() as url:
         yield Storage(lambda name: nats.url_of_journal(url, name), byte_count)

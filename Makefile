@@ -16,7 +16,7 @@ PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--extra dev --no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test check docs soak lowest bench lock clean
+.PHONY: demo test check docs soak long lowest bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/.ready: pyproject.toml $(LOCK)
@@ -31,7 +31,9 @@ demo: $(VENV)/.ready  ## disconnect, kill, heal and compare three replica proces
 test: $(VENV)/.ready  ## the tests that finish within five minutes on two cores
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" $(ARGS)
 
-soak: $(VENV)/.ready lowest  ## the slower tests: many examples, kill and damage sweeps, the lowest versions
+soak: lowest long  ## all slower tests
+
+long: $(VENV)/.ready  ## many examples, long simulations, kill and damage sweeps
 	$(BIN)/python -m pytest -n $(WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
 lowest: $(VENV)/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
@@ -59,4 +61,4 @@ lock: $(VENV)/.ready  ## update the pinned versions that these targets install
 	$(COMPILE) --resolution lowest-direct --output-file $(LOWEST)
 
 clean:
-	rm -rf $(VENV) $(VENV)-lowest site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf $(VENV) $(VENV)-* site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -186,7 +186,7 @@ class KeyFile:
         return {subject: Key(key_id, secret) for subject, key_id, secret in found}
 
     def _rows(self, query: str, values: Collection[str] | Collection[bytes]) -> Iterator[tuple[Any, ...]]:
-        wanted = list(values)
+        wanted = list[str | bytes](values)
         for start in range(0, len(wanted), IDS_AT_ONCE):
             some = wanted[start : start + IDS_AT_ONCE]
             yield from self._connection.execute(f"{query} IN ({','.join('?' * len(some))})", some)

@@ -5,7 +5,7 @@ from zlib import crc32
 from calliope.stores.protocol import StoredSnapshot
 
 
-def snapshot_row(snapshot: StoredSnapshot) -> tuple[object, ...]:
+def snapshot_row(snapshot: StoredSnapshot) -> tuple[str | int | bytes | None, ...]:
     """Return the row for a snapshot."""
     return (
         snapshot.snapshot_id,

@@ -23,6 +23,7 @@ from pathlib import Path
 from weakref import WeakValueDictionary
 
 import apsw
+from typing_extensions import Buffer
 
 from calliope.errors import CorruptJournalError
 from calliope.stores.sqlite.files.first_page import further_pages, table_changes, tables_in, was_rewritten
@@ -137,8 +138,9 @@ class ChecksummedFile(apsw.VFSFile):
             return True
         return _accepted.get(self._path, {}).get(number) == checksum(page[:CONTENT_BYTES], number)
 
-    def xWrite(self, data: bytes, offset: int) -> None:  # noqa: N802 - SQLite's name
+    def xWrite(self, data: Buffer, offset: int) -> None:  # noqa: N802 - SQLite's name
         """Write to the file. Whole pages lose their leftovers and get their checksums."""
+        data = bytes(data)
         cleaned = without_leftovers(data, 1 + offset // PAGE_BYTES)
         if cleaned is not data and self.xFileSize() <= CLEANED_FILE_BYTES_MAX:
             data = cleaned
@@ -158,9 +160,9 @@ class SealingFile(apsw.VFSFile):
         data = super().xRead(amount, offset)
         return data[:CONTENT_BYTES] + NO_CHECKSUM if amount == PAGE_BYTES else data
 
-    def xWrite(self, data: bytes, offset: int) -> None:  # noqa: N802
+    def xWrite(self, data: Buffer, offset: int) -> None:  # noqa: N802
         """Write to the file. Whole pages get their checksums."""
-        super().xWrite(sealed(data, offset), offset)
+        super().xWrite(sealed(bytes(data), offset), offset)
 
     def xFileControl(self, op: int, ptr: int) -> bool:  # noqa: N802
         """When a checkpoint starts, seal the existing pages."""

@@ -1,14 +1,15 @@
 """The NATS servers that tests start: they have the requested settings, survive kills, and leave nothing behind."""
 
+import asyncio
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import nats
 import psutil
 import pytest
 from nats.aio.client import Client
-from nats.js.errors import ServiceUnavailableError
+from nats.js.errors import NoStreamResponseError, ServiceUnavailableError
 
 from tests.nats import PATIENCE_SECONDS, new_journal, own_cluster, own_server, server, url_of_journal
 
@@ -94,12 +95,22 @@ async def test_a_server_of_the_user_is_used_without_changes(monkeypatch: pytest.
     assert new_journal() != new_journal()
 
 
+async def publish_to_new_stream(client: Client, subject: str) -> None:
+    """Publish until the stream answers. A cluster can confirm a stream before every server knows its subjects."""
+    async with asyncio.timeout(PATIENCE_SECONDS):
+        while True:
+            with suppress(NoStreamResponseError):
+                await client.jetstream(timeout=PATIENCE_SECONDS).publish(subject, b"it")
+                return
+            await asyncio.sleep(0.01)
+
+
 async def test_servers_of_a_cluster_know_the_leader_of_a_stream() -> None:
     with own_cluster() as cluster:
         async with connected(cluster.url) as client:
             await client.jetstream(timeout=PATIENCE_SECONDS).add_stream(
                 name="copied", subjects=["copied.>"], num_replicas=3
             )
-            await client.jetstream(timeout=PATIENCE_SECONDS).publish("copied.1", b"it")
+            await publish_to_new_stream(client, "copied.1")
         assert cluster.leader_of("copied") in cluster.servers
     assert servers_running() == 0

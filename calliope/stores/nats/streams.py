@@ -21,7 +21,14 @@ import msgspec
 
 from calliope.errors import JournalFormatError
 from calliope.stores.nats.client.connection import NatsConnection
-from calliope.stores.nats.client.errors import STREAM_EXISTS, STREAM_NOT_FOUND, NoAnswerError, ServerError, refusal
+from calliope.stores.nats.client.errors import (
+    STREAM_EXISTS,
+    STREAM_NAME_IN_USE,
+    STREAM_NOT_FOUND,
+    NoAnswerError,
+    ServerError,
+    refusal,
+)
 from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.stream_info import StreamConfig, StreamInfo, asked_of_jetstream, decode_info, stream_info
 from calliope.stores.nats.subjects import NatsSubjects
@@ -149,11 +156,21 @@ async def _created(
         answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.CREATE.{name}", common | config, decode_info)
         if answer.error is None:
             found = answer.config
-        elif answer.error.err_code in STREAM_EXISTS:  # another process has created it, or a stream has our subjects
+        elif answer.error.err_code == STREAM_NAME_IN_USE:
+            found = await _created_by_another_process(connection, name)
+        elif answer.error.err_code in STREAM_EXISTS:  # a stream has our subjects; it may have another name
             found = await _info(connection, name)
         if found is None:
             raise _refused(answer.error, connection, f"to create the stream {name!r}")
     _check(found, name, content, connection.address.shown)
+    return found
+
+
+async def _created_by_another_process(connection: NatsConnection, name: str) -> StreamConfig | None:
+    """Wait for a stream whose name is in use. A cluster reserves the name before it can describe the stream."""
+    pauses = Pauses(connection.address.timeout_seconds)
+    while (found := await _info(connection, name)) is None and not pauses.over:
+        await pauses.pause()
     return found
 
 

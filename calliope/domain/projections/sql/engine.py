@@ -1,5 +1,7 @@
 """Engines for SQLite files, configured for one writer and many readers."""
 
+import sqlite3
+import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -32,8 +34,9 @@ def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = Mapp
     def set_up(connection: Any, record: Any) -> None:
         connection.isolation_level = None  # prevents the driver from starting transactions by its own rules
         cursor = connection.cursor()
-        for setting in (f"busy_timeout={BUSY_SECONDS * 1000}", "journal_mode=WAL", "synchronous=NORMAL"):
-            cursor.execute(f"PRAGMA {setting}")
+        cursor.execute(f"PRAGMA busy_timeout={BUSY_SECONDS * 1000}")
+        connection.run_async(_switch_to_log)
+        cursor.execute("PRAGMA synchronous=NORMAL")
         for name, other in attached.items():
             cursor.execute(f"ATTACH DATABASE ? AS {name}", (str(other),))
         cursor.close()
@@ -43,6 +46,20 @@ def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = Mapp
         connection.exec_driver_sql(f"BEGIN {begin}")
 
     return engine
+
+
+async def _switch_to_log(connection: Any) -> None:
+    """Turn on the write-ahead log. SQLite does not wait for other processes here, so this function does."""
+    give_up_at = time.monotonic() + BUSY_SECONDS
+    while True:
+        try:
+            await connection.execute_fetchall("PRAGMA journal_mode=WAL")
+        except sqlite3.OperationalError as error:
+            if not error.sqlite_errorname.startswith("SQLITE_BUSY") or time.monotonic() > give_up_at:
+                raise
+            await anyio.sleep(0.01)
+        else:
+            return
 
 
 @asynccontextmanager

@@ -16,7 +16,9 @@ STREAM_NOT_FOUND = 10059
 
 MESSAGE_NOT_FOUND = 10037
 
-STREAM_EXISTS = frozenset({10058, 10065})
+STREAM_NAME_IN_USE = 10058
+
+STREAM_EXISTS = frozenset({STREAM_NAME_IN_USE, 10065})
 """A stream with this name, or with one of its subjects, exists with another configuration."""
 
 _FULL = frozenset({10002, 10022, 10023, 10028, 10047, 10054, 10077, 10110, 10111, 10120, 10121, 10122, 10123, 10124})

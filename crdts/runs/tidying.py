@@ -1,23 +1,30 @@
-"""Forget deleted elements that have no children.
+"""Forget deleted elements that no other element needs to find its place.
 
-A child needs its parent to know its own place. So this goes from the newest runs to the oldest, and removes from the
-end of each deleted run the elements without children. An element that another replica concurrently inserted beside a
-forgotten one then hangs on the start of the document. So does one that arrives later, as after a reset.
+A child needs its parent to know its own place. If the parent is forgotten, the child hangs on the start of the
+document, as after a reset. So two kinds of deleted elements can be forgotten without changing the order:
+
+* Elements without children.
+* The first child of the start, if its own children keep their order when they take its place. This repeats. In a list
+  that is used as a queue, all deleted elements are of this kind.
+
+If a replica forgets too early, an element that was concurrently inserted beside a forgotten one hangs on the start too,
+whether it arrives before or afterwards.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
 
 from crdts.runs.reset import keep_only
-from crdts.runs.run import START, Run
+from crdts.runs.run import START, Run, dot_of
 from crdts.runs.sequence import RunSequence, hang_on_start
-from crdts.runs.settling import cut, is_gone, joined
+from crdts.runs.settling import Covers, cut, is_gone, joined
 from crdts.runs.store import Range
 
 
-def unneeded(sequence: RunSequence, covers: Callable[[int], bool]) -> list[Range]:
-    """Return deleted elements that can be forgotten together.
+def unneeded(sequence: RunSequence, covers: Covers) -> list[Range]:
+    """Return deleted elements that can be forgotten together; so can any beginning of the list.
 
     Args:
         sequence: the sequence with the elements.
@@ -25,19 +32,22 @@ def unneeded(sequence: RunSequence, covers: Callable[[int], bool]) -> list[Range
     """
     if all(run.visible for run in sequence.runs()):
         return []
-    found: list[Range] = []
+    childless: list[Range] = []
+    kept: dict[int, int] = {}  # run start -> how many of its elements are left, if any
     needed: dict[int, int] = {}  # run start -> how many elements up to its last parent
     for run in sorted(sequence.runs(), key=_age, reverse=True):
         stays = run.visible or not run.clock  # a settled run may have unknown children elsewhere
-        kept = run.length if stays else max(needed.get(run.start, 0), _count_unsure(run, covers))
-        if kept < run.length:
-            found.append(Range(run.start + kept * run.step, run.step, run.length - kept))
-        if kept and run.clock and run.parent != START:
+        count = run.length if stays else max(needed.get(run.start, 0), _count_unsure(run, covers))
+        if count < run.length:
+            childless.append(Range(run.start + count * run.step, run.step, run.length - count))
+        if count:
+            kept[run.start] = count
+        if count and run.clock and run.parent != START:
             holder = sequence.run_of(run.parent)
             if holder is not None:
-                count = (run.parent - holder.start) // holder.step + 1
-                needed[holder.start] = max(count, needed.get(holder.start, 0))
-    return found
+                through = (run.parent - holder.start) // holder.step + 1
+                needed[holder.start] = max(through, needed.get(holder.start, 0))
+    return [*childless, *_top_of_tree(sequence, kept, covers)]
 
 
 def forget(sequence: RunSequence, elements: Iterable[Range]) -> None:
@@ -57,7 +67,48 @@ def forget(sequence: RunSequence, elements: Iterable[Range]) -> None:
         keep_only(sequence, [run.part(0, run.length) for run in sequence.runs()])
 
 
-def _count_unsure(run: Run, covers: Callable[[int], bool]) -> int:
+def _top_of_tree(sequence: RunSequence, kept: dict[int, int], covers: Covers) -> Iterator[Range]:
+    """Yield the first child of the start while it is deleted, and its children can take its place.
+
+    Children of the start are ordered from the newest to the oldest. Right children are in this order already, and they
+    are newer than the siblings after their parent. Left children are not, so one can only move if it has no sibling.
+    """
+    children = _children(sequence, kept)
+    below = children.get(START)
+    while below:
+        run = below[0]
+        count = min(_count_gone(run, covers), kept[run.start])
+        below = children.get(run.start, [])
+        moved = [child.start for child in below]
+        if count < kept[run.start]:
+            moved.append(run.start + count * run.step)
+        keeps_order = all(child.hangs_right for child in below) or len(below) == kept[run.start] == 1
+        # An insertion at the start only stays in front of the moved elements if it has seen them, and so is newer.
+        if not (count and keeps_order and all(covers(dot_of(element)) for element in moved)):
+            return
+        yield Range(run.start, run.step, count)
+        if count < kept[run.start]:
+            return
+
+
+def _children(sequence: RunSequence, kept: dict[int, int]) -> dict[int, list[Run]]:
+    """Return the kept runs in document order, by the start of their parent's run; nothing if a parent is unknown."""
+    children: dict[int, list[Run]] = {}
+    for run in sequence.runs():
+        holder = sequence.run_of(run.parent)
+        if holder is None:
+            return {}
+        if run.start in kept:
+            children.setdefault(holder.start, []).append(run)
+    return children
+
+
+def _count_gone(run: Run, covers: Covers) -> int:
+    """Return how many elements at the beginning of a run every replica knows to be deleted."""
+    return sum(piece.length for piece in takewhile(lambda piece: is_gone(piece, covers), cut(run, covers)))
+
+
+def _count_unsure(run: Run, covers: Covers) -> int:
     """Return how many elements at the beginning of a deleted run must stay: a replica may not know their deletion."""
     stay = run.length
     for piece in reversed(cut(run, covers)):

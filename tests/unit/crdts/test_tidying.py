@@ -55,9 +55,47 @@ def tasks(made):
         made.delete(0)
 
 
+def queue(made):
+    for number in range(300):
+        made.append(number)
+        if len(made) > 2:
+            made.delete(0)
+
+
+def newest_first(made):
+    for number in range(300):
+        made.insert(0, number)
+        if len(made) > 2:
+            made.delete(2)
+
+
+def last_lines(made):
+    for number in range(100, 400):
+        made.insert(len(made), f"{number}\n")
+        made.delete(0, len(made) - 3)
+
+
+def inner_queue(made):
+    made.update("jobs", RGA, lambda jobs: jobs.append(0))
+    for _ in range(300):
+        made.update("jobs", RGA, lambda jobs: jobs.append(0))
+        made.update("jobs", RGA, lambda jobs: jobs.delete(0))
+
+
 @pytest.mark.parametrize(
     ("crdt_type", "change"),
-    [(LWWMap, sessions), (ORMap, cart), (ORMap, inner_sessions), (RWSet, absences), (Text, note), (RGA, tasks)],
+    [
+        (LWWMap, sessions),
+        (ORMap, cart),
+        (ORMap, inner_sessions),
+        (RWSet, absences),
+        (Text, note),
+        (RGA, tasks),
+        (RGA, queue),
+        (RGA, newest_first),
+        (Text, last_lines),
+        (ORMap, inner_queue),
+    ],
 )
 def test_what_is_removed_leaves_nothing_behind(crdt_type, change):
     made, other = crdt_type("a"), crdt_type("b")
@@ -91,6 +129,37 @@ def test_as_much_is_forgotten_at_once_as_the_caller_wants():
     sessions(made)
     assert len(made.tidy(most=200).argument) == 200
     assert len(made.tidy().argument) == 300
+
+
+@pytest.mark.parametrize("change", [queue, newest_first])
+def test_a_queue_keeps_its_order_while_it_is_tidied_in_small_steps(change):
+    made = RGA("a")
+    change(made)
+    value = made.value
+    while not made.is_tidy:
+        assert len(made.tidy(most=7).argument) <= 7
+        assert made.value == value
+    assert len(made.to_bytes()) < 100
+
+
+def test_tidying_moves_no_element_past_one_that_was_inserted_concurrently():
+    ana = RGA("ana")
+    ana.append("gone")
+    ben, cleo = ana.copy("ben"), ana.copy("cleo")
+    for _ in range(5):  # so the next insertion is newer than all of Ben's
+        ana.append("filler")
+        ana.delete(1)
+    ana.append("last")
+    ben.delete(0)
+    held = ben.version
+    for replica in (ana, cleo):
+        replica.merge(ben)
+    cleo.insert(0, "first")
+    cleo.merge(ana)
+    assert cleo.value == ["first", "last"]
+    ana.tidy(held)
+    cleo.merge(ana)
+    assert cleo.value == ["first", "last"]
 
 
 def change_of_a_stranger(crdt_type):

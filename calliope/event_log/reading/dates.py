@@ -19,6 +19,11 @@ DATES_CACHED = 4_096
 
 _NUMERIC = re.compile(r"(\d{4}|\d{1,2})([./-])(\d{1,2})\2(\d{4}|\d{1,2})\.?")
 
+_WEEKDAY = r"(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?"
+
+_AMONG_WORDS = re.compile(rf"(?:{_WEEKDAY},?\s*)?(\d+[./-]\d+[./-]\d+)\.?(?:,?\s*(?:{_WEEKDAY}|at))*", re.IGNORECASE)
+"""Matches a numeric date with the words that may stand beside it, as in "Mon, 3/2/2026 at"."""
+
 _TWO_DIGITS_PIVOT = 69
 """Two-digit years from this one on are in the 20th century, as in POSIX."""
 
@@ -38,11 +43,23 @@ _MONTHS = (
 )
 """The names of the months in English, German, French, Spanish, Italian, Dutch and Portuguese."""
 
+_DEFAULTS = (datetime(2000, 1, 1), datetime(2001, 2, 2, 1, 1, 1))
+
+_MONTH_NAMES = frozenset(" ".join(_MONTHS).split())
+
+
+@lru_cache(maxsize=DATES_CACHED)
+def without_words(text: str) -> str:
+    """Return a numeric date without its weekday and without "at"; return any other text unchanged."""
+    match = _AMONG_WORDS.fullmatch(text)
+    return text if match is None else match[1]
+
 
 @lru_cache(maxsize=DATES_CACHED)
 def order_of(text: str) -> Order | None:
     """Return the only possible order of a date; None if both are possible, or if the date has another form."""
-    match = _NUMERIC.match(text.strip())
+    found = _AMONG_WORDS.match(text.strip())
+    match = _NUMERIC.match(found[1]) if found else None
     if match is None or len(match[1]) > 2:
         return None
     first, second = int(match[1]), int(match[3])
@@ -80,22 +97,28 @@ def read_date(text: str, order: Order) -> date:
     if len(match[4]) == 1:
         raise ValueError(f"{text!r} lacks the year")
     if len(match[4]) == 2:
-        last += 1900 if last >= _TWO_DIGITS_PIVOT else 2000
+        last = _full_year(last)
     return date(last, middle, first) if order == "day-first" else date(last, first, middle)
+
+
+def _full_year(two_digits: int) -> int:
+    return two_digits + (1900 if two_digits >= _TWO_DIGITS_PIVOT else 2000)
 
 
 def _named_date(text: str) -> date:
     """Return a date whose month has a name.
 
-    `dateutil` takes missing parts from a default date. So we parse with two defaults: if the results differ, the day,
-    the month or the year is missing.
+    `dateutil` takes missing parts from a default. So we parse with two defaults: the results agree in exactly the parts
+    that the text has.
     """
-    if not any(map(str.isalpha, text)):
+    if _MONTH_NAMES.isdisjoint(re.findall(r"[^\W\d_]+", text.lower())):  # dateutil would guess the order of numbers
         raise ValueError(f"{text!r} is not a date")
-    found = {_parser().parse(text, default=default).date() for default in (datetime(2000, 1, 1), datetime(2001, 2, 2))}
-    if len(found) > 1:
+    one, other = [_parser().parse(text, default=default) for default in _DEFAULTS]
+    if one.date() != other.date():
         raise ValueError(f"{text!r} lacks the day, the month or the year")
-    day: date = found.pop()
+    if one.hour == other.hour or one.minute == other.minute or one.second == other.second:
+        raise ValueError(f"{text!r} has a time of day in an unknown form")
+    day: date = one.date()
     return day
 
 
@@ -109,5 +132,9 @@ def _parser() -> Any:
 
     class Words(parser.parserinfo):  # type: ignore[name-defined,misc]
         MONTHS: ClassVar = [tuple(names.split()) for names in _MONTHS]
+
+        def convertyear(self, year: int, century_specified: bool = False) -> int:  # noqa: FBT001, FBT002
+            """Return the year as in numeric dates; dateutil's own choice of the century depends on today's date."""
+            return year if century_specified or year >= 100 else _full_year(year)
 
     return parser.parser(Words())

@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from typing import BinaryIO, Literal, cast, get_args
 
 from calliope.event_log.problems import TIME_FORMAT, EventLogError, UnclearValueError
-from calliope.event_log.reading.dates import Order, is_ambiguous, order_of, read_date
+from calliope.event_log.reading.dates import Order, is_ambiguous, order_of, read_date, without_words
 
 Named = Literal["day-first", "month-first", "excel-1900", "excel-1904", "unix"]
 """Time formats with a name; every other format is a pattern of `strptime`, such as "%d.%m.%Y %H:%M"."""
@@ -19,10 +19,17 @@ DATE_LENGTH = len("2026-03-02")
 """A longer text in ISO 8601 includes a time of day."""
 
 _CLOCK = re.compile(
-    r"(?:^|(?<=[\sT:,]))(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,9}))?)?"
+    r"(?:^|(?<=[\sT:,]))(\d{1,2})(?::(\d{2})(?::(\d{2})(?:[.,](\d{1,9}))?)?|(?=\s*[ap]\.?m))"
     r"(?:\s*([ap])\.?m\.?)?(?:\s*(Z|UTC|GMT|[+-]\d{2}:?\d{2}))?(?=\s|$)",
     re.IGNORECASE,
 )
+
+_MISREAD_AS_ISO = re.compile(r"\d{9}|\d{4}-\d\d-\d\d(?:[+-]\d\d(?::?\d\d)?$|.\d\d(?::\d\d)?[.,])")
+"""Matches texts that `fromisoformat` reads as another time.
+
+It accepts any character after the date: a digit of a Unix time, or the sign of an offset. And it takes the 15 in 09.15
+for a fraction of a second.
+"""
 
 _SERIAL = re.compile(r"\d{5}(?:[.,]\d+)?")
 """Matches a spreadsheet's day numbers, from 1927 to 2173."""
@@ -73,10 +80,13 @@ class TimeReader:
             return _in_format(str(text), self._format)
         if type(text) is not str:
             raise ValueError("it is not text")
+        text = text.strip()
         try:
             moment = datetime.fromisoformat(text)
         except ValueError:
-            return self._converted(text.strip())
+            return self._converted(text)
+        if _MISREAD_AS_ISO.match(text):
+            raise ValueError("it is not in ISO 8601")
         return moment.isoformat() if len(text) > DATE_LENGTH else moment.date().isoformat()
 
     def _converted(self, text: str) -> str:
@@ -89,6 +99,7 @@ class TimeReader:
         return f"{self._date(rest).isoformat()}T{_time_of(clock)}"
 
     def _date(self, text: str) -> date:
+        text = without_words(text)
         only = order_of(text)
         if self._order is None and is_ambiguous(text):
             self._order = self._decided() or self._seen
@@ -148,7 +159,7 @@ def _time_of(clock: re.Match[str]) -> str:
         if not 1 <= number <= 12:
             raise ValueError(f"{clock[0]!r} is not a time of day")
         number = number % 12 + (12 if half in "pP" else 0)
-    text = f"{number:02}:{minute}:{second or '00'}"
+    text = f"{number:02}:{minute or '00'}:{second or '00'}"
     if fraction is not None:
         text += f".{fraction[:6].ljust(6, '0')}"
     if zone is not None:

@@ -1,6 +1,7 @@
 import pytest
 
 from calliope.event_log.problems import UnclearValueError
+from calliope.event_log.reading.dates import order_of
 from calliope.event_log.reading.times import TimeReader, checked_time_format
 
 IN_ISO_8601 = {
@@ -34,6 +35,18 @@ IN_ISO_8601 = {
     "02.03.2026 25:00": None,
     "2 Mar 2026 09:15 EST": None,
     "1/2/3": None,
+    "Mon, 02.03.2026 09:15": "2026-03-02T09:15:00",
+    "3/13/2026 Fri": "2026-03-13",
+    "2 Mar 2026 9 PM": "2026-03-02T21:00:00",
+    "2 Mar 71": "1971-03-02",
+    " 2026-03-02T09:15:00+01 ": "2026-03-02T09:15:00+01:00",
+    "2.3.2026 9h15": None,
+    "2 March 2026 0915": None,
+    "2nd 3 2026": None,
+    "2026-03-02 09.15": None,
+    "2026-03-02 09:15.5": None,
+    "2026-03-02+01:00": None,
+    "1701021200123": None,
 }
 """None: it is not a time, or lacks a part that must not be guessed."""
 
@@ -82,3 +95,14 @@ def test_a_format_must_be_known_or_a_pattern() -> None:
 def test_a_file_that_cannot_be_searched_follows_its_earlier_dates() -> None:
     read = TimeReader()
     assert [read("13/2/2026"), read("3/2/2026")] == ["2026-02-13", "2026-02-03"]
+
+
+WITH_WORDS = ["Mon 3/2/2026 9:00", "Monday, 3/2/2026 at 9:00 AM", "3/2/2026 9am", "Tue. 3/2/2026 9:00"]
+
+
+@pytest.mark.parametrize("text", WITH_WORDS)
+def test_words_beside_a_numeric_date_do_not_decide_its_order(text: str) -> None:
+    with pytest.raises(UnclearValueError, match="3 February 2026 or 2 March 2026"):
+        TimeReader()(text)
+    assert TimeReader("day-first")(text) == "2026-02-03T09:00:00"
+    assert order_of(text.replace("3/2", "13/2")) == "day-first"

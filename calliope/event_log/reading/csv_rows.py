@@ -13,7 +13,8 @@ from calliope.event_log.columns import EXPORTED_CSV, Columns, LogRow, row_from
 from calliope.event_log.guarding import unguarded
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.reading.dates import Order
-from calliope.event_log.reading.table import HEADER_LINES_MAX, SEPARATORS, Table, found_table
+from calliope.event_log.reading.table import HEADER_LINES_MAX, SEPARATORS, Table, found_table, plain_name
+from calliope.event_log.reading.tabs import rows_between_tabs
 from calliope.event_log.reading.text import LINE_BYTES_MAX, lines_of, peeked
 from calliope.event_log.reading.times import TimeReader, order_in, start_of
 
@@ -38,8 +39,8 @@ def read_csv(
 ) -> Iterator[LogRow]:
     """Yield the rows of a CSV file that names its columns in one of its first rows.
 
-    Every cell is text. An empty cell means that the row does not have this field. Rows without text and lines of
-    dashes are skipped.
+    Every cell is text. An empty cell means that the row does not have this field. Rows without text, lines of
+    dashes and repetitions of the header are skipped.
 
     Args:
         file: the file. If it can seek, the reader searches it for a date that shows the order of day and month.
@@ -134,12 +135,18 @@ def _rows(table: Table, lines: Iterator[str], columns: Columns) -> Iterator[_Row
     """Yield the rows that contain text."""
     names, width = table.names, len(table.names)
     trimmed = () if columns == EXPORTED_CSV else columns.required  # all spaces in an export belong to the data
+    plain_names = list(map(plain_name, names))
+    unnamed = [place for place, name in enumerate(names) if not name]
     for line, values in _numbered_cells(table, lines):
         if table.separator == "|" and table.spaces_follow:  # a table formatted for reading
             values = list(map(str.strip, values))
         if len(values) > width and any(map(str.strip, values[width:])):
             raise EventLogError(line, f"has {len(values)} cells, {table.header} has {width}")
+        if len(unnamed) > 1 and sum(bool(values[place].strip()) for place in unnamed if place < len(values)) > 1:
+            raise EventLogError(line, f"has text in several columns that {table.header} does not name")
         fields = {name: value for name, value in zip(names, values, strict=False) if value}
+        if plain_name(fields.get(columns.type, "")) in plain_names and _is_header(line, values, table, columns):
+            continue
         if "'" in "".join(values):
             fields = {name: unguarded(value) for name, value in fields.items()}
         for name in trimmed:
@@ -152,10 +159,28 @@ def _rows(table: Table, lines: Iterator[str], columns: Columns) -> Iterator[_Row
             yield _Row(line, fields, len(values))
 
 
+def _is_header(line: int, values: list[str], table: Table, columns: Columns) -> bool:
+    """Return whether a row repeats the header, as in files that were joined.
+
+    Raises:
+        EventLogError: the row is a header with other columns; the rows below it would get the wrong names.
+    """
+    names = list(map(plain_name, values))
+    if not all(plain_name(name) in names for name in columns.required):
+        return False
+    if names != list(map(plain_name, table.names)):
+        raise EventLogError(line, f"is another header, with other columns than {table.header}")
+    return True
+
+
 def _numbered_cells(table: Table, lines: Iterator[str]) -> Iterator[tuple[int, list[str]]]:
     for _ in range(table.lines_before):
         next(lines)
-    rows = table.rows(_without_nul(lines, table.lines_before + 1))
+    lines = _without_nul(lines, table.lines_before + 1)
+    if table.quotes_are_unsure:
+        yield from rows_between_tabs(lines, table.lines_before + 1)
+        return
+    rows = table.rows(lines)
     while True:
         line = table.lines_before + rows.line_num + 1
         try:

@@ -10,10 +10,12 @@ import re
 from _csv import Reader
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from calliope.event_log.columns import Columns
 from calliope.event_log.guarding import unguarded
 from calliope.event_log.problems import EventLogError
+from calliope.event_log.reading.tabs import has_literal_quotes
 
 HEADER_LINES_MAX = 100
 """The header must end within this number of lines. Before it may be a title, a date or rows of group names."""
@@ -42,6 +44,7 @@ class Table:
         quote: the quote character of cells; None if quotes are part of the text.
         spaces_follow: whether a space follows each separator.
         renamed: whether the header spells names differently from the caller.
+        quotes_are_unsure: whether a later row may still show that quotes are part of the text.
     """
 
     names: list[str]
@@ -51,6 +54,7 @@ class Table:
     quote: str | None = '"'
     spaces_follow: bool = False
     renamed: bool = False
+    quotes_are_unsure: bool = False
 
     @property
     def header(self) -> str:
@@ -138,23 +142,24 @@ def _recased(names: list[str], columns: Columns) -> list[str]:
     return [wanted.get(_folded(name), name) for name in names]
 
 
+@lru_cache(maxsize=256)  # the type of every row is compared with the names
+def plain_name(cell: str) -> str:
+    """Return the name of a column in a form that is equal for all its spellings."""
+    return "_".join(cell.strip(_AROUND_NAMES).casefold().replace("_", " ").split())
+
+
 def _folded(name: str) -> str:
     return "_".join(re.split(r"[\s_]+", name.casefold()))
 
 
 def _with_literal_quotes(table: Table, head: list[str]) -> Table:
-    """Return a table that treats quotes as text, if its tab-separated cells show that they are text.
-
-    In tab-separated text, spreadsheets quote a cell only if necessary, and the registered format
-    (text/tab-separated-values) has no quotes. So if a cell is quoted without need, or has text after the closing
-    quote, the quotes belong to the text.
-    """
+    """Return a table that treats quotes as text, if its tab-separated cells show that they are text."""
     header = "".join(head[table.header_line - 1 : table.lines_before])
     if table.separator != "\t" or '"' in header:
         return table
-    cells = [cell for line in head[table.lines_before :] for cell in line.rstrip("\r\n").split("\t")]
-    literal = any(re.fullmatch(r'"[^"]*"|"[^"]*"[^"].*', cell) for cell in cells)
-    return replace(table, quote=None) if literal else table
+    if has_literal_quotes(head[table.lines_before :]):
+        return replace(table, quote=None)
+    return replace(table, quotes_are_unsure=table.quote == '"' and not table.spaces_follow)
 
 
 def _no_header(found: list[Table], columns: Columns) -> EventLogError:

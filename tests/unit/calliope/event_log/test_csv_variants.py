@@ -5,6 +5,7 @@ import csv
 import pytest
 
 from calliope.event_log import Columns, read_csv
+from calliope.event_log.reading.table import HEADER_LINES_MAX
 from tests.unit.calliope.event_log.rows import CLEAN, COLUMNS, EVENTS, error_of, events, file
 
 HEADER, *ROWS = CLEAN.splitlines()
@@ -57,6 +58,11 @@ VARIANTS: dict[str, str | bytes] = {
     "group names above the header": "Details,,,Values,\n" + CLEAN,
     "a line for Excel": "sep=,\n" + CLEAN,
     "a line for Excel, and its separator": "sep=;\r\n" + separated_by(";"),
+    "two files joined": CLEAN.replace("\nA-2", f"\n{HEADER}\nA-2", 1),
+    "two files joined, with marks and capitals": CLEAN.replace("\nA-2", f"\n\ufeff{HEADER.upper()}\nA-2", 1),
+    "tabs, and quotes around a comma as in Excel": separated_by("\t").replace(
+        "two parcels, heavy", '"two parcels, heavy"'
+    ),
     "a line of spaces": CLEAN.replace("\nA-2", "\n   \nA-2"),
     "rows of bare separators": CLEAN.replace("\nA-2", "\n,,,,\nA-2") + ",,,,\n , ,,,\n",
     "rows of dashes": CLEAN.replace("\n", "\n-----,--------,----,---,---\n", 1) + "=====\n",
@@ -179,11 +185,33 @@ def test_names_in_mixed_case_stay_as_they_are() -> None:
         ('"a ""b"""', 'a "b"'),  # spreadsheets quote what needs it
         ('"one\ttwo"', "one\ttwo"),
         ('"one\ntwo"', "one\ntwo"),
+        ('"one\n""two"" three"', 'one\n"two" three'),
+        ('"one\t""two"" three"', 'one\t"two" three'),
+        ('"never closed', '"never closed'),
     ],
 )
-def test_quotes_between_tabs_are_text_unless_they_are_necessary(cell: str, expected: str) -> None:
-    log = file(f"order\tactivity\tnote\na\tPaid\t{cell}\n")
-    assert events(read_csv(log, Columns("order", "activity")))[0][-1] == {"note": expected}
+@pytest.mark.parametrize("rows_before", [0, HEADER_LINES_MAX - 2, HEADER_LINES_MAX])
+def test_quotes_between_tabs_are_text_unless_they_are_necessary(cell: str, expected: str, rows_before: int) -> None:
+    text = "order\tactivity\tnote\n" + "a\tSeen\t\n" * rows_before + f"a\tPaid\t{cell}\n"
+    *_, row, last = read_csv(file(text + "a\tSent\t\n"), Columns("order", "activity"))
+    assert events([row, last]) == [("a", "Paid", None, {"note": expected}), ("a", "Sent", None, {})]
+    assert last.line == text.count("\n") + 1
+
+
+def test_one_quote_that_is_text_shows_that_its_neighbours_are_text() -> None:
+    notes = ['"Well, well"', '"Hello"', '"open', 'closed"']
+    log = file("order\tactivity\tnote\n" + "".join(f"a\tSaid\t{note}\n" for note in notes))
+    assert [data for *_, data in events(read_csv(log, Columns("order", "activity")))] == [{"note": n} for n in notes]
+
+
+def test_a_second_header_with_other_columns_is_not_an_event() -> None:
+    error = error_of(read_csv(file("order,activity\na,Paid\nactivity,order\nPaid,b\n"), Columns("order", "activity")))
+    assert (error.line, error.reason) == (3, "is another header, with other columns than the first line")
+
+
+def test_cells_of_several_columns_without_a_name_do_not_overwrite_each_other() -> None:
+    error = error_of(read_csv(file("order,activity,,\na,Paid,7,\na,Paid,7,EUR\n"), Columns("order", "activity")))
+    assert (error.line, error.reason) == (3, "has text in several columns that the first line does not name")
 
 
 def test_a_cell_may_be_as_long_as_an_event(monkeypatch: pytest.MonkeyPatch) -> None:

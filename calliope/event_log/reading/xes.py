@@ -65,6 +65,7 @@ class _Element:
     line: int = 0
     fields: dict[str, Any] = field(default_factory=dict)
     items: list[dict[str, Any]] = field(default_factory=list)
+    values: list[dict[str, Any]] | None = None  # of a list: the items of its element `values`, if it has one
 
 
 class _Document:
@@ -89,6 +90,8 @@ class _Document:
             return error
         except expat.ExpatError as error:
             return EventLogError(error.lineno, f"is not valid XML: {expat.errors.messages[error.code]}")
+        except (LookupError, ValueError) as error:  # expat reads Unicode and code pages with one byte a letter
+            return self._problem(f"declares an encoding that cannot be read ({error}); save it as UTF-8")
         return None
 
     def taken(self) -> list[tuple[int, dict[str, Any]]]:
@@ -105,7 +108,7 @@ class _Document:
         if name in ("trace", "event"):
             self._began = self._parser.CurrentByteIndex
         self._check_size(self._parser.CurrentByteIndex)
-        value = None
+        value = attributes.get("value")  # a type that the standard does not define stays text
         if name in _VALUES:
             text = attributes.get("value", "")
             try:
@@ -125,19 +128,22 @@ class _Document:
             self._found.append((element.line, fields | element.fields))
             self._began = self._parser.CurrentByteIndex
         elif element.name == "values":
-            parent.items = element.items
-        elif element.name in _VALUES or element.name in ("list", "container"):
+            parent.values = element.items
+        elif element.value is not None or element.name in ("list", "container"):
             self._add(parent, element)
 
     def _add(self, parent: _Element, element: _Element) -> None:
         value = element.value
-        if element.name == "list":
+        if element.name == "list" and element.values is None:  # before IEEE 1849, a list had no element `values`
             value = element.items
+        elif element.name == "list":
+            own = {key: each for item in element.items for key, each in item.items()}
+            value = {"value": element.values, "attributes": own} if own else element.values
         elif element.name == "container":
             value = element.fields
         elif element.fields:
             value = {"value": value, "attributes": element.fields}
-        if parent.name == "values":
+        if parent.name in ("list", "values"):
             parent.items.append({element.key: value})
         elif parent.name in ("log", "global"):  # these describe the log and not an event
             return

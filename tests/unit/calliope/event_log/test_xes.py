@@ -59,7 +59,30 @@ def test_a_declared_code_page_is_followed() -> None:
     assert events(read_xes(file(log), COLUMNS)) == EVENTS
 
 
+PARTS = '<string key="part" value="a"/><string key="part" value="b"/>'
+
+
+def test_a_list_may_hold_its_items_directly() -> None:
+    assert events(read_xes(file(LOG.replace(f"<values>{PARTS}</values>", PARTS)), COLUMNS)) == EVENTS
+
+
+@pytest.mark.parametrize(
+    ("attribute", "expected"),
+    [
+        ('<long key="x" value="7"/>', "7"),
+        (
+            '<list key="x"><int key="a" value="1"/><values><int key="b" value="2"/></values></list>',
+            {"value": [{"b": 2}], "attributes": {"a": 1}},
+        ),
+    ],
+)
+def test_no_attribute_is_lost(attribute: str, expected: object) -> None:
+    *_, data = events(read_xes(file(LOG.replace('value="Paid"/>', f'value="Paid"/>{attribute}')), COLUMNS))[1]
+    assert data == {"case:channel": "Internet", "x": expected}
+
+
 BAD = {
+    "an unknown encoding": (LOG.replace("UTF-8", "ANSI"), 1, "save it as UTF-8"),
     "entities": ('<!DOCTYPE log [<!ENTITY a "aaaaaaaa">]><log/>', 1, "declares a document type"),
     "another document": ("<html/>", 1, "is not XES: its first element is 'html'"),
     "no XML": ("order,activity\n", 1, "is not valid XML"),

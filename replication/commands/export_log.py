@@ -21,6 +21,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.source import Source
 from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID
+from calliope.stores.opening import path_of
 from replication.commands.journals import (
     archive_option,
     checked_arguments,
@@ -96,6 +97,7 @@ def export_log(
     """
     with checked_arguments():
         form = form or _form_of(output)
+        _check_output(output, chosen(named, journal), archive)
         columns = Columns(stream_column, type_column, time_column)
         if form == "jsonl":
             columns = replace(EXACT_JSON_LINES, stream=stream_column, type=type_column, time=time_column)
@@ -119,6 +121,17 @@ def _form_of(output: str | None) -> str:
     except ValueError:
         return "jsonl"
     return form if form in FORMS else "jsonl"
+
+
+def _check_output(output: str | None, *journals: str | None) -> None:
+    """Raise a `ValueError` if the output would replace a file of a journal that the command reads."""
+    if output is None:
+        return
+    paths = [path.resolve() for url in journals if url is not None and (path := path_of(url)) is not None]
+    target = Path(output).resolve()
+    for file in [Path(f"{path}{suffix}") for path in paths for suffix in ("", "-wal", "-shm", "-mark")]:
+        if file == target or (file.exists() and target.exists() and file.samefile(target)):
+            raise ValueError(f"{output!r} is a file of the journal; nothing was written; name another output file")
 
 
 async def _export(
@@ -161,13 +174,19 @@ def _selected(
 @contextmanager
 def _output(name: str | None) -> Iterator[BinaryIO]:
     """Open a file to write to. A named file appears under its name only when it is complete."""
-    if name is None:
+    if name is None or name == "-":
         yield sys.stdout.buffer
         return
-    part = Path(f"{name}.part")
+    path = Path(name)
+    if path.exists() and not path.is_file():  # a rename would replace the pipe or device, such as /dev/null
+        with path.open("wb") as file:
+            yield file
+        return
+    path = path.resolve()  # a rename would replace a link too
+    part = Path(f"{path}.part")
     try:
         with part.open("wb") as file:
             yield file
-        os.replace(part, name)
+        os.replace(part, path)
     finally:
         part.unlink(missing_ok=True)

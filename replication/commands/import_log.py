@@ -27,6 +27,8 @@ from calliope.event_log import (
     with_own_times,
 )
 from calliope.journal import Journal
+from calliope.stores.opening import is_on_server
+from calliope.stores.shown_url import without_password
 from replication.commands.journals import VARIABLE, checked_arguments
 from replication.commands.preview import preview
 from replication.complaints import printable
@@ -205,7 +207,8 @@ def _kept(summary: ImportSummary) -> str:
     return f"the {summary.rows:,} rows before it are in the journal; correct the file and import it again"
 
 
-def _described(summary: ImportSummary, journal: str) -> str:
+def _described(summary: ImportSummary, url: str) -> str:
+    journal = without_password(url) if is_on_server(url) else url
     if not summary.added:
         return f"{journal}: nothing new; all {summary.known:,} rows were there already"
     added = f"{summary.added:,} events in {summary.streams:,} streams"

@@ -1,10 +1,12 @@
 """`calliope import` and `calliope export` with files from spreadsheets and other systems."""
 
 import gzip
+import os
 from pathlib import Path
 
 import pytest
 
+from calliope import Journal
 from tests.integration.test_cli import Shell
 
 COLUMNS = ["--stream-column", "order", "--type-column", "activity", "--time-column", "time"]
@@ -104,3 +106,43 @@ def test_an_option_that_means_nothing_is_refused(shell: Shell, options: list[str
     told = shell.run("import", "log.csv", "--into", "j.db", *COLUMNS, *options)
     assert (told.returncode, told.stdout) == (2, "")
     assert reason in " ".join(told.stderr.split())
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["j.db", "--output", "j.db"],
+        ["sqlite:///j.db", "--output", "./j.db"],
+        ["j.db", "--output", "j.db-wal"],
+        ["other.db", "--archive", "j.db", "--output", "j.db"],
+    ],
+)
+def test_an_export_does_not_replace_the_journal(shell: Shell, arguments: list[str]) -> None:
+    for journal in ("j.db", "other.db"):
+        shell.run("import", "log.csv", "--into", journal, *COLUMNS, *OPTIONS)
+    told = shell.run("export", *arguments)
+    assert told.returncode == 2
+    assert "is a file of the journal" in " ".join(told.stderr.split())
+    assert len(shell.events()) == 2
+
+
+def test_an_export_writes_through_links_and_pipes(shell: Shell) -> None:
+    shell.run("import", "log.csv", "--into", "j.db", *COLUMNS, *OPTIONS)
+    expected = shell.succeed("export", "j.db")
+    assert shell.succeed("export", "j.db", "--output", "-") == expected
+
+    (shell.folder / "link").symlink_to("target")
+    shell.succeed("export", "j.db", "--output", "link")
+    assert (shell.folder / "target").read_bytes() == expected.encode()
+
+    os.mkfifo(shell.folder / "pipe")
+    with open(os.open(shell.folder / "pipe", os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as pipe:
+        shell.succeed("export", "j.db", "--output", "pipe")  # the two events fit into the buffer of a pipe
+        assert pipe.read() == expected.encode()
+
+
+def test_an_import_does_not_show_the_password_of_its_journal(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    in_memory = Journal.open("memory://")
+    monkeypatch.setattr(Journal, "open", lambda url: in_memory)
+    told = shell.run("import", "log.csv", "--into", "postgresql://ada:secret@/shop", *COLUMNS, *OPTIONS)
+    assert told.stdout == "postgresql://ada@/shop: 2 events in 1 streams\n"

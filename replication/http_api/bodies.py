@@ -89,8 +89,10 @@ async def body_of(request: web.Request, form: type[T]) -> T:
     """Return the decoded body of a request.
 
     Raises:
-        RefusedRequestError: the body is not JSON, has other fields, or does not arrive.
+        RefusedRequestError: the body is too large, is not JSON, has other fields, or does not arrive.
     """
+    if (request.content_length or 0) > BODY_BYTES_MAX:  # aiohttp would notice only when so much has arrived
+        raise RefusedRequestError(413, f"a body must have at most {BODY_BYTES_MAX} bytes")
     try:
         with anyio.fail_after(BODY_SECONDS_MAX):
             content = await request.read()

@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 from aiohttp import web
+from aiohttp.http_exceptions import LineTooLong
 
 from replication.http_api.answers import RefusedRequestError, refusal
 
@@ -23,14 +24,25 @@ class JsonProtocol(web.RequestHandler):
         """Answer with one sentence, and close the connection."""
         super().handle_error(request, status, exc, message)  # logs the error, and raises if an answer has already begun
         lines = (message or "").strip().splitlines() if status < 500 else []
+        if isinstance(exc, LineTooLong):  # aiohttp's message shows a Python bytearray
+            lines = [f"its URL and each of its headers must have at most {self.max_line_size} bytes"]
         reason = (
-            f"this is not a valid HTTP request: {lines[0]:.200}"
+            f"this is not a valid HTTP request: {lines[0].removesuffix(':'):.200}"
             if lines
             else "the request failed; see the log of the node"
         )
         response = refusal(RefusedRequestError(status, reason))
         response.force_close()
         return response
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        """Send an answer. aiohttp refuses an unknown Expect header in plain text, before any middleware runs."""
+        if resp.status == 417:
+            expected = request.headers.get("Expect", "")
+            resp = refusal(RefusedRequestError(417, f"the Expect header must be '100-continue', not {expected!r:.100}"))
+        return await super().finish_response(request, resp, start_time)
 
 
 def protocol_of(server: web.Server, **options: Any) -> JsonProtocol:

@@ -1,8 +1,9 @@
 """Access control and error responses of a node's HTTP API."""
 
+import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 
 import anyio
 import pytest
@@ -10,7 +11,7 @@ from aiohttp import ClientError
 
 from calliope import CorruptJournalError, StorageFullError, UntypedEvent
 from replication import ListenError
-from replication.http_api import access, server
+from replication.http_api import access, protocol, server
 from replication.http_api.server import checked_place, serving
 from tests.unit.replication.http_nodes import MemoryNetwork, api, node_of
 
@@ -149,6 +150,38 @@ async def test_invalid_requests_are_rejected_and_logged_in_few_lines_without_a_t
         assert 0 < len(caplog.records) < 2 * len(NO_REQUESTS)
         assert all("sent invalid HTTP" in message for message in caplog.messages)
         assert not any(record.exc_info for record in caplog.records)
+
+
+@pytest.mark.parametrize(
+    ("header", "expected", "reason"),
+    [
+        (b"Expect: a-reply", 417, "the Expect header must be '100-continue', not 'a-reply'"),
+        (b"Cookie: " + b"a" * 9_000, 400, "its URL and each of its headers must have at most 8190 bytes"),
+        (b"Content-Length: 524288000", 413, "a body must have at most 2097152 bytes"),  # the body is never sent
+    ],
+    ids=["an expectation", "a long header", "a huge body"],
+)
+async def test_a_request_is_refused_by_its_headers_in_a_sentence(header, expected, reason):
+    async with served() as (host, port):
+        reader, writer = await asyncio.open_connection(host, port)
+        with closing(writer), anyio.fail_after(PATIENCE_SECONDS):
+            writer.write(b"POST /keys/k HTTP/1.1\r\nHost: localhost\r\n%b\r\n\r\n" % header)
+            head = await reader.readuntil(b"\r\n\r\n")
+            assert (int(head.split()[1]), b"application/json" in head) == (expected, True)
+            assert json.loads(await reader.readuntil(b"}"))["error"].endswith(reason)
+
+
+async def test_idle_connections_stay_open_longer_than_those_of_proxies(monkeypatch):
+    protocols = []
+
+    def protocol_of(*arguments, **options):
+        protocols.append(protocol.protocol_of(*arguments, **options))
+        return protocols[-1]
+
+    monkeypatch.setattr(server, "protocol_of", protocol_of)
+    async with served() as (host, port), await anyio.connect_tcp(host, port) as connection:
+        assert b"200 OK" in await asked(connection)
+    assert protocols[0].keepalive_timeout > 120  # Caddy; nginx closes its connections after 60 s
 
 
 async def test_a_request_over_too_many_connections_is_refused_at_once(monkeypatch):

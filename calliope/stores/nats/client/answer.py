@@ -39,6 +39,11 @@ class Answer:
         self.moved_at = time.monotonic()
 
     @property
+    def is_single(self) -> bool:
+        """Whether the answer is one message."""
+        return self._ends is None
+
+    @property
     def silent_seconds(self) -> float:
         """How long nothing has arrived."""
         return time.monotonic() - self.moved_at

@@ -48,7 +48,8 @@ PAYLOAD_BYTES_MIN = 1024 * 1024
 """The smallest `max_payload` of a server that can store a journal. This is the default."""
 
 ANSWERS_TOGETHER_MAX = 12
-"""The maximum number of concurrent requests with many answers. A server drops a client when 64 MiB wait for it."""
+"""The maximum number of concurrent reads that have many answers or are repeated. A server drops a client when 64 MiB
+wait for it."""
 
 CONNECT_SECONDS = 5.0
 """How long one attempt to connect may take."""
@@ -76,6 +77,9 @@ __getattr__ = names_moved("calliope.stores.nats.client.connection", "calliope.st
 
 _OF_LEADER = "$JS.API.STREAM.MSG.GET."
 """The subjects of requests for one message start like this. Only a stream's leader answers them, at a low cost."""
+
+_READS = ("$JS.API.DIRECT.GET.", _OF_LEADER)
+"""The subjects of requests for stored messages start like this. Each answer may have a MiB."""
 
 _ARRIVED = "+"
 """The token under which a server confirms that a part of a request has arrived starts like this."""
@@ -107,6 +111,7 @@ class NatsConnection:
         self._client: Client | None = None
         self._connecting = asyncio.Lock()
         self._reading = asyncio.Semaphore(ANSWERS_TOGETHER_MAX)
+        self._turns_answered = 0
         self._inbox = f"_INBOX.{token_hex(11)}"
         self._own = token_hex(8).encode()
         self._tokens = count(1)
@@ -245,23 +250,40 @@ class NatsConnection:
 
     async def _asked(self, messages: tuple[Published, ...], answer: "Answer", pauses: Pauses | None) -> list[Msg]:
         pauses = pauses or Pauses(self.address.timeout_seconds)
-        was_sent = nobody_listens = False
+        was_sent = nobody_listens = takes_turns = False
         while True:
             try:
                 client = await self._connected(pauses)
                 was_sent = True
-                return await self._attempt(client, messages, answer, pauses)
+                return await (self._attempt_in_turn if takes_turns else self._attempt)(client, messages, answer, pauses)
             except nats.errors.MaxPayloadError:
                 raise
             except (nats.errors.Error, StorageError, OSError) as error:  # this includes TimeoutError
                 reason = str(error) or "no answer"
                 nobody_listens = nobody_listens or isinstance(error, nats.errors.NoRespondersError)
+                takes_turns = answer.is_single and messages[-1][0].startswith(_READS)
                 if isinstance(error, SilentServerError):
                     await self._leave(client)
                 if pauses.over or self._closed:
                     last = f"; the last error was {self._last_error}" if self._last_error else ""
                     raise NoAnswerError(reason + last, was_sent=was_sent, nobody_listens=nobody_listens) from error
             await pauses.pause()
+
+    async def _attempt_in_turn(
+        self, client: Client, messages: Sequence[Published], answer: Answer, pauses: Pauses
+    ) -> list[Msg]:
+        """Repeat a read of one message, within the limit of `ANSWERS_TOGETHER_MAX`.
+
+        First attempts have no limit, because writers need such reads and most messages are small. But if many large
+        answers made the server drop the connection, repeating all reads at once would make it drop the next one too.
+        """
+        before = self._turns_answered
+        async with self._reading:
+            if self._turns_answered > before:
+                pauses.extend()  # the wait behind reads that were answered is progress
+            found = await self._attempt(client, messages, answer, pauses)
+            self._turns_answered += 1
+            return found
 
     async def _attempt(
         self, client: Client, messages: Sequence[Published], answer: Answer, pauses: Pauses

@@ -86,7 +86,7 @@ async def test_an_event_that_the_server_cannot_read_ends_what_is_read_and_writte
             await copy_journal(journal, copy)
         stream = journal.event_stream(hit, UntypedEvent)
         if damaged >= 8:  # it is the stream's last event, so the next number is unknown
-            with pytest.raises(CorruptRecordError, match="cannot read"):
+            with pytest.raises(CorruptRecordError, match=r"a record exists .* cannot read"):
                 await stream.version()
             for expected in (0, 4, 5, None):
                 with pytest.raises(CorruptRecordError, match="cannot read"):

@@ -112,5 +112,6 @@ class NatsEvents(NatsLog):
         return None
 
     def _damage(self, sequence: int | None) -> CorruptJournalError:
-        position = None if sequence is None else position_of(sequence)
-        return CorruptRecordError(position, "exists on the NATS server, which cannot read it")
+        if sequence is None:
+            return CorruptRecordError(None, "a record exists on the NATS server, which cannot read it")
+        return CorruptRecordError(position_of(sequence), "exists on the NATS server, which cannot read it")

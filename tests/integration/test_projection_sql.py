@@ -280,7 +280,7 @@ async def test_a_rebuild_creates_indexes_triggers_views_and_generated_columns(jo
 async def test_a_rebuild_creates_full_text_and_spatial_indexes(journal, tmp_path):
     """SQLite lists the tables in which virtual tables store their rows like any other table."""
     definitions = (
-        "CREATE TABLE IF NOT EXISTS note (text TEXT)",
+        "CREATE TABLE IF NOT EXISTS note (text TEXT DEFAULT ' :night')",  # the colon does not start a parameter
         "CREATE VIRTUAL TABLE IF NOT EXISTS found USING fts5 (text, content = 'note')",
         "CREATE VIRTUAL TABLE IF NOT EXISTS own USING fts5 (text)",
         "CREATE VIRTUAL TABLE IF NOT EXISTS place USING rtree (id, low, high)",

@@ -1,12 +1,27 @@
-"""Keep personal data out of logs and of recorded errors: a handler's error may quote the event that it failed at."""
+"""Keep personal data out of logs and of recorded errors, because `forget` reaches neither.
 
+The error of a program's function may quote its event or command. It may also quote a state, a view, or anything that
+the function has loaded, so an event without marks does not make its error harmless.
+"""
+
+from collections.abc import Callable
 from typing import Any
 
+from calliope.errors import JournalError, UnreadableEventError
 from calliope.personal.payloads import has_marks
+
+Hide = Callable[[Exception], Exception]
+"""Returns what may be logged and recorded of an error."""
 
 
 class HiddenError(Exception):
-    """Stands for an error whose text may contain personal data; it has its traceback."""
+    """Replaces an error whose text may contain personal data; it has its traceback.
+
+    Attributes:
+        error: the replaced error, for a debugger. Tracebacks do not show it.
+    """
+
+    error: Exception | None = None
 
 
 def without_text(error: Exception, handled: Any) -> Exception:
@@ -18,5 +33,25 @@ def without_text(error: Exception, handled: Any) -> Exception:
     """
     if not has_marks(type(handled)):
         return error
-    text = f"{type(error).__name__}; its text is left out, because a {type(handled).__name__} has personal data"
-    return HiddenError(text).with_traceback(error.__traceback__)
+    return _hidden(error, f"a {type(handled).__name__} has personal data")
+
+
+def hiding(has_personal_data: Callable[[], bool]) -> Hide:
+    """Return a function that hides the text of errors, if the functions that raise them can reach personal data."""
+
+    def hide(error: Exception) -> Exception:
+        is_harmless = isinstance(error, HiddenError | JournalError | UnreadableEventError)  # these show no values
+        return error if is_harmless or not has_personal_data() else _hidden(error, "it may contain personal data")
+
+    return hide
+
+
+def unhidden(error: Exception) -> Exception:
+    """Return the error itself: the `Hide` for work without personal data."""
+    return error
+
+
+def _hidden(error: Exception, reason: str) -> HiddenError:
+    hidden = HiddenError(f"{type(error).__name__}; its text is left out, because {reason}")
+    hidden.error = error
+    return hidden.with_traceback(error.__traceback__)

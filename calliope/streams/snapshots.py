@@ -20,7 +20,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import EVOLVE_VERSION_MAX, POSITION_MAX, STREAM_ID_BYTES_MAX, checked_number, checked_text
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import Hidden, without_values
-from calliope.personal.snapshots import protected_snapshot, readable_snapshot
+from calliope.personal.snapshots import is_encrypted, protected_snapshot, readable_snapshot
 from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.streams.saved_state import STATE_TYPES_REMEMBERED_MAX as STATE_TYPES_REMEMBERED_MAX  # public import path
 from calliope.streams.saved_state import OutdatedStateError, decoded_state, encoded_state
@@ -188,17 +188,20 @@ def decoded_snapshot(
     stored: StoredSnapshot, state_type: TypeForm[S], evolve_version: int = 1, keyring: Keyring | None = None
 ) -> Snapshot[S] | None:
     """Return the snapshot with its state; None if it is outdated or, after a warning, if it cannot be read."""
+    is_decrypted = False
     try:
         if stored.payload is None:
             raise ValueError("it does not match its checksum")
         payload = readable_snapshot(stored.payload, keyring)
         if payload is None:
             return None
+        is_decrypted = is_encrypted(stored.payload)
         state: S = decoded_state(payload, state_type, stored.type, evolve_version)
     except OutdatedStateError:
         return None
     except Exception as error:
-        message = f"snapshot {stored.snapshot_id!r} at {stored.sequence_number} cannot be read: {error}"
+        reason = f"it has personal data, and does not fit its type: {type(error).__name__}" if is_decrypted else error
+        message = f"snapshot {stored.snapshot_id!r} at {stored.sequence_number} cannot be read: {reason}"
         warnings.warn(message, UnreadableSnapshotWarning, stacklevel=3)
         return None
     return Snapshot(stored.snapshot_id, stored.sequence_number, stored.type.name, _time_of(stored), state)

@@ -40,6 +40,7 @@ from calliope.flow.arguments import check_callable, check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import TYPE_NAME_BYTES_MAX, checked_text
+from calliope.personal.hiding import hiding
 from calliope.runtime.instants import datetime_of
 from calliope.runtime.owning import single_error
 from calliope.streams.event_stream import MicrosecondClock, system_clock
@@ -105,6 +106,7 @@ class Scheduler:
         self._clock = clock
         self._stop_seconds = stop_seconds
         self._outages = JournalOutages(f"scheduler {name!r}", clock, chance, wall_clock)
+        self._outages.hide = hiding(lambda: journal.keyring is not None)
         self._work = JobWork(
             self._streams,
             dict(tasks or {}),

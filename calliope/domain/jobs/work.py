@@ -137,6 +137,7 @@ class JobWork:
                 if is_journal_away(error):  # the function is not to blame, so this is not an attempt
                     await self._outages.wait(error)
                     continue
+                error = self._outages.hide(error)
                 _logger.warning("job %r failed, attempt %d of %d", job.job_id, attempt, self._attempts, exc_info=error)
                 if attempt == self._attempts:
                     return JobFailed(job.job_id, planned, f"{type(error).__name__}: {error}", attempt)

@@ -204,5 +204,6 @@ class ProcessDeliveries:
         except Exception as error:
             if ends_run(error):
                 raise
-            _logger.exception("%s cannot load process %r", self._log.title, process_id)
+            shown = self._parts.outages.hide(error)
+            _logger.error("%s cannot load process %r", self._log.title, process_id, exc_info=shown)
             return None

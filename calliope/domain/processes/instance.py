@@ -15,6 +15,7 @@ from calliope.domain.processes.snapshot import ProcessSnapshot, StateForm
 from calliope.domain.reacting.carried import Carrier
 from calliope.domain.unshared import unshared
 from calliope.events.recorded_event import RecordedEvent
+from calliope.personal.hiding import Hide, unhidden
 from calliope.streams.event_stream import EventStream
 from calliope.streams.saved_state import OutdatedStateError
 from calliope.streams.snapshots import SnapshotStore, UnreadableSnapshotWarning
@@ -39,6 +40,7 @@ class ProcessInstance(Generic[State, Event]):
         events: decodes received events.
         form: decodes the state in snapshots.
         snapshots: stores the snapshots.
+        hide: returns what warnings may show of an error.
 
     Attributes:
         state: the state of the process.
@@ -58,6 +60,7 @@ class ProcessInstance(Generic[State, Event]):
         "_evolve_version",
         "_form",
         "_former_stream",
+        "_hide",
         "_loading",
         "_snapshots",
         "completed",
@@ -80,6 +83,7 @@ class ProcessInstance(Generic[State, Event]):
         events: Carrier[Event],
         form: StateForm[State],
         snapshots: SnapshotStore,
+        hide: Hide = unhidden,
     ) -> None:
         self.stream = stream
         self._former_stream = former_stream
@@ -97,6 +101,7 @@ class ProcessInstance(Generic[State, Event]):
         self._evolve = process.evolve
         self._evolve_version = process.evolve_version
         self._events = events
+        self._hide = hide
         self._loading: anyio.Lock | None = None
 
     @property
@@ -151,7 +156,7 @@ class ProcessInstance(Generic[State, Event]):
                 evolve_version=self._evolve_version,
             )
         except Exception as error:
-            message = f"the snapshot of {stream_id!r} at {self.snapshot_number} could not be saved: {error}"
+            message = f"the snapshot of {stream_id!r} at {self.snapshot_number} could not be saved: {self._hide(error)}"
             warnings.warn(message, UnsavedSnapshotWarning, stacklevel=2)
 
     def _snapshot(self) -> ProcessSnapshot:
@@ -182,7 +187,8 @@ class ProcessInstance(Generic[State, Event]):
             except OutdatedStateError:
                 return False
             except Exception as error:
-                message = f"snapshot {self.stream.stream_id!r} at {snapshot.sequence_number} cannot be read: {error}"
+                reason = self._hide(error)
+                message = f"snapshot {self.stream.stream_id!r} at {snapshot.sequence_number} cannot be read: {reason}"
                 warnings.warn(message, UnreadableSnapshotWarning, stacklevel=2)
                 return False
             undelivered: Any = [await self._record(number) for number in known.undelivered]

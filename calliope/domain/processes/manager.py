@@ -72,6 +72,7 @@ from calliope.flow.arguments import check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
+from calliope.personal.hiding import hiding
 from calliope.runtime.owning import single_error
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
@@ -179,7 +180,8 @@ class ProcessManager(Generic[State, Event]):
         check_seconds("takeover_seconds", takeover_seconds)
         check_seconds("stop_seconds", stop_seconds)
         self._stop_seconds = stop_seconds
-        outages = Outages(f"process {name!r}", clock.sleep, chance, is_outage)
+        hide = hiding(lambda: journal.keyring is not None)
+        outages = Outages(f"process {name!r}", clock.sleep, chance, is_outage, hide=hide)
         self._parts = ProcessParts(
             journal=journal,
             name=name,

@@ -104,6 +104,7 @@ class ProcessParts(Generic[State, Event]):
             events=self.events,
             form=self.form,
             snapshots=self.journal.snapshots,
+            hide=self.outages.hide,
         )
 
     async def _former_stream(self, stream_id: str) -> EventStream[ProcessEvent] | None:

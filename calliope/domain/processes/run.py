@@ -46,6 +46,7 @@ class ProcessRun(Generic[State, Event]):
         self._stop = stop
         self._tasks = tasks
         self._log = parts.log()
+        self._hide = parts.outages.hide
         self._receiving = anyio.Lock()
         self._open: dict[str, None] = {}
         keyring = parts.journal.keyring
@@ -110,7 +111,7 @@ class ProcessRun(Generic[State, Event]):
                 record = self._parts.typed(found)
                 process_id = self._parts.process_of(record)
             except Exception as error:
-                await self._log.park(parked_at(record, error))
+                await self._log.park(parked_at(record, error, hide=self._hide))
                 continue
             if process_id is not None:
                 causes.setdefault(process_id, []).append(record)
@@ -155,7 +156,7 @@ class ProcessRun(Generic[State, Event]):
     async def _park(self, cause: RecordedEvent[Any], error: Exception) -> None:
         if ends_run(error):
             raise error
-        await self._log.park(parked_at(cause, error))
+        await self._log.park(parked_at(cause, error, hide=self._hide))
 
     async def _loaded(
         self, causes: Mapping[str, Sequence[RecordedEvent[Any]]]
@@ -170,10 +171,10 @@ class ProcessRun(Generic[State, Event]):
                 continue
             if ends_run(outcome):
                 raise outcome
-            _logger.error("%s cannot load process %r", self._log.title, process_id, exc_info=outcome)
+            _logger.error("%s cannot load process %r", self._log.title, process_id, exc_info=self._hide(outcome))
             self._open[process_id] = None  # the next run tries again
             for cause in causes[process_id]:
-                await self._log.park(parked_at(cause, outcome))
+                await self._log.park(parked_at(cause, outcome, hide=self._hide))
         return loaded
 
     def _attend(self, process_id: str, instance: ProcessInstance[State, Event]) -> None:
@@ -204,7 +205,7 @@ class ProcessRun(Generic[State, Event]):
             except Exception as error:
                 if ends_run(error):
                     raise
-                await self._log.park(parked_at(cause, error))
+                await self._log.park(parked_at(cause, error, hide=self._hide))
                 return
             await self._log.recover(parked.position)
 

@@ -157,7 +157,7 @@ class Batches(Generic[View]):
         while pending and not self._patience.stop.requested:
             if blame is not None and blame.record is pending[0]:
                 if blame.failures >= self._patience.attempts:
-                    return parked_at(blame.event, blame.error, blame.failures)
+                    return parked_at(blame.event, blame.error, blame.failures, self._patience.outages.hide)
                 if not await self._patience.pause(blame.failures):
                     return None
             lot = pending[:size_max] if blame is None else _up_to(blame.record, pending)

@@ -64,6 +64,7 @@ from calliope.flow.arguments import check_count
 from calliope.flow.clock import LOOP_CLOCK, check_clock
 from calliope.journal import Journal
 from calliope.limits import checked_number, checked_text
+from calliope.personal.hiding import hiding
 
 E = TypeVar("E")
 View = TypeVar("View")
@@ -141,7 +142,8 @@ class Projection(Generic[View]):
         repositories = (accepted_by,) if isinstance(accepted_by, Repository) else tuple(accepted_by)
         if repositories and tags:
             raise ValueError("accepted_by needs all events of an aggregate, so it cannot be combined with tags")
-        outages = Outages(f"projection {name!r}", clock.sleep, random, is_outage)
+        hide = hiding(lambda: self._parts.selection.has_personal_data)  # handlers are added later
+        outages = Outages(f"projection {name!r}", clock.sleep, random, is_outage, hide=hide)
         self._parts = ProjectionParts(
             name=name,
             journal=journal,

@@ -71,7 +71,7 @@ class Rebuild(Generic[View]):
             except Exception as error:  # a request from outside must not end the program
                 if parts.outages.is_outage(error):
                     raise
-                reason = error
+                reason = parts.outages.hide(error)
             if reason is not None:
                 _logger.error("%s: the requested rebuild failed; the old view stays", parts.log.title, exc_info=reason)
             if not self._stop.requested:

@@ -183,7 +183,8 @@ class ProjectionRun(Generic[View]):
         """Rebuild the view whenever a process asks for it."""
         parts = self._parts
         requests = RebuildRequests(parts.journal, parts.name)
-        outages = Outages(f"the wait for rebuilds of {parts.log.title}", is_outage=parts.outages.is_outage)
+        name = f"the wait for rebuilds of {parts.log.title}"
+        outages = Outages(name, is_outage=parts.outages.is_outage, hide=parts.outages.hide)
         try:
             await outages.through(requests.load)
             done = requests.answered

@@ -112,7 +112,7 @@ class Delivery:
                     await stop.unless_requested(partial(self._outages.wait, error))
                     continue
                 failures, carried_out = failures + 1, self._carried_out
-                error = without_text(error, command)
+                error = self._outages.hide(without_text(error, command))
                 if failures == self.attempts:
                     return Outcome(error=in_words(error), cause=error)
                 _logger.info("command %s to %r failed and will be tried again: %r", command_id, to, error)

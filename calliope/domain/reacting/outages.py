@@ -16,6 +16,7 @@ from typing import TypeVar
 from calliope.errors import JournalBusyError, KeyPendingError, StorageError, StorageFullError
 from calliope.flow import Backoff
 from calliope.flow.clock import LOOP_CLOCK
+from calliope.personal.hiding import Hide, unhidden
 
 T = TypeVar("T")
 
@@ -100,9 +101,11 @@ class Outages:
         chance: returns numbers from 0 to 1, which spread the pauses.
         is_outage: tells whether an error is an outage.
         backoff: the pauses.
+        hide: returns what may be logged and recorded of an error of this part, whether it is an outage or not.
 
     Attributes:
         is_outage: see above.
+        hide: see above.
     """
 
     def __init__(
@@ -112,7 +115,9 @@ class Outages:
         chance: Callable[[], float] = any_chance,
         is_outage: Callable[[BaseException], bool] = is_outage,
         backoff: Backoff = OUTAGE_BACKOFF,
+        hide: Hide = unhidden,
     ) -> None:
+        self.hide = hide
         self._name = name
         self._sleep = sleep
         self._chance = chance
@@ -147,7 +152,7 @@ class Outages:
             raise error
         self._failures += 1
         if self._failures == 1:
-            _logger.warning("%s waits because of an outage: %s: %s", self._name, type(error).__name__, error)
+            _logger.warning("%s waits because of an outage: %s: %s", self._name, type(error).__name__, self.hide(error))
         await self._sleep(self._backoff.pause_seconds(self._failures, self._chance()))
 
     def over(self) -> None:

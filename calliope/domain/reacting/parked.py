@@ -6,7 +6,7 @@ from typing import Any
 
 from calliope.errors import CorruptRecordError, JournalError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent
-from calliope.personal.hiding import without_text
+from calliope.personal.hiding import Hide, unhidden, without_text
 
 TRACEBACK_CALLS_MAX = 8
 TRACEBACK_CHARACTERS_MAX = 4_000
@@ -50,9 +50,9 @@ def traceback_of(error: BaseException | None) -> str:
     return "".join(lines)[-TRACEBACK_CHARACTERS_MAX:]
 
 
-def parked_at(record: RecordedEvent[Any], error: Exception, attempts: int = 1) -> Parked:
+def parked_at(record: RecordedEvent[Any], error: Exception, attempts: int = 1, hide: Hide = unhidden) -> Parked:
     """Return the description of a record that could not be handled."""
-    error = without_text(error, record.data)
+    error = hide(without_text(error, record.data))
     return Parked(record.position, record.type, record.stream_id, in_words(error), attempts, cause=error)
 
 

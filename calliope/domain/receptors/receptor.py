@@ -46,6 +46,7 @@ from calliope.flow.arguments import check_callable, check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import checked_text
+from calliope.personal.hiding import hiding
 from calliope.runtime.owning import single_error
 
 Event = TypeVar("Event")
@@ -121,7 +122,8 @@ class Receptor(Generic[Event]):
         self._carrier: Carrier[Any] = Carrier(commands, journal.keyring)
         self._after = checked_after(after)
         self._stop_seconds = stop_seconds
-        self._outages = Outages(f"receptor {name!r}", clock.sleep, chance, is_outage)
+        hide = hiding(lambda: journal.keyring is not None)
+        self._outages = Outages(f"receptor {name!r}", clock.sleep, chance, is_outage, hide=hide)
         self._delivery = Delivery(
             deliver,
             rejections=rejections,

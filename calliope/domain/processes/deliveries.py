@@ -12,6 +12,7 @@ Invariant: the next command of a process is delivered only after the answer to t
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import anyio
@@ -148,11 +149,14 @@ class ProcessDeliveries:
 
     async def _outcome_of(self, record: RecordedEvent[CommandDecided]) -> Outcome:
         decided = record.data
+        decoded = partial(self._parts.commands.value_of, decided.command, record)
         try:
-            command = self._parts.commands.value_of(decided.command, record)
+            command = decoded()
         except UnreadableEventError as error:  # the class of the command was changed or removed
             return Outcome(error=in_words(error), cause=error)
-        return await self._parts.delivery.outcome_of(decided.to, command, decided.command_id, self._stop)
+        return await self._parts.delivery.outcome_of(
+            decided.to, command, decided.command_id, self._stop, decrypted=decoded
+        )
 
     async def _record(self, decided: CommandDecided, outcome: Outcome, instance: ProcessInstance[Any, Any]) -> None:
         command_id, kind = decided.command_id, "answer"

@@ -126,6 +126,17 @@ class ProcessInstance(Generic[State, Event]):
         """Apply the records that were added to the stream."""
         self._fold(await self.stream.records(after=self.sequence_number).run_collect())
 
+    async def take_state_of(self, unloaded: "ProcessInstance[State, Event]") -> None:
+        """Compute the state again with a new object for the same process, while others may apply records here."""
+        await unloaded.load()
+        while unloaded.sequence_number != self.sequence_number:
+            behind = min(self, unloaded, key=lambda instance: instance.sequence_number)
+            number = behind.sequence_number
+            await behind.refresh()
+            if behind.sequence_number == number:  # the stream was deleted
+                break
+        self.state = unloaded.state
+
     async def absorb(self, records: Sequence[RecordedEvent[ProcessEvent]]) -> None:
         """Apply records that a persist returned, and records before them that another program wrote."""
         if not self.absorb_next(records):

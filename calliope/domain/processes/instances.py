@@ -29,25 +29,32 @@ class ProcessInstances(Generic[State, Event]):
         self._generation = generation
         self._made_in = generation()
         self._cached: OrderedDict[str, ProcessInstance[State, Event]] = OrderedDict()
+        self._outdated: set[str] = set()
 
     def known(self, process_ids: Iterable[str]) -> dict[str, ProcessInstance[State, Event]]:
-        """Return those of these processes that are in memory, by id."""
+        """Return those of these processes that are in memory and up to date, by id."""
+        self._note_generation()
         found: dict[str, ProcessInstance[State, Event]] = {}
         for process_id in process_ids:
             instance = self._cached.get(process_id)
-            if instance is not None and instance.sequence_number:
+            if instance is not None and instance.sequence_number and process_id not in self._outdated:
                 self._cached.move_to_end(process_id)
                 found[process_id] = instance
         return found
 
     async def get(self, process_id: str) -> ProcessInstance[State, Event]:
         """Return a process with everything that this program knows of its stream."""
+        generation = self._note_generation()
         instance = self._cached.get(process_id)
         if instance is None:
             instance = self._cached[process_id] = self._make(process_id)
         self._cached.move_to_end(process_id)
         if instance.sequence_number == 0:  # it is new, or another task is still loading it
             await instance.load()
+        if process_id in self._outdated:  # a delivery may be using this object, so it cannot be replaced
+            await instance.take_state_of(self._make(process_id))
+            if generation == self._made_in:
+                self._outdated.discard(process_id)
         return instance
 
     async def current(self, process_id: str) -> ProcessInstance[State, Event]:
@@ -58,8 +65,14 @@ class ProcessInstances(Generic[State, Event]):
 
     def trim(self, used: Container[str]) -> None:
         """Remove outdated processes, and those that were not used for the longest time, except for those in use."""
-        excess, generation = max(len(self._cached) - PROCESSES_CACHED_MAX, 0), self._generation()
-        if generation != self._made_in:
-            excess, self._made_in = len(self._cached), generation
-        for process_id in [key for key in islice(self._cached, excess) if key not in used]:
+        self._note_generation()
+        excess = max(len(self._cached) - PROCESSES_CACHED_MAX, 0)
+        for process_id in [key for key in {*self._outdated, *islice(self._cached, excess)} if key not in used]:
             del self._cached[process_id]
+            self._outdated.discard(process_id)
+
+    def _note_generation(self) -> int:
+        generation = self._generation()
+        if generation != self._made_in:
+            self._outdated, self._made_in = set(self._cached), generation
+        return generation

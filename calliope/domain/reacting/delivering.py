@@ -19,6 +19,7 @@ from calliope.flow import Backoff, Clock
 from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.clock import LOOP_CLOCK, check_clock
 from calliope.personal.hiding import without_text
+from calliope.personal.payloads import has_marks
 
 _logger = logging.getLogger(__name__)
 
@@ -95,8 +96,19 @@ class Delivery:
         self._outages = outages or Outages("a delivery", clock.sleep, chance)
         self._carried_out = 0
 
-    async def outcome_of(self, to: str, command: object, command_id: str, stop: Stop | None = None) -> Outcome:
+    async def outcome_of(
+        self,
+        to: str,
+        command: object,
+        command_id: str,
+        stop: Stop | None = None,
+        *,
+        decrypted: Callable[[], object] | None = None,
+    ) -> Outcome:
         """Deliver a command until it is answered or given up, or until a stop is requested between two attempts.
+
+        Each attempt gets a command with personal data from `decrypted`, because the person may have been forgotten
+        while the command waited. The aggregate would store the old values with a new key.
 
         After cancellation it may or may not have been delivered; delivering it again with the same id is safe.
         """
@@ -104,6 +116,8 @@ class Delivery:
         failures, carried_out = 0, self._carried_out
         while not stop.requested:
             try:
+                if decrypted is not None and has_marks(type(command)):
+                    command = decrypted()
                 await finish(self._deliver(to, command, command_id=command_id))
             except self._rejections as rejection:
                 return Outcome(reasons=reasons_of(rejection))

@@ -1,6 +1,7 @@
 """`ReceptorCommands`: creates the commands for events, delivers them, and records rejections and failures."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from calliope.context import caused_by
@@ -106,8 +107,11 @@ class ReceptorCommands(Generic[Event]):
 
         After cancellation it may or may not have been delivered. Delivering it again is safe if its id is recognised.
         """
+        decoded = partial(self._carrier.value_of, command.carried, command.cause)
         with caused_by(command.cause):
-            outcome = await self._delivery.outcome_of(command.to, command.command, command.command_id, stop)
+            outcome = await self._delivery.outcome_of(
+                command.to, command.command, command.command_id, stop, decrypted=decoded
+            )
             if outcome.reasons is not None:
                 await self._outages.through(lambda: self._record_rejected(command, outcome.reasons or ()))
             elif outcome.error is not None:

@@ -32,18 +32,24 @@ class ProcessInstances(Generic[State, Event]):
         self._outdated: set[str] = set()
 
     def known(self, process_ids: Iterable[str]) -> dict[str, ProcessInstance[State, Event]]:
-        """Return those of these processes that are in memory and up to date, by id."""
+        """Return those of these processes that are in memory and need no check by `get`, by id."""
         self._note_generation()
         found: dict[str, ProcessInstance[State, Event]] = {}
         for process_id in process_ids:
             instance = self._cached.get(process_id)
-            if instance is not None and instance.sequence_number and process_id not in self._outdated:
+            if (
+                instance is not None
+                and instance.sequence_number
+                and not instance.completed
+                and process_id not in self._outdated
+            ):
                 self._cached.move_to_end(process_id)
                 found[process_id] = instance
         return found
 
     async def get(self, process_id: str) -> ProcessInstance[State, Event]:
         """Return a process with everything that this program knows of its stream."""
+        await self._drop_if_deleted(process_id)
         generation = self._note_generation()
         instance = self._cached.get(process_id)
         if instance is None:
@@ -70,6 +76,15 @@ class ProcessInstances(Generic[State, Event]):
         for process_id in [key for key in {*self._outdated, *islice(self._cached, excess)} if key not in used]:
             del self._cached[process_id]
             self._outdated.discard(process_id)
+
+    async def _drop_if_deleted(self, process_id: str) -> None:
+        """Remove a finished process whose stream `Retention` has deleted: its next event starts a new process."""
+        instance = self._cached.get(process_id)
+        if instance is not None and instance.completed and not instance.is_open:
+            is_deleted = instance.sequence_number > await instance.stream.version()
+            if is_deleted and self._cached.get(process_id) is instance:
+                del self._cached[process_id]
+                self._outdated.discard(process_id)
 
     def _note_generation(self) -> int:
         generation = self._generation()

@@ -20,6 +20,7 @@ from calliope.domain import (
     Send,
     Timers,
 )
+from calliope.domain.reacting import following
 from calliope.domain.reacting.following import Checkpoint
 from tests.unit.domain.scheduling import MINUTE, START, World
 from tests.unit.domain.test_receptor import CHECKPOINT, Bill, Office, Ordered, bill
@@ -123,6 +124,23 @@ async def test_a_process_is_deleted_when_it_is_finished_and_cannot_start_again(s
         await until(lambda: Bill(2) in office.taken)
     assert [(await manager(bare, office).status(each)).state for each in ("parked", "open", "done")] == [1, 2, 0]
     assert list(await manager(bare, office).parked()) == ["parked"]
+
+
+async def test_a_late_event_starts_a_deleted_process_again_in_a_running_manager(site, bare, monkeypatch):
+    monkeypatch.setattr(following, "CHECKPOINT_RECORDS", 1)
+    office = Office()
+    async with manager(bare, office, state_type=int, snapshot_every=4).running():
+        await order(bare, 9)
+        await stored(bare, "process.command-delivered")
+        await order(bare, 1, customer="grace")  # the checkpoint of the first order is saved before this one is read
+        await stored(bare, "process.command-delivered", 2)
+        site.day = 2
+        assert (await Retention(bare, keep_finished=DAY).apply()).streams == 1
+        await order(bare, 2)
+        await order(bare, 3, customer="grace")
+        await until(lambda: Bill(3) in office.taken)
+    assert (await manager(bare, office).status("ada")).state == 1
+    assert await bare.snapshots.list_snapshots("calliope:process:a%3Ab:ada") == []
 
 
 @pytest.mark.parametrize("snapshot_every", [0, 1])

@@ -4,8 +4,8 @@ What a state has taken from its events cannot be told. So a snapshot of a stream
 whole, with the keys of all people in these events. As soon as one of them is forgotten, it is unreadable, in backups
 too, and the state is computed from the events. It begins with 0xC1, which msgpack never uses; a box follows.
 
-A snapshot whose id is not that of a stream can come from anywhere. It is encrypted with a key that is destroyed
-whenever any person is forgotten, and begins with two bytes 0xC1.
+A snapshot whose id is not that of a stream can come from anywhere, and so can one whose events were removed. It is
+encrypted with a key that is destroyed whenever any person is forgotten, and begins with two bytes 0xC1.
 
 Invariant: no state that was in memory when a person was forgotten is saved. A program that runs at that time saves no
 further snapshots of the streams concerned until it opens the journal again.
@@ -13,6 +13,7 @@ further snapshots of the streams concerned until it opens the journal again.
 
 from msgspec import structs
 
+from calliope.errors import EventsRemovedError
 from calliope.personal.boxes import KEYS_MAX, keys_in
 from calliope.personal.keyring import FORGOTTEN, Keyring
 from calliope.personal.payloads import NO_KEYS, key_ids_in
@@ -27,6 +28,9 @@ _FOR_ANYBODY = b"\xc1\xc1"
 
 _NUMBERS = {"int", "float", "bool", "NoneType"}
 
+_OF_PROCESS = "calliope.process.snapshot"
+"""The library's only type of snapshots that contains a program's state."""
+
 _PAGE_RECORDS = 2_048
 
 
@@ -37,7 +41,10 @@ async def protected_snapshot(snapshot: StoredSnapshot, store: EventStore, keyrin
 
 
 async def _protected(snapshot: StoredSnapshot, payload: bytes, store: EventStore, keyring: Keyring) -> bytes | None:
-    key_ids = await _keys_behind(snapshot, store)
+    try:
+        key_ids = await _keys_behind(snapshot, store)
+    except EventsRemovedError:  # the people in these events are unknown
+        key_ids = None
     if key_ids is None:
         return payload if _is_harmless(snapshot.type.name) else await _for_anybody(payload, keyring)
     left = keyring.not_destroyed(key_ids)
@@ -104,4 +111,4 @@ async def _keys_behind(snapshot: StoredSnapshot, store: EventStore) -> set[bytes
 
 def _is_harmless(type_name: str) -> bool:
     """Tell whether a state is the library's own, such as the place of a reader, or a mere number."""
-    return type_name.startswith("calliope.") or type_name in _NUMBERS
+    return (type_name.startswith("calliope.") and type_name != _OF_PROCESS) or type_name in _NUMBERS

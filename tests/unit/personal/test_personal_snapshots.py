@@ -8,6 +8,8 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Decider, JournalOffsets, Repository
+from calliope.domain.processes.snapshot import ProcessSnapshot
+from calliope.domain.reacting.carried import Carried
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, files_with, opened
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("error")]
@@ -118,3 +120,21 @@ async def test_errors_about_states_do_not_show_them(tmp_path):
         with pytest.raises(Exception, match="a Customer with personal data cannot be stored") as caught:
             await journal.snapshots.save_snapshot("book", Customer(ADA, object()), sequence_number=1)
         assert ADA not in str(caught.value)
+
+
+async def test_a_snapshot_of_a_stream_whose_old_events_were_deleted_may_contain_anybody(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("book", Happened).persist(Registered("ada", ADA))
+        await journal.event_stream("book", Happened).persist(Moved("ada", "GB"))
+        await journal.delete_events(stream_id="book")
+        await journal.snapshots.save_snapshot("book", {"ada": ADA}, sequence_number=2)
+        assert (await journal.snapshots.load_snapshot("book", Addresses)).state == {"ada": ADA}
+        await journal.forget("ada")
+        assert await journal.snapshots.load_snapshot("book", Addresses) is None
+
+
+async def test_the_snapshot_of_a_process_is_encrypted_if_its_stream_was_just_deleted(tmp_path):
+    async with opened(tmp_path) as journal:
+        state = ProcessSnapshot(Carried("str", 1, ADA), 1, True, (), (), None, None)
+        await journal.snapshots.save_snapshot("calliope:process:welcome:ada", state, sequence_number=2)
+    assert files_with(ADA, tmp_path) == []

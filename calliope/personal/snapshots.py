@@ -31,6 +31,9 @@ _NUMBERS = {"int", "float", "bool", "NoneType"}
 _OF_PROCESS = "calliope.process.snapshot"
 """The library's only type of snapshots that contains a program's state."""
 
+_OWN_IDS = ("calliope:progress:", "calliope:lineage:")
+"""How the ids of the library's snapshots begin whose type names do not show that they are its own."""
+
 _PAGE_RECORDS = 2_048
 
 
@@ -46,7 +49,7 @@ async def _protected(snapshot: StoredSnapshot, payload: bytes, store: EventStore
     except EventsRemovedError:  # the people in these events are unknown
         key_ids = None
     if key_ids is None:
-        return payload if _is_harmless(snapshot.type.name) else await _for_anybody(payload, keyring)
+        return payload if _is_harmless(snapshot) else await _for_anybody(payload, keyring)
     left = keyring.not_destroyed(key_ids)
     if len(left) < len(key_ids) and keyring.has_forgotten():
         return None
@@ -109,6 +112,8 @@ async def _keys_behind(snapshot: StoredSnapshot, store: EventStore) -> set[bytes
     return found
 
 
-def _is_harmless(type_name: str) -> bool:
-    """Tell whether a state is the library's own, such as the place of a reader, or a mere number."""
-    return (type_name.startswith("calliope.") and type_name != _OF_PROCESS) or type_name in _NUMBERS
+def _is_harmless(snapshot: StoredSnapshot) -> bool:
+    """Return whether a state is the library's own, such as the place of a reader, or a mere number."""
+    type_name = snapshot.type.name
+    is_own = type_name.startswith("calliope.") or snapshot.snapshot_id.startswith(_OWN_IDS)
+    return (is_own and type_name != _OF_PROCESS) or type_name in _NUMBERS

@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from calliope import Journal
-from calliope.domain import Decider, JournalOffsets, Repository
+from calliope.domain import Decider, InMemory, JournalOffsets, Projection, Repository
 from calliope.domain.processes.snapshot import ProcessSnapshot
+from calliope.domain.projections.reports import REPORT_PREFIX, Report
 from calliope.domain.reacting.carried import Carried
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, files_with, opened
 
@@ -138,3 +139,19 @@ async def test_the_snapshot_of_a_process_is_encrypted_if_its_stream_was_just_del
         state = ProcessSnapshot(Carried("str", 1, ADA), 1, True, (), (), None, None)
         await journal.snapshots.save_snapshot("calliope:process:welcome:ada", state, sequence_number=2)
     assert files_with(ADA, tmp_path) == []
+
+
+async def test_the_progress_of_a_projection_is_reported_after_forget_and_read_without_keys(tmp_path, monkeypatch):
+    monkeypatch.setattr("calliope.domain.projections.reports.WAIT_SECONDS_MAX", 600)
+    async with opened(tmp_path) as journal:
+        projection = Projection("countries", journal, InMemory[list[str]](list))
+        projection.on(Moved)(lambda record, view: view.append(record.data.country))
+        await journal.event_stream("book", Happened).persist(Registered("ada", ADA))
+        await journal.forget("ada")
+        reply = await journal.event_stream("book", Happened).persist(Moved("grace", "US"))
+        await projection.catch_up()
+        await JournalOffsets(journal).save_lineage("mails", "another journal")
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        report = await journal.snapshots.load_snapshot(f"{REPORT_PREFIX}countries", Report)
+        assert report.state.position == reply.position
+        assert await JournalOffsets(journal).load_lineage("mails") == "another journal"

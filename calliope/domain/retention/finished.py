@@ -1,4 +1,4 @@
-"""Delete what timers, jobs, processes and receptors no longer need. This needs only the journal, not their code."""
+"""Remove what timers, jobs, processes and receptors no longer need. This needs only the journal, not their code."""
 
 from datetime import timedelta
 from typing import Any
@@ -15,7 +15,7 @@ from calliope.domain.receptors.events import ReceptorEvent
 from calliope.journal import Journal
 from calliope.retention.choosing import Cut, before_snapshots, time_before
 from calliope.retention.remover import Removed, Remover
-from calliope.retention.stream_ends import last_record
+from calliope.retention.stream_ends import last_record, records_left
 from calliope.stores.protocol import StreamSummary
 from calliope.stores.record import StoredRecord
 
@@ -33,6 +33,14 @@ async def remove_finished(journal: Journal, age: timedelta) -> Removed:
         remover = Remover(journal.store, journal.reader, now)
         removed += await remover.sweep(f"calliope:{kind}:", cut_of, cuts.is_old)
     return removed
+
+
+async def archive_old_processes(journal: Journal, age: timedelta) -> Removed:
+    """Move the events of processes that are older than an age to the journal's archive."""
+    now = journal.now()
+    cuts = _Cuts(journal, time_before(age, now))
+    remover = Remover(journal.store, journal.reader, now, to=journal.reader.archive)
+    return await remover.sweep("calliope:process:", cuts.past_of_process, cuts.is_old)
 
 
 class _Cuts:
@@ -88,6 +96,30 @@ class _Cuts:
                     is_completed = True
         name, _ = name_and_key(stream.stream_id)
         return whole if is_completed and not unanswered and through <= await self._checkpoint_of(name) else None
+
+    async def past_of_process(self, stream: StreamSummary) -> Cut | None:
+        """A process keeps the events that its snapshot needs, and all that `process` must see to delete it safely.
+
+        These are the commands without an answer, and the events after the manager's checkpoint.
+        """
+        store, stream_id = self._journal.store, stream.stream_id
+        first = await records_left(store, stream_id, 0, 1)
+        if not first or not self.is_old(first[0]):
+            return None
+        checkpoint = await self._checkpoint_of(name_and_key(stream_id)[0])
+        through, unanswered = 0, dict[str, int]()
+        events: Any = self._journal.event_stream(stream_id, recorded.ProcessEvent)
+        async for record in events.records(first[0].sequence_number - 1, skip_removed=True):
+            if record.position <= checkpoint:
+                through = record.sequence_number
+            match event := record.data:
+                case recorded.CommandDecided():
+                    unanswered[event.command_id] = record.sequence_number - 1
+                case recorded.CommandDelivered() | recorded.CommandRejected() | recorded.CommandSkipped():
+                    unanswered.pop(event.command_id, None)
+        unneeded = await before_snapshots(store, stream, is_archived=True)
+        last = stream.sequence_number - 1 if unneeded is None else unneeded
+        return Cut(stream_id, min(through, last, *unanswered.values()))
 
     async def receptor(self, stream: StreamSummary) -> Cut | None:
         """A receptor needs the reports from its first parked command on."""

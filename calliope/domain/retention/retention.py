@@ -8,7 +8,7 @@ from datetime import timedelta
 from typing import Literal
 
 from calliope.domain.reacting.outages import Outages, is_journal_away
-from calliope.domain.retention.finished import remove_finished
+from calliope.domain.retention.finished import archive_old_processes, remove_finished
 from calliope.errors import shortened
 from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import LOOP_CLOCK, Clock, check_clock
@@ -64,6 +64,8 @@ class Retention:
         rules: they are applied in this order.
         keep_finished: delete what timers, jobs, processes and receptors no longer need when it has this age. The ids of
             finished timers, jobs and processes count as new afterwards. None keeps everything.
+        archive_processes: move the events of processes to the archive when they have this age, also if the processes
+            never complete. Their managers then need the archive. None moves nothing.
         interval_seconds: the pause after all rules were applied.
         clock: measures the pauses.
 
@@ -76,6 +78,7 @@ class Retention:
         journal: Journal,
         *rules: RetentionRule,
         keep_finished: timedelta | None = None,
+        archive_processes: timedelta | None = None,
         interval_seconds: float = 3_600.0,
         clock: Clock = LOOP_CLOCK,
     ) -> None:
@@ -84,19 +87,23 @@ class Retention:
                 raise TypeError(f"each rule must be a RetentionRule, not {shortened(rule)}")
         if keep_finished is not None:
             _check_age("keep_finished", keep_finished)
-        elif not rules:
-            raise ValueError("a Retention needs a rule or keep_finished")
+        if archive_processes is not None:
+            _check_age("archive_processes", archive_processes)
+        if not rules and keep_finished is None and archive_processes is None:
+            raise ValueError("a Retention needs a rule, keep_finished or archive_processes")
         check_seconds("interval_seconds", interval_seconds)
         check_clock(clock)
         self._journal = journal
         self._rules = rules
         self._keep_finished = keep_finished
+        self._archive_processes = archive_processes
         self._interval_seconds = interval_seconds
         self._clock = clock
 
     async def apply(self) -> Removed:
         """Apply all rules once. The errors are those of `Journal.archive`; the next call continues after them."""
-        if self._journal.reader.archive is None and any(rule.action == "archive" for rule in self._rules):
+        archives = self._archive_processes is not None or any(rule.action == "archive" for rule in self._rules)
+        if archives and self._journal.reader.archive is None:
             raise ValueError(
                 "a rule archives events, but the journal was opened without archive=…; nothing was removed"
             )
@@ -112,6 +119,8 @@ class Retention:
             )
         if self._keep_finished is not None:
             removed += await remove_finished(self._journal, self._keep_finished)
+        if self._archive_processes is not None:
+            removed += await archive_old_processes(self._journal, self._archive_processes)
         return removed
 
     def running(self) -> AbstractAsyncContextManager[None]:

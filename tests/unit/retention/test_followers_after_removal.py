@@ -126,6 +126,44 @@ async def test_a_process_is_deleted_when_it_is_finished_and_cannot_start_again(s
     assert list(await manager(bare, office).parked()) == ["parked"]
 
 
+@pytest.mark.parametrize("snapshot_every", [0, 4])
+async def test_the_old_events_of_a_process_that_goes_on_move_to_the_archive(site, whole, bare, snapshot_every):
+    office, options = Office(), {"state_type": int, "snapshot_every": snapshot_every}
+    for count in range(1, 5):
+        async with manager(whole, office, **options).running():
+            await order(whole, count)
+            await stored(whole, "process.command-delivered", count)
+    retention = Retention(whole, archive_processes=DAY)
+    assert (await retention.apply()).events == 0
+    site.day = 2
+    assert (await retention.apply()).events >= 7
+    assert (await retention.apply()).events == 0
+    assert await numbers(whole, "calliope:process:a%3Ab:ada") == list(range(1, 13))
+    if snapshot_every:
+        assert (await manager(bare, office, **options).status("ada")).state == 4
+    async with manager(whole, office, **options).running():
+        await order(whole, 9)
+        await stored(whole, "process.command-delivered", 5)
+    assert office.taken == [Bill(number) for number in (1, 2, 3, 4, 9)]
+    assert (await manager(whole, office).status("ada")).state == 5
+    site.day = 4
+    assert (await Retention(whole, keep_finished=DAY).apply()).streams == 1
+    assert await numbers(whole, "calliope:process:a%3Ab:ada") == []
+
+
+async def test_a_command_without_an_answer_is_not_archived(site, whole, bare):
+    async with manager(whole, Office([KeyError()])).running():
+        await order(whole, 1)
+        await stored(whole, "process.command-parked")
+        await order(whole, 9)
+        await stored(whole, "process.completed")
+    site.day = 2
+    assert (await Retention(whole, archive_processes=DAY).apply()).events == 1
+    assert (await Retention(bare, keep_finished=DAY).apply()).streams == 0
+    with pytest.raises(ValueError, match="opened without archive"):
+        await Retention(bare, archive_processes=DAY).apply()
+
+
 async def test_a_late_event_starts_a_deleted_process_again_in_a_running_manager(site, bare, monkeypatch):
     monkeypatch.setattr(following, "CHECKPOINT_RECORDS", 1)
     office = Office()

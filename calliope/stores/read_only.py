@@ -8,6 +8,7 @@ from calliope.stores.protocol import AppendRequest, EventStore, Page, StoredSnap
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica_store import Appended, LogPage, ReplicaStore, StoredState, Writing
 from calliope.stores.rows.placing import check_may_follow
+from calliope.stores.searching import SearchingStore
 from calliope.stores.versioned import LogEntry, Versioned
 from crdts import VersionVector
 
@@ -39,6 +40,8 @@ class ReadOnlyStore:
         self.tail = store.tail
         self._events = store
         self._url = url
+        if isinstance(store, SearchingStore):  # this store is a `SearchingStore` exactly if the other one is
+            self.read_backwards = store.read_backwards
 
     @property
     def places_in_order(self) -> bool:

@@ -7,6 +7,8 @@ import pytest
 
 from calliope import Journal
 from calliope.stores.memory import MemoryStore
+from calliope.stores.read_only import read_only_store
+from calliope.stores.searching import SearchingStore
 
 pytestmark = pytest.mark.anyio
 
@@ -69,3 +71,16 @@ async def test_a_time_needs_a_time_zone(journal):
         journal.records(since=datetime(2030, 1, 1))
     with pytest.raises(TypeError, match="before must be a datetime, not 17"):
         journal.newest_records(before=17)
+
+
+async def test_a_read_only_journal_searches_backwards_as_its_store_does(journal):
+    store = read_only_store(journal.store, "sensors.db")
+    assert isinstance(store, SearchingStore) == isinstance(journal.store, SearchingStore)
+
+    async def open_store():
+        return store
+
+    async with Journal(open_store) as reading:
+        assert await seconds_of(reading.newest_records(before=at(3), event_type=Measured)) == [
+            each for each in SECONDS[::-1] if each < 3
+        ]

@@ -4,8 +4,11 @@ Events name their cause in their metadata; see `calliope.context`. No index lead
 are searched near the event.
 """
 
+from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
+from calliope.errors import CorruptRecordError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
@@ -15,6 +18,9 @@ NEAR_EVENTS = 10_000
 """How many events after an event are searched for its effects, and before it for a cause with an id of its own."""
 
 EFFECTS_MAX = 100
+
+_DAMAGED_MAX = 100
+"""A search ends after it has passed so many damaged positions."""
 
 
 class Related(NamedTuple):
@@ -41,13 +47,10 @@ async def record_at(journal: Journal, position: int) -> RecordedEvent[UntypedEve
 
 async def related_records(journal: Journal, record: RecordedEvent[UntypedEvent]) -> Related:
     """Return the cause and the effects of an event."""
-    effects = (
-        journal.records(record.position, event_type=UntypedEvent, skip_removed=True)
-        .take(NEAR_EVENTS)
-        .filter(lambda later: later.metadata.get("causation_id") == record.id)
-        .take(EFFECTS_MAX)
+    effects = await _near(
+        journal, record.position, 1, lambda later: later.metadata.get("causation_id") == record.id, EFFECTS_MAX
     )
-    return Related(await _cause_of(journal, record), await effects.run_collect())
+    return Related(await _cause_of(journal, record), effects)
 
 
 async def _cause_of(journal: Journal, record: RecordedEvent[UntypedEvent]) -> RecordedEvent[UntypedEvent] | None:
@@ -56,8 +59,38 @@ async def _cause_of(journal: Journal, record: RecordedEvent[UntypedEvent]) -> Re
         return None
     position = position_of_minted_id(cause_id, journal.id)
     if position is not None:
-        return await record_at(journal, position)
-    start = max(record.position - 1 - NEAR_EVENTS, 0)
-    earlier = journal.records(start, until=record.position - 1, event_type=UntypedEvent, skip_removed=True)
-    found = await earlier.filter(lambda each: each.id == cause_id).take(1).run_collect()
+        with suppress(CorruptRecordError):
+            return await record_at(journal, position)
+        return None
+    found = await _near(journal, record.position, -1, lambda earlier: earlier.id == cause_id, 1)
     return found[0] if found else None
+
+
+async def _near(
+    journal: Journal, position: int, step: int, is_wanted: Callable[[RecordedEvent[UntypedEvent]], bool], limit: int
+) -> list[RecordedEvent[UntypedEvent]]:
+    """Return wanted events among the nearest after (`step` 1) or before (-1) a position. Leave out damaged records.
+
+    It counts events, not positions, because positions have gaps: on NATS, two commits are 4,096 positions apart.
+    """
+    found: list[RecordedEvent[UntypedEvent]] = []
+    unread = NEAR_EVENTS
+
+    def note(record: RecordedEvent[UntypedEvent]) -> bool:
+        nonlocal position, unread
+        position, unread = record.position, unread - 1
+        return is_wanted(record)
+
+    for _ in range(_DAMAGED_MAX):
+        if step > 0:
+            records = journal.records(position, event_type=UntypedEvent, skip_removed=True)
+        else:
+            records = journal.newest_records(until=max(position - 1, 0), event_type=UntypedEvent)
+        try:
+            await records.take(unread).filter(note).take(limit - len(found)).run_for_each(found.append)
+        except CorruptRecordError as error:
+            beyond = (position + step, error.position or position)
+            position = max(beyond) if step > 0 else min(beyond)
+        else:
+            break
+    return found

@@ -22,6 +22,7 @@ from calliope.domain import (
     SetDeadline,
 )
 from calliope.inspection import newest
+from calliope.inspection import related as relations
 from calliope.inspection.followers import followers_of
 from calliope.inspection.jobs import jobs_of, run_now
 from calliope.inspection.newest import newest_records
@@ -29,6 +30,7 @@ from calliope.inspection.processes import waiting_processes
 from calliope.inspection.related import record_at, related_records
 from calliope.stores import memory
 from calliope.streams.selecting import selection_of
+from tests.unit.calliope.damaged_journals import execute
 
 pytestmark = pytest.mark.anyio
 
@@ -126,6 +128,34 @@ async def test_an_event_leads_to_its_cause_and_its_effects(event_id):
         related = await related_records(journal, await record_at(journal, cause.position))
         assert (related.cause, [each.position for each in related.effects]) == (None, [effect.position])
         assert await record_at(journal, 99) is None
+
+
+async def test_causes_and_effects_are_searched_among_near_events_however_far_apart_their_positions_are(monkeypatch):
+    monkeypatch.setattr(relations, "NEAR_EVENTS", 2)
+    async with Journal.open("memory://") as journal:
+        cause = await persist(journal, "order-1", Ordered("1"), event_id="chosen-by-the-caller")
+        await persist(journal, "gap", [Ordered("2")] * 5)  # on NATS, two commits are 4,096 positions apart
+        with caused_by(cause):
+            near, _, far = [await persist(journal, "order-3", Paid(number)) for number in "345"]
+        await journal.store.delete_stream("gap")
+        assert (await related_records(journal, near)).cause.position == cause.position
+        assert (await related_records(journal, far)).cause is None
+        assert len((await related_records(journal, cause)).effects) == 2
+
+
+async def test_a_damaged_record_does_not_hide_the_causes_and_effects_of_other_events(tmp_path):
+    async with Journal.open(tmp_path / "orders.db") as journal:
+        cause = await persist(journal, "order-1", Ordered("1"), event_id="chosen-by-the-caller")
+        with caused_by(cause):
+            for number in "234":
+                await persist(journal, f"order-{number}", Paid(number))
+    execute(tmp_path / "orders.db", "UPDATE event SET payload = x'80' WHERE position = 3")
+    async with Journal.open(tmp_path / "orders.db") as journal:
+        assert [each.position for each in (await related_records(journal, await record_at(journal, 1))).effects] == [
+            2,
+            4,
+        ]
+        assert (await related_records(journal, await record_at(journal, 4))).cause.position == 1
 
 
 async def test_followers_jobs_and_processes_are_found_without_their_programs():

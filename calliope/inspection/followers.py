@@ -1,7 +1,7 @@
 """`followers_of`: what reacts to the events of a journal, how far each has come, and what it could not handle.
 
-Everything is read from the journal, so it needs neither the handlers nor a running program. A follower of an unknown
-name appears here as soon as it has saved its place.
+Everything is read from the journal, so it needs neither the handlers nor a running program. A follower appears here
+as soon as it has saved its place or written an event of its own.
 """
 
 import re
@@ -16,6 +16,7 @@ from calliope.domain.projections.reports import REPORT_PREFIX, Report
 from calliope.domain.projections.selection import head_of
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Checkpoint
+from calliope.domain.reacting.own_streams import name_and_key, reserved_name
 from calliope.domain.reacting.parked import Parked
 from calliope.errors import CorruptRecordError
 from calliope.events.codec import UntypedEvent
@@ -37,7 +38,7 @@ class Follower:
         position: it has handled the events up to this position. None: it has not saved its place yet.
         saved: when it saved this place. It does so now and then, and when it stops.
         parked: the events that it could not handle.
-        open_ids: what it has begun and not finished, such as the ids of processes that wait.
+        open_ids: what was unfinished when it saved its place, such as the ids of processes that wait.
         waiting_since: the time of the first event that a projection has not handled; None if it has handled all.
         is_rebuild_requested: whether a requested rebuild of a projection has not ended yet.
         rebuild_error: why its last requested rebuild failed, if it did.
@@ -59,6 +60,9 @@ async def followers_of(journal: Journal) -> list[Follower]:
     found: dict[tuple[str, str], Follower] = {}
     async for follower in _with_places(journal):
         found[follower.kind, follower.name] = follower
+    for kind in ("process", "job", "timer"):  # a running one may save its first place only after ten minutes
+        for name in await _names_with_streams(journal, kind):
+            _named(found, f"{kind}:{name}")
     for log in await FollowerLog.all(journal):
         _named(found, log.follower)
     for parked in await ParkedEvents(journal).all():
@@ -115,6 +119,16 @@ def _named(found: dict[tuple[str, str], Follower], title: str) -> Follower:
     """Return the follower that is named by its kind and name, such as `projection:sales`."""
     kind, _, name = title.partition(":")
     return found.setdefault((kind, name), Follower(kind, name))
+
+
+async def _names_with_streams(journal: Journal, kind: str) -> list[str]:
+    """Return the names of the process managers, schedulers or timers that have streams. Read one stream id for each."""
+    names, after = [], ""
+    while streams := await journal.store.streams(prefix=f"calliope:{kind}:", after=after, limit=1):
+        names.append(name_and_key(streams[0].stream_id)[0])
+        # ";" is the character after ":", so this is after all ids of the name. `max` passes an id of another form.
+        after = max(f"{reserved_name(kind, names[-1])};", streams[0].stream_id)
+    return names
 
 
 async def _with_places(journal: Journal) -> AsyncIterator[Follower]:

@@ -1,17 +1,27 @@
-"""`jobs_of`: the jobs of all schedulers of a journal, and `run_now`."""
+"""The jobs of all schedulers of a journal, their latest runs, its timers, and `run_now`."""
 
 from dataclasses import dataclass
 from datetime import datetime
 
+from calliope.domain.jobs.events import JobFailed, JobSucceeded
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.streams import JobStreams
-from calliope.inspection.followers import followers_of
+from calliope.domain.jobs.timer_events import TimerSet
+from calliope.domain.jobs.timer_streams import TimerStreams
+from calliope.domain.reacting.own_streams import name_and_key, reserved_name
+from calliope.events.recorded_event import RecordedEvent
+from calliope.inspection.followers import Follower, followers_of
 from calliope.journal import Journal
 
 JOBS_MAX = 1_000
-"""How many jobs of one scheduler are shown."""
+"""How many jobs of one scheduler, and how many timers of one set, are shown."""
+
+RUNS_MAX = 10
+"""How many successful runs are shown, and how many failed ones."""
+
+_Ended = JobSucceeded | JobFailed
 
 
 @dataclass(frozen=True)
@@ -27,19 +37,97 @@ class KnownJob:
     job: Job
 
 
-async def jobs_of(journal: Journal) -> list[KnownJob]:
-    """Return the jobs that run or will run."""
-    names = {follower.name for follower in await followers_of(journal) if follower.kind == "job"}
-    async for summary in journal.streams("calliope:job:"):
-        names.add(summary.stream_id.split(":")[2].replace("%3A", ":").replace("%25", "%"))
+@dataclass(frozen=True)
+class EndedRun:
+    """A run of a job that has succeeded or failed.
+
+    Attributes:
+        scheduler: the name of its scheduler.
+        job_id: the job.
+        ended: when the run ended.
+        error: why it failed; None if it succeeded.
+    """
+
+    scheduler: str
+    job_id: str
+    ended: datetime
+    error: str | None
+
+
+@dataclass(frozen=True)
+class KnownTimer:
+    """A timer that is set.
+
+    Attributes:
+        name: the name of its set of timers.
+        timer_id: the timer.
+        due: when it fires.
+    """
+
+    name: str
+    timer_id: str
+    due: datetime
+
+
+async def jobs_of(journal: Journal, *, complete: bool = False) -> list[KnownJob]:
+    """Return the jobs that run or will run. Unless `complete` is set, only the first `JOBS_MAX` of each scheduler."""
     found = []
-    for name in sorted(names):
-        streams = JobStreams(journal, name)
+    for name in [follower.name for follower in await followers_of(journal) if follower.kind == "job"]:
+        streams, jobs = JobStreams(journal, name), list[KnownJob]()
         _, job_ids = await streams.open_ids()
-        for job_id in job_ids[:JOBS_MAX]:
+        for job_id in job_ids:
+            if len(jobs) == JOBS_MAX and not complete:
+                break
             job = await streams.load(job_id)
             if job is not None and job.is_open:
-                found.append(KnownJob(name, job))
+                jobs.append(KnownJob(name, job))
+        found += jobs
+    return found
+
+
+async def latest_runs(journal: Journal) -> list[EndedRun]:
+    """Return the latest successful runs and the latest failed runs of all jobs, the newest first.
+
+    Each kind has its own limit, so that a job that runs every second does not hide a failure.
+    """
+    records: list[RecordedEvent[_Ended]] = []
+    for outcome in (JobSucceeded, JobFailed):
+        records += await journal.newest_records(types=outcome, event_type=_Ended).take(RUNS_MAX).run_collect()
+    return [_ended_run(record) for record in sorted(records, key=lambda record: -record.position)]
+
+
+def _ended_run(record: RecordedEvent[_Ended]) -> EndedRun:
+    event, stream_id = record.data, record.stream_id
+    is_reserved = stream_id.startswith("calliope:job:")  # release 0.1.0 named the stream <name>-<id>
+    scheduler = name_and_key(stream_id)[0] if is_reserved else stream_id.removesuffix(f"-{event.job_id}")
+    return EndedRun(scheduler, event.job_id, record.timestamp, event.error if isinstance(event, JobFailed) else None)
+
+
+async def timers_of(journal: Journal, *, complete: bool = False) -> list[KnownTimer]:
+    """Return the timers that are set, the earliest first.
+
+    Unless `complete` is set, only the first `JOBS_MAX` ids of each set count.
+    """
+    found = []
+    for follower in await followers_of(journal):
+        if follower.kind == "timer":
+            found += await _set_timers(journal, follower, None if complete else JOBS_MAX)
+    return sorted(found, key=lambda timer: timer.due)
+
+
+async def _set_timers(journal: Journal, timers: Follower, limit: int | None) -> list[KnownTimer]:
+    timer_ids = set(timers.open_ids)
+    async for record in journal.records(timers.position or 0, types=TimerSet, event_type=TimerSet, skip_removed=True):
+        timer_id = record.data.timer_id
+        if record.stream_id in (f"{reserved_name('timer', timers.name)}:{timer_id}", f"{timers.name}-{timer_id}"):
+            timer_ids.add(timer_id)
+    streams, found = TimerStreams(journal, timers.name), list[KnownTimer]()
+    for timer_id in sorted(timer_ids):
+        if len(found) == limit:
+            break
+        last = (await streams.state(timer_id)).last
+        if last is not None and isinstance(last.data, TimerSet):
+            found.append(KnownTimer(timers.name, timer_id, last.data.due))
     return found
 
 

@@ -5,8 +5,9 @@ from datetime import datetime
 
 from calliope.domain.processes import events as recorded
 from calliope.domain.processes.events import ProcessEvent
-from calliope.domain.reacting.own_streams import reserved_name
-from calliope.inspection.followers import followers_of
+from calliope.domain.processes.parts import PROCESS
+from calliope.domain.reacting.own_streams import OwnStreams
+from calliope.inspection.followers import Follower, followers_of
 from calliope.journal import Journal
 
 PROCESSES_MAX = 200
@@ -31,21 +32,36 @@ class WaitingProcess:
 
 
 async def waiting_processes(journal: Journal) -> list[WaitingProcess]:
-    """Return the processes that wait, as of when their managers last saved their places."""
+    """Return the processes that wait: of each process manager the first `PROCESSES_MAX`, in the order of their ids."""
     found = []
     for follower in await followers_of(journal):
         if follower.kind == "process":
-            for process_id in follower.open_ids[:PROCESSES_MAX]:
-                process = await _loaded(journal, follower.name, process_id)
-                if process.deadlines or process.commands:
-                    found.append(process)
+            found += await _waiting(journal, follower)
     return found
 
 
-async def _loaded(journal: Journal, kind: str, process_id: str) -> WaitingProcess:
+async def _waiting(journal: Journal, manager: Follower) -> list[WaitingProcess]:
+    streams = OwnStreams(journal, "process", manager.name, lambda first, _: first.metadata.get(PROCESS) == manager.name)
+    process_ids = set(manager.open_ids)
+    # The saved place can be ten minutes old. A process that has begun to wait since then has written one of these.
+    types = (recorded.CommandDecided, recorded.DeadlineSet)
+    async for record in journal.records(manager.position or 0, types=types, event_type=ProcessEvent, skip_removed=True):
+        if record.metadata.get(PROCESS) == manager.name and (key := streams.key_in(record.stream_id)) is not None:
+            process_ids.add(key)
+    found = []
+    for process_id in sorted(process_ids):
+        process = await _loaded(journal, manager.name, process_id, await streams.current(process_id))
+        if process.deadlines or process.commands:
+            found.append(process)
+            if len(found) == PROCESSES_MAX:
+                break
+    return found
+
+
+async def _loaded(journal: Journal, kind: str, process_id: str, stream_id: str) -> WaitingProcess:
     process, deadlines = WaitingProcess(kind, process_id), dict[str, recorded.DeadlineSet]()
-    stream = journal.event_stream(f"{reserved_name('process', kind)}:{process_id}", ProcessEvent)
-    async for event in stream.query():
+    stream = journal.event_stream(stream_id, ProcessEvent)
+    async for event in stream.query(skip_removed=True):  # retention removes only processes that no longer wait
         match event:
             case recorded.DeadlineSet(deadline_id, name):
                 deadlines = _without(deadlines, name) | {deadline_id: event}

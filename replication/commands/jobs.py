@@ -1,4 +1,4 @@
-"""`calliope jobs`: shows the jobs of a journal, or starts one."""
+"""`calliope jobs`: shows the jobs or timers of a journal, or starts a job."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from calliope.errors import CalliopeError
-from calliope.inspection.jobs import KnownJob, jobs_of, run_now
+from calliope.inspection.jobs import EndedRun, KnownJob, KnownTimer, jobs_of, latest_runs, run_now, timers_of
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
 from replication.complaints import printable
@@ -20,16 +20,41 @@ from replication.complaints import printable
 @click.option(
     "--run", "started", metavar="SCHEDULER:JOB", help="Run this job once more, now. A running scheduler starts it."
 )
+@click.option(
+    "--show",
+    "shown",
+    type=click.Choice(["jobs", "runs", "timers"]),
+    default="jobs",
+    show_default=True,
+    help="List the jobs, their latest successful and failed runs, or the timers that are set.",
+)
 @click.option("--format", "form", type=click.Choice(["text", "jsonl"]), default="text", show_default=True)
-def show_jobs(named: str | None, journal: str | None, started: str | None, form: str) -> None:
+def show_jobs(named: str | None, journal: str | None, started: str | None, form: str, shown: str = "jobs") -> None:
     """List the jobs of JOURNAL that run or will run, each with its next run."""
+    if started is not None and shown != "jobs":
+        raise click.UsageError(f"--run cannot be combined with --show {shown}.")
     opened = existing(chosen(named, journal), read_only=started is None)
-    anyio.run(_run, opened, started, form)
+    if shown == "jobs":
+        anyio.run(_run, opened, started, form)
+    else:
+        anyio.run(_show_runs if shown == "runs" else _show_timers, opened, form)
+
+
+async def _show_runs(opened: Journal, form: str) -> None:
+    async with opened as journal:
+        for run in await latest_runs(journal):
+            click.echo(_run_as_text(run) if form == "text" else msgspec.json.encode(run).decode())
+
+
+async def _show_timers(opened: Journal, form: str) -> None:
+    async with opened as journal:
+        for timer in await timers_of(journal, complete=True):
+            click.echo(_timer_as_text(timer) if form == "text" else msgspec.json.encode(timer).decode())
 
 
 async def _run(opened: Journal, started: str | None, form: str) -> None:
     async with opened as journal:
-        jobs = await jobs_of(journal)
+        jobs = await jobs_of(journal, complete=True)
         if started is None:
             for known in jobs:
                 click.echo(_as_text(known) if form == "text" else _as_json(known))
@@ -51,6 +76,15 @@ def _as_text(known: KnownJob) -> str:
         state = f"next {job.next_run.isoformat() if job.next_run else '-'}"
     failed = f"  {job.failed} failed, the last with {printable(job.error or '')}" if job.failed else ""
     return f"{printable(known.scheduler)}:{printable(job.job_id)}  {printable(job.task)}  {state}{failed}"
+
+
+def _run_as_text(run: EndedRun) -> str:
+    outcome = "succeeded" if run.error is None else f"failed with {printable(run.error)}"
+    return f"{printable(run.scheduler)}:{printable(run.job_id)}  {run.ended.isoformat()}  {outcome}"
+
+
+def _timer_as_text(timer: KnownTimer) -> str:
+    return f"{printable(timer.name)}:{printable(timer.timer_id)}  due {timer.due.isoformat()}"
 
 
 def _as_json(known: KnownJob) -> str:

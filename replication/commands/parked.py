@@ -28,6 +28,7 @@ _positions_argument = click.argument("positions", metavar="POSITION...", type=_p
 @_follower_option
 @click.option("--retry", "retried", type=_position, multiple=True, metavar="POSITION", help="Handle this event again.")
 @click.option("--skip", "skipped", type=_position, multiple=True, metavar="POSITION", help="Never handle this event.")
+@click.option("--traceback", "with_traceback", is_flag=True, help="Show the traceback below each event.")
 @click.option("--format", "form", type=click.Choice(["text", "jsonl"]), default="text", show_default=True)
 def show_parked(
     named: str | None,
@@ -36,6 +37,8 @@ def show_parked(
     retried: tuple[int, ...],
     skipped: tuple[int, ...],
     form: str,
+    *,
+    with_traceback: bool = False,
 ) -> None:
     """List the parked events of JOURNAL, or retry or skip some of them.
 
@@ -47,7 +50,7 @@ def show_parked(
     if both := set(retried) & set(skipped):
         raise click.UsageError(f"Position {min(both)} cannot be both retried and skipped.")
     opened = existing(chosen(named, journal))
-    line_of = _as_text if form == "text" else _as_json
+    line_of = _as_json if form == "jsonl" else _with_traceback if with_traceback else _as_text
     anyio.run(partial(_run, opened, follower, retried, skipped, line_of))
 
 
@@ -112,8 +115,12 @@ def _as_text(parked: Parked) -> str:
     return "  ".join(printable(word) for word in words) + state
 
 
+def _with_traceback(parked: Parked) -> str:
+    return "\n    ".join([_as_text(parked), *map(printable, parked.traceback.splitlines())])
+
+
 def _as_json(parked: Parked) -> str:
-    shown = ("follower", "position", "event_type", "stream_id", "error", "attempts", "is_retried")
+    shown = ("follower", "position", "event_type", "stream_id", "error", "attempts", "is_retried", "traceback")
     return _encode({name: getattr(parked, name) for name in shown}).decode()
 
 

@@ -6,14 +6,16 @@ import subprocess
 import sys
 import urllib.request
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import anyio
 import pytest
 
 from calliope import Journal
-from calliope.domain import AtLeastOnce, Every, JournalOffsets, Projection, Scheduler
+from calliope.domain import AtLeastOnce, Every, JournalOffsets, Projection, Scheduler, Timers
+from calliope.domain.jobs.events import JobFailed
+from calliope.inspection import jobs
 from tests.integration.test_parked_command import calliope
 
 
@@ -68,6 +70,31 @@ def test_jobs_are_listed_and_started(party: Path) -> None:
         1,
         "calliope: there is no job 'office:weekly'; `calliope jobs` lists them\n",
     )
+
+
+def test_the_command_lists_and_starts_more_jobs_than_the_page_shows(
+    party: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(jobs, "JOBS_MAX", 0)
+    assert calliope("jobs", party).stdout.startswith("office:daily")
+    assert calliope("jobs", party, "--run", "office:daily").exit_code == 0
+
+
+def test_timers_and_ended_runs_are_listed(party: Path) -> None:
+    morning = datetime(2030, 1, 1, 8, tzinfo=UTC)
+
+    async def main() -> None:
+        async with Journal.open(party) as journal:
+            await Timers(journal, "reminders").set("tea", at=morning)
+            failed = JobFailed("daily", morning, "OSError: no printer", 3)
+            await journal.event_stream("calliope:job:office:daily", JobFailed).persist(failed)
+
+    anyio.run(main)
+    assert calliope("jobs", party, "--show", "timers").stdout == "reminders:tea  due 2030-01-01T08:00:00+00:00\n"
+    assert calliope("jobs", party, "--show", "runs").stdout.endswith("  failed with OSError: no printer\n")
+    timer = json.loads(calliope("jobs", party, "--show", "timers", "--format", "jsonl").stdout)
+    assert timer == {"name": "reminders", "timer_id": "tea", "due": "2030-01-01T08:00:00Z"}
+    assert calliope("jobs", party, "--show", "runs", "--run", "office:daily").exit_code == 2
 
 
 def test_the_page_of_a_journal_is_served_until_it_is_interrupted(party: Path) -> None:

@@ -61,6 +61,7 @@ def test_parked_events_are_listed_retried_and_skipped(tmp_path: Path) -> None:
 
     listed = calliope("parked", path)
     as_json = calliope("parked", path, "--format", "jsonl", "--of", "receptor:mails")
+    traced = calliope("parked", path, "--traceback")
     decided = calliope("parked", path, "--retry", "1", "--skip", "2")
     waiting = calliope("parked", path)
     mailed = run_program(path, "Edsger", mails=2)
@@ -70,6 +71,8 @@ def test_parked_events_are_listed_retried_and_skipped(tmp_path: Path) -> None:
         "receptor:mails  2  Invited  party  KeyError: 'address'",
     ]
     assert [json.loads(line)["position"] for line in as_json.stdout.splitlines()] == [1, 2]
+    assert json.loads(as_json.stdout.splitlines()[0])["traceback"].startswith("Traceback")
+    assert traced.stdout.splitlines()[:2] == [listed.stdout.splitlines()[0], "    Traceback (most recent call last):"]
     assert decided.exit_code == 0
     assert waiting.stdout == "receptor:mails  1  Invited  party  KeyError: 'address'  (to be retried)\n"
     assert sorted(mailed) == ["Ada", "Edsger"]

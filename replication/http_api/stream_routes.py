@@ -1,11 +1,16 @@
 """`/streams`, `/events` and `/feed`: the events of a node."""
 
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from aiohttp import web
 
 from calliope import EventStream, RecordedEvent, ReplicatedEventStream, Source, StreamSummary, UntypedEvent
+from calliope.context import with_metadata
 from calliope.limits import POSITION_MAX
+from calliope.runtime.tracing import span
 from calliope.stores.record import StreamKind
 from crdts import VersionVector
 from replication.http_api.answers import RefusedRequestError, answer, refusing
@@ -35,6 +40,8 @@ CONCURRENT_SHOWN_MAX = 100
 """An answer lists at most this many events that the writer had not observed, the newest ones."""
 
 KINDS: tuple[StreamKind, ...] = ("plain", "replicated")
+
+_TRACEPARENT = re.compile("00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}")
 
 routes = web.RouteTableDef()
 
@@ -78,13 +85,14 @@ async def append_event(request: web.Request) -> web.Response:
         stream = _stream(node, stream_id, kind)
         event = UntypedEvent(asked.type, from_json(asked.data), asked.schema_version)
         await _observe(stream, asked)
-        reply = await stream.persist(
-            event,
-            expected_version=asked.expected_version,
-            tags=asked.tags,
-            metadata=None if asked.metadata is None else from_json(asked.metadata),
-            event_id=asked.event_id,
-        )
+        with _in_trace_of(request):
+            reply = await stream.persist(
+                event,
+                expected_version=asked.expected_version,
+                tags=asked.tags,
+                metadata=None if asked.metadata is None else from_json(asked.metadata),
+                event_id=asked.event_id,
+            )
     if asked.replicas != 1:
         await node.wait_until_held(asked.replicas, asked.timeout)
     concurrent = reply.concurrent_updates[-CONCURRENT_SHOWN_MAX:]
@@ -133,6 +141,21 @@ async def follow_all(request: web.Request) -> web.StreamResponse:
             after, **_selection(request), event_type=UntypedEvent
         )
     return await feed(request, source.map(lambda record: (record.position, record_as_json(record))))
+
+
+@contextmanager
+def _in_trace_of(request: web.Request) -> Iterator[None]:
+    """Continue the trace that a request names, if it names a valid one (https://www.w3.org/TR/trace-context/).
+
+    A node that records no spans still stores the trace with the event, so that other processes can continue it.
+    """
+    parent = request.headers.get("traceparent", "")
+    if not _TRACEPARENT.fullmatch(parent):
+        yield
+        return
+    trace = {"traceparent": parent, "tracestate": request.headers.get("tracestate")}
+    with with_metadata(traceparent=parent), span("request", trace, method=request.method, path=request.path):
+        yield
 
 
 def _summary_as_json(summary: StreamSummary) -> dict[str, Any]:

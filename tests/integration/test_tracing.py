@@ -13,9 +13,17 @@ from calliope import Journal
 from calliope.domain import Decider, Receptor, Repository, Send
 from calliope.runtime.tracing import Recording
 from calliope.telemetry import trace_calls
+from replication import Node
 from tests.integration.tracing_service import Ordered
+from tests.unit.replication.http_nodes import api, api_of
 
 pytestmark = pytest.mark.anyio
+
+TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
+TRACEPARENT = f"00-{TRACE_ID}-b7ad6b7169203331-01"
+ORDER = {"type": "Ordered", "data": {"product": "lamp"}, "event_id": "request-1"}
+
+on_asyncio = pytest.mark.parametrize("anyio_backend", ["asyncio"])  # aiohttp needs it
 
 
 @pytest.fixture
@@ -28,17 +36,37 @@ def recorded(monkeypatch):
     return exporter, provider.get_tracer("program")
 
 
+@on_asyncio
 async def test_a_request_and_the_view_of_another_process_have_one_trace(tmp_path, recorded):
-    _, tracer = recorded
+    exporter, tracer = recorded
     orders = Decider(None, lambda command, state: command, lambda state, event: state)
-    async with Journal.open(tmp_path / "orders.db") as journal:
+    async with Node.open(tmp_path / "orders.db", replica_id="berlin") as node, api_of(node) as berlin:
+        async with berlin.client.post("/streams/order-0/events", json=ORDER, headers={"traceparent": TRACEPARENT}):
+            pass
         with tracer.start_as_current_span("POST /orders") as request:
-            await Repository(journal, orders, Ordered).execute("order-1", Ordered("lamp"))
-        await journal.event_stream("order-2", Ordered).persist(Ordered("chair"))
+            await Repository(node.journal, orders, Ordered).execute("order-1", Ordered("lamp"))
+        await node.journal.event_stream("order-2", Ordered).persist(Ordered("chair"))
     command = [sys.executable, "-m", "tests.integration.tracing_service", str(tmp_path / "orders.db")]
-    printed = (await anyio.run_process(command)).stdout.decode().split()
-    trace_id = format(request.get_span_context().trace_id, "032x")
-    assert (printed[0], len(printed), printed[1] == trace_id) == (trace_id, 2, False)
+    over_http, in_program, other = (await anyio.run_process(command)).stdout.decode().split()
+    assert (over_http, in_program) == (TRACE_ID, format(request.get_span_context().trace_id, "032x"))
+    assert other not in (over_http, in_program)
+    names = {span.name for span in exporter.get_finished_spans() if span.context.trace_id == int(TRACE_ID, 16)}
+    assert names == {"request", "persist"}
+
+
+@on_asyncio
+async def test_a_node_that_records_no_spans_passes_on_a_valid_trace():
+    async with api() as berlin:
+
+        async def metadata(stream_id, traceparent):
+            path = f"/streams/{stream_id}/events"
+            async with berlin.client.post(path, json=ORDER, headers={"traceparent": traceparent}) as response:
+                return (await response.json())["metadata"]
+
+        assert await metadata("order-1", TRACEPARENT) == {"traceparent": TRACEPARENT}
+        assert await metadata("order-1", TRACEPARENT.replace("b7", "c8")) == {"traceparent": TRACEPARENT}  # a retry
+        for number, invalid in enumerate(["", "x", f"{TRACEPARENT}-more", TRACEPARENT.replace(TRACE_ID, "0" * 32)]):
+            assert await metadata(f"other-{number}", invalid) == {}
 
 
 async def test_commands_of_a_receptor_continue_the_trace_of_the_event(recorded):

@@ -4,7 +4,7 @@ import re
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -13,7 +13,10 @@ import pytest
 
 from calliope import Journal
 from calliope.context import caused_by
-from calliope.domain import AtLeastOnce, Decider, Every, JournalOffsets, Projection, Repository, Scheduler
+from calliope.domain import AtLeastOnce, Decider, Every, JournalOffsets, Projection, Repository, Scheduler, Timers
+from calliope.domain.jobs.events import JobFailed
+from calliope.domain.processes.events import DeadlineSet
+from calliope.domain.reacting.carried import Carried
 from crdts import PNCounter
 from replication import Node
 from replication.http_api.page.settings import PageSettings
@@ -25,6 +28,8 @@ pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed w
 PATIENCE_SECONDS = 60.0
 
 TOKEN = "unguessable-0123456789"
+
+MORNING = datetime(2030, 1, 1, 8, tzinfo=UTC)
 
 
 @dataclass(frozen=True)
@@ -78,6 +83,13 @@ class Program:
             await chat.persist(Paid(1))
         scheduler = Scheduler(journal, "office", {})
         await scheduler.schedule("report", "send", Every(timedelta(hours=1)))
+        failed = JobFailed("report", MORNING, "OSError: no printer", 3)
+        await journal.event_stream("calliope:job:office:report", JobFailed).persist(failed)
+        await Timers(journal, "reminders").set("tea", at=MORNING)
+        deadline = DeadlineSet("id", "payment", MORNING, Carried("Overdue", 1, {}))
+        await journal.event_stream("calliope:process:pay:17", DeadlineSet).persist(
+            deadline, metadata={"process": "pay"}
+        )
         await node.replicator.update("likes", PNCounter, lambda likes: likes.increment(3))
 
 
@@ -105,12 +117,26 @@ def page(program: Program, request: pytest.FixtureRequest) -> Iterator[Any]:
         yield page
 
 
+def post(page: Any, program: Program, path: str, **body: Any) -> Any:
+    """Write to the node as another program does."""
+    response = page.request.post(program.url + path, data=body, headers={"Authorization": f"Bearer {TOKEN}"})
+    assert response.ok, response.text()
+    return response.json()
+
+
+in_one_scheme = pytest.mark.parametrize("page", ["light"], indirect=True)
+
+
 def test_a_user_finds_out_why_a_projection_stands_still_and_resumes_it(page, program):
     page.get_by_role("link", name="could not be handled").click()
     notice = page.get_by_role("region", name="Parked event")
     expect(notice).to_contain_text("Projection sales could not handle Ordered")
     expect(notice).to_contain_text("KeyError: '<b>chair</b>'")
     expect(page.locator("main b")).to_have_count(0)  # a user's text is text
+    expect(notice.locator("pre").first).to_have_text("KeyError: '<b>chair</b>'")  # the reason comes first
+    notice.get_by_role("button", name="Retry").click()
+    expect(notice).to_contain_text("The retry failed too.")
+    expect(page.get_by_role("row", name=re.compile("pay: 17"))).to_contain_text("payment:")
     program.prices["<b>chair</b>"] = 80
     notice.get_by_role("button", name="Retry").click()
     expect(page.get_by_text("No event is parked.")).to_be_visible()
@@ -138,6 +164,7 @@ def test_a_user_sees_which_events_are_concurrent(page):
     page.get_by_role("link", name="chat").click()
     drawing = page.get_by_role("group", name="Space-time diagram")
     expect(drawing.get_by_role("link")).to_have_count(2)
+    expect(page.locator("tbody tr").first).to_contain_text("rome")
     drawing.get_by_role("link").first.press("Enter")
     expect(page.get_by_role("link", name="Show the chosen event")).to_be_visible()
 
@@ -145,13 +172,70 @@ def test_a_user_sees_which_events_are_concurrent(page):
 def test_a_user_starts_a_job_and_looks_at_replicas(page):
     page.get_by_role("link", name="Jobs").click()
     page.get_by_role("button", name="Run now").click()
-    expect(page.locator("tbody tr")).to_have_count(2)
+    expect(page.get_by_role("button", name="Run now")).to_have_count(2)
+    expect(page.get_by_role("region", name="Latest runs")).to_contain_text("OSError: no printer")
+    expect(page.get_by_role("region", name="Timers")).to_contain_text("tea")
     page.get_by_role("link", name="Replicas").click()
     expect(page.locator("main")).to_contain_text("berlin")
     expect(page.get_by_role("row", name=re.compile("likes"))).to_contain_text("3")
     page.get_by_role("link", name="likes").click()
     page.get_by_role("group", name="Space-time diagram").get_by_role("link", name="by berlin").press("Enter")
     expect(page.locator("main")).to_contain_text("concurrent with the chosen one")
+
+
+@in_one_scheme
+def test_search_results_and_keys_stay_up_to_date_and_show_large_numbers_exactly(page, program):
+    page.get_by_label("Stream begins with").fill("new")
+    page.get_by_label("Stream begins with").press("Enter")  # the cursor stays in the field
+    expect(page.get_by_text("No event matches.")).to_be_visible()
+    post(page, program, "/streams/new/events", type="Joined", data={"id": 2**63 - 1})
+    expect(page.locator("tbody")).to_contain_text(f'{{"id":{2**63 - 1}}}')
+    page.goto(f"{program.url}/ui#/key?name=likes")
+    expect(page.locator("main code")).to_have_text("3")
+    post(page, program, "/keys/likes", type="PNCounter", method="increment", arguments=[4])
+    expect(page.locator("main code")).to_have_text("7")
+
+
+@in_one_scheme
+def test_the_page_says_what_it_cannot_show(page, program):
+    page.goto(f"{program.url}/ui#/event/999")
+    expect(page.get_by_role("alert")).to_contain_text("no event at position")
+    expect(page.locator("table")).to_have_count(0)  # the previous view is gone
+    page.get_by_role("link", name="Streams").click()
+    expect(page.get_by_role("heading", name="Streams", exact=True)).to_be_visible()
+    page.route("**/ui/data/**", lambda route: route.abort())
+    expect(page.get_by_role("alert")).to_contain_text("does not answer")
+    page.unroute("**/ui/data/**")
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
+@in_one_scheme
+def test_a_link_in_a_view_moves_the_keyboard_focus_to_the_next_view(page):
+    page.get_by_role("link", name="order-0").first.press("Enter")
+    expect(page.get_by_role("heading", name="order-0")).to_be_focused()
+    expect(page).to_have_title("order-0 - Calliope")
+
+
+@in_one_scheme
+def test_the_page_opens_more_often_than_a_browser_has_connections_to_one_host(page, program):
+    with page.context.browser.new_context() as context:
+        context.add_init_script(f"sessionStorage.setItem('calliope-token', '{TOKEN}')")
+        for _ in range(8):
+            tab = context.new_page()
+            tab.goto(f"{program.url}/ui", timeout=PATIENCE_SECONDS * 1000)
+            expect(tab.get_by_role("link", name="could not be handled")).to_be_visible()
+
+
+def test_a_wrong_token_is_reported_and_can_be_corrected(program):
+    with opened_page(f"{program.url}/ui", PATIENCE_SECONDS) as page:
+        for token in ("wrong", "a header cannot contain €"):
+            page.reload()
+            page.get_by_label("Token").fill(token)
+            page.get_by_role("button", name="Open").click()
+            expect(page.get_by_role("alert")).to_contain_text("token is wrong")
+        page.get_by_label("Token").fill(TOKEN)
+        page.get_by_role("button", name="Open").click()
+        expect(page.get_by_role("heading", name="Events", exact=True)).to_be_visible()
 
 
 def test_the_page_fits_on_a_phone(program):

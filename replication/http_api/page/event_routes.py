@@ -55,7 +55,12 @@ async def show_events(request: web.Request) -> web.Response:
         selection = selection_of(
             query.getall("tag", []), query.getall("type", []), text_in(request, "prefix"), since, until
         )
-    found = await newest_records(journal, selection, limit=EVENTS, before=before, hides_own="own" not in query)
+    shows_own = (
+        "own" in query
+        or selection.prefix.startswith("calliope:")
+        or any(name.startswith("calliope.") for name in selection.types)
+    )
+    found = await newest_records(journal, selection, limit=EVENTS, before=before, hides_own=not shows_own)
     return answer(
         {
             "events": [record_as_json(record) for record in found.records],

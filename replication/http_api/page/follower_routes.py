@@ -11,13 +11,16 @@ from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.selection import head_of
 from calliope.domain.reacting.parked import Parked
 from calliope.inspection.followers import followers_of, request_rebuild
-from calliope.inspection.jobs import KnownJob, jobs_of, run_now
-from calliope.inspection.processes import waiting_processes
+from calliope.inspection.jobs import JOBS_MAX, KnownJob, jobs_of, latest_runs, run_now, timers_of
+from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.bodies import body_of
 from replication.http_api.page.settings import JOURNAL, check_changes_allowed
 from replication.http_api.plain_values import as_json
+
+PARKED_MAX = 50
+"""How many parked events of one follower are sent. One fault can park thousands, each with its traceback."""
 
 routes = web.RouteTableDef()
 
@@ -67,7 +70,8 @@ async def show_followers(request: web.Request) -> web.Response:
             "waiting_since": None if each.waiting_since is None else each.waiting_since.isoformat(),
             "is_rebuild_requested": each.is_rebuild_requested,
             "rebuild_error": each.rebuild_error,
-            "parked": [_parked_as_json(parked) for parked in each.parked],
+            "parked": [_parked_as_json(parked) for parked in each.parked[:PARKED_MAX]],
+            "parked_count": len(each.parked),
         }
         for each in await followers_of(journal)
     ]
@@ -83,7 +87,7 @@ async def decide(request: web.Request) -> web.Response:
     for parked in await events.all():
         if (parked.follower, parked.position) == (asked.follower, asked.position):
             await (events.skip(parked) if asked.skip else events.retry(parked))
-            return answer({"parked": [_parked_as_json(each) for each in await events.all()]})
+            return answer({"parked": [_parked_as_json(each) for each in (await events.all())[:PARKED_MAX]]})
     raise RefusedRequestError(409, f"{asked.follower} has no parked event at position {asked.position}")
 
 
@@ -110,13 +114,21 @@ async def show_processes(request: web.Request) -> web.Response:
         }
         for each in await waiting_processes(request.app[JOURNAL])
     ]
-    return answer({"processes": processes})
+    return answer({"processes": processes, "limit": PROCESSES_MAX})
 
 
 @routes.get(f"{PAGE}/data/jobs")
 async def show_jobs(request: web.Request) -> web.Response:
-    """List the jobs that run or will run."""
-    return answer({"jobs": [_job_as_json(each) for each in await jobs_of(request.app[JOURNAL])]})
+    """List the jobs that run or will run, the latest runs, and the timers that are set."""
+    journal = request.app[JOURNAL]
+    return answer(
+        {
+            "jobs": [_job_as_json(each) for each in await jobs_of(journal)],
+            "runs": msgspec.to_builtins(await latest_runs(journal)),
+            "timers": msgspec.to_builtins(await timers_of(journal)),
+            "limit": JOBS_MAX,
+        }
+    )
 
 
 @routes.post(f"{PAGE}/data/jobs")

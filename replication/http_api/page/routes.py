@@ -38,12 +38,20 @@ def add_page(app: web.Application, journal: Journal, settings: PageSettings) -> 
     app[JOURNAL], app[SETTINGS] = journal, settings
     for table in (routes, event_routes.routes, follower_routes.routes, key_routes.routes):
         app.add_routes(table)
+    if NODE not in app:  # a node lists the routes of its API there
+        app.router.add_get("/", lead_to_page)
 
 
 @routes.get(PAGE)
 async def show_page(request: web.Request) -> web.Response:
     """Show the web page."""
     return _file("index.html")
+
+
+@routes.get(f"{PAGE}/")
+async def lead_to_page(request: web.Request) -> web.Response:
+    """Redirect the browser to the web page."""
+    return web.Response(status=302, headers={"Location": PAGE})
 
 
 @routes.get(PAGE_FILES + "{name}")

@@ -8,6 +8,9 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import AtLeastOnce, Decider, JournalOffsets, Projection, Repository
+from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.parked import Parked
+from replication.http_api.page import follower_routes
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import serving_journal
 from tests.unit.domain.test_inspection import Ordered, Paid
@@ -81,8 +84,8 @@ async def test_the_page_loads_nothing_from_elsewhere_and_cannot_be_framed():
             async with page.client.get(f"/ui/files/{name}") as response:
                 assert response.status == 200, name
         for name in ("missing.js", "..", "%2e%2e%2froutes.py", "__init__.py"):
-            async with page.client.get(f"/ui/files/{name}") as response:
-                assert response.status == 404, name
+            async with page.client.get(f"/ui/files/{name}", allow_redirects=False) as response:
+                assert response.status == (302 if name == ".." else 404), name  # the client asks for /ui/
 
 
 async def test_the_files_of_the_page_need_no_token_and_its_data_does():
@@ -141,6 +144,7 @@ async def test_a_search_finds_events_by_stream_type_tag_and_time():
 
         assert await found() == [4, 3, 2, 1]
         assert await found(own="1") == [5, 4, 3, 2, 1]
+        assert await found(prefix="calliope:") == [5]  # a search for Calliope's own events needs no further choice
         assert await found(prefix="order-2") == [4, 3]
         assert [event["position"] for event in (await page.get("/ui/data/stream", id="order-1"))["events"]] == [2, 1]
         assert await found(type="Paid") == [4, 2]
@@ -179,3 +183,19 @@ async def test_a_rebuild_needs_a_known_projection_and_the_right_to_change(allow_
         await page.post("/ui/data/rebuilds", status, projection=name)
         (follower,) = (await page.get("/ui/data/followers"))["followers"]
         assert follower["is_rebuild_requested"] == (status == 200)
+
+
+@pytest.mark.parametrize("path", ["/", "/ui/"])
+async def test_nearby_addresses_lead_to_the_page(path):
+    async with page_of() as page, page.client.get(path) as response:
+        assert (response.status, response.url.path) == (200, "/ui")
+
+
+async def test_of_many_parked_events_the_first_are_sent_and_all_are_counted(monkeypatch):
+    monkeypatch.setattr(follower_routes, "PARKED_MAX", 2)
+    async with page_of() as page:
+        log = FollowerLog(page.journal, "receptor", "mails")
+        for position in (1, 2, 3):
+            await log.record_parked(Parked(position, "Ordered", "order-1", "KeyError: 'address'", 1))
+        (follower,) = (await page.get("/ui/data/followers"))["followers"]
+        assert ([each["position"] for each in follower["parked"]], follower["parked_count"]) == ([1, 2], 3)

@@ -8,16 +8,35 @@ export function keepToken(token) {
   sessionStorage.setItem(KEY, token);
 }
 
+export const hasToken = () => Boolean(sessionStorage.getItem(KEY));
+
 function headers() {
   const token = sessionStorage.getItem(KEY);
-  return token ? { Authorization: `Bearer ${token}` } : {};
+  try {
+    return new Headers(token ? { Authorization: `Bearer ${token}` } : {});
+  } catch {
+    throw new TokenNeeded("A header cannot contain this token.");
+  }
 }
 
-async function checked(response) {
+/** Keep the digits of an integer that a JavaScript number would round, such as a 64-bit id. JSON.stringify writes them. */
+function exact(key, value, context) {
+  const isRounded = typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source);
+  return isRounded ? JSON.rawJSON(context.source) : value;
+}
+
+async function answerTo(url, options) {
+  let response, text;
+  try {
+    response = await fetch(url, options);
+    text = await response.text();
+  } catch {
+    throw new Error("The server does not answer, so this page may be out of date. It keeps trying.");
+  }
   if (response.status === 401) throw new TokenNeeded("This node needs a token.");
-  if (response.ok) return response;
-  const answer = await response.json().catch(() => ({}));
-  throw new Error(answer.error || `The node answered ${response.status}.`);
+  if (response.ok) return JSON.parse(text, exact);
+  const isJson = response.headers.get("Content-Type")?.includes("json"); // a proxy answers in HTML
+  throw new Error((isJson && JSON.parse(text).error) || `The server answered ${response.status}.`);
 }
 
 /** Return the answer to a question. `parameters` may contain lists; empty values are left out. */
@@ -27,35 +46,12 @@ export async function ask(path, parameters = {}) {
     for (const each of [value].flat()) if (each !== undefined && each !== null && each !== "") query.append(name, each);
   }
   const url = query.size ? `${path}?${query}` : path;
-  return (await checked(await fetch(url, { headers: headers() }))).json();
+  return answerTo(url, { headers: headers() });
 }
 
 /** Have something changed, and return the answer. */
 export async function change(path, body) {
-  const options = { method: "POST", headers: { ...headers(), "Content-Type": "application/json" }, body: JSON.stringify(body) };
-  return (await checked(await fetch(path, options))).json();
-}
-
-/** Call a function with each new event until the signal aborts. */
-export async function follow(after, call, signal) {
-  while (!signal.aborted) {
-    try {
-      const response = await checked(await fetch(`/ui/data/feed?after=${after}`, { headers: headers(), signal }));
-      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-      let rest = "";
-      for (let part = await reader.read(); !part.done; part = await reader.read()) {
-        const lines = (rest + part.value).split("\n");
-        rest = lines.pop();
-        for (const line of lines.filter(Boolean)) {
-          const event = JSON.parse(line);
-          if (event.error) throw new Error(event.error);
-          after = event.position;
-          call(event);
-        }
-      }
-    } catch (error) {
-      if (signal.aborted || error instanceof TokenNeeded) return;
-    }
-    await new Promise((resolve) => setTimeout(resolve, 2000)); // the node may be restarting
-  }
+  const sent = headers();
+  sent.set("Content-Type", "application/json");
+  return answerTo(path, { method: "POST", headers: sent, body: JSON.stringify(body) });
 }

@@ -29,7 +29,7 @@ export async function allEvents(parameters, page) {
   const query = { ...asked, since: utc(asked.since), until: utc(asked.until) };
   const answer = await ask("/ui/data/events", query);
   const older = new URLSearchParams({ ...asked, before: answer.next });
-  const none = answer.next ? "No matching event was found so far. Continue to search older events." : "No event matches.";
+  const none = answer.next ? "No matching event was found so far. Choose Older events to continue the search." : "No event matches.";
   return html`<h1>Events</h1>
     <form @submit=${searched}>
       ${FIELDS.map(([name, label, type]) => html`<label>${label}<input name=${name} type=${type} .value=${asked[name] ?? ""}></label>`)}
@@ -104,6 +104,6 @@ export async function oneStream(parameters, page) {
   return html`<h1>${stream}</h1>
     ${isReplicated ? drawing([...answer.events].reverse(), chosen, link, "event") : nothing}
     ${chosen ? html`<p><a href="#/event/${chosen.position}">Show the chosen event</a></p>` : nothing}
-    ${events(answer.events, { empty: "This stream has no events.", marked: (event) => event.position > page.seen })}
+    ${events(answer.events, { empty: "This stream has no events.", showsWriter: isReplicated, marked: (event) => event === chosen || event.position > page.seen })}
     ${answer.next ? html`<p><a href="#/stream?${new URLSearchParams({ id: stream, before: answer.next })}">Older events</a></p>` : nothing}`;
 }

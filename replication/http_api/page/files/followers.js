@@ -2,33 +2,54 @@
 
 import { html, nothing } from "/ui/files/lit-html.js";
 import { ask, change } from "/ui/files/data.js";
-import { brief, eventLink, streamLink, table, time } from "/ui/files/parts.js";
+import { eventLink, streamLink, table, time } from "/ui/files/parts.js";
 
 const NAMES = { projection: "Projection", process: "Process manager", receptor: "Receptor", job: "Scheduler", timer: "Timers" };
 
+/** The parked events that the reader has retried. If one is parked and waits for no retry, its retry has failed. */
+const retried = new Set();
+
+const keyOf = (parked) => `${parked.position} ${parked.follower}`;
+
+/** Return a note if the server has cut a list: it sends at most `limit` rows of one name. */
+function cut(names, limit, text) {
+  const counts = new Map();
+  for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
+  return [...counts.values()].some((count) => count >= limit) ? html`<p class="quiet">${text}</p>` : nothing;
+}
+
 /** Everything that reacts to events, with what it could not handle. */
 export async function followers(page) {
-  const [{ head, followers: found }, { processes }] = await Promise.all([ask("/ui/data/followers"), ask("/ui/data/processes")]);
+  const retriedBefore = new Set(retried); // the answer may be older than a retry that is requested while it loads
+  const [{ head, followers: found }, { processes, limit, error }] = await Promise.all([
+    ask("/ui/data/followers"),
+    ask("/ui/data/processes").catch((error) => ({ processes: [], error: error.message })), // parked events matter more
+  ]);
   const parked = found.flatMap((follower) => follower.parked);
+  for (const key of retriedBefore) if (!parked.some((each) => keyOf(each) === key)) retried.delete(key);
+  page.parked = found.reduce((sum, follower) => sum + follower.parked_count, 0);
   return html`<h1>Views and processes</h1>
     ${parked.length ? html`<h2 class="bad">Parked events</h2>
       <p>These events could not be handled. A projection stands still at its event. Correct the cause first, then retry. Skip
         leaves the event out for ever.</p>
-      ${parked.map((each) => parkedEvent(each, page))}` : html`<p>No event is parked.</p>`}
+      ${parked.map((each) => parkedEvent(each, page, retriedBefore.has(keyOf(each))))}` : html`<p>No event is parked.</p>`}
+    ${page.parked > parked.length ? html`<p>These are ${parked.length} of ${page.parked} parked events. <code>calliope parked</code> lists all.</p>` : nothing}
     <h2>Progress</h2>
     ${table(
       [
         ["Kind", (each) => NAMES[each.kind] ?? each.kind],
         ["Name", (each) => each.name],
         ["Handled up to", (each) => (each.position === null ? "not saved yet" : `${each.position.toLocaleString()} of ${head.toLocaleString()}`)],
-        ["Behind since", (each) => time(each.waiting_since)],
+        ["Behind since", (each) => (each.kind === "projection" ? time(each.waiting_since) : "unknown")],
         ["Saved", (each) => time(each.saved)],
-        ["Parked", (each) => each.parked.length || "–", "number"],
+        ["Parked", (each) => each.parked_count || "–", "number"],
         ["View", (each) => (each.kind === "projection" ? rebuilding(each, page) : nothing)],
       ],
       found,
       { empty: "No projection, process manager, receptor or scheduler has used this journal." },
     )}
+    ${found.some((each) => each.kind !== "projection") ? html`<p class="quiet">Only projections report their lag. The others save the
+      position of the last event that concerned them, up to ten minutes later, so a lower number need not be a lag.</p>` : nothing}
     <h2>Processes that wait</h2>
     ${table(
       [
@@ -37,37 +58,53 @@ export async function followers(page) {
         ["Commands without an answer", (each) => each.commands, "number"],
       ],
       processes,
-      { empty: "No process waits." },
-    )}`;
+      { empty: error ? `The processes cannot be listed: ${error}` : "No process waits." },
+    )}
+    ${cut(processes.map((each) => each.kind), limit, `At most ${limit} processes of each process manager are shown.`)}`;
 }
 
 function rebuilding(projection, page) {
   if (projection.is_rebuild_requested) return "A rebuild is running, or starts with the program.";
   const rebuild = () => confirm(`Build the view of ${projection.name} again from its first event?`)
-    && page.act(() => change("/ui/data/rebuilds", { projection: projection.name }));
+    && page.act(async () => {
+      await change("/ui/data/rebuilds", { projection: projection.name });
+      return `A rebuild of ${projection.name} was requested.`;
+    });
   return html`${page.about.allow_changes ? html`<button @click=${rebuild}>Rebuild</button>` : nothing}
     ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>` : nothing}`;
 }
 
-function parkedEvent(parked, page) {
-  const decide = (skip) => page.act(() => change("/ui/data/parked", { follower: parked.follower, position: parked.position, skip }));
+function parkedEvent(parked, page, wasRetried) {
+  const decide = (skip) => page.act(async () => {
+    await change("/ui/data/parked", { follower: parked.follower, position: parked.position, skip });
+    if (skip) return `The event at position ${parked.position} is skipped.`;
+    retried.add(keyOf(parked));
+    return `A retry of the event at position ${parked.position} was requested.`;
+  });
   const [kind, ...name] = parked.follower.split(":");
+  const isCommand = ["calliope.process.command-parked", "calliope.receptor.parked"].includes(parked.event_type);
+  const what = isCommand ? "deliver a command, parked" : `handle ${parked.event_type || "a damaged event"}`;
   return html`<section class="notice" aria-label="Parked event ${parked.position}">
-    <p><strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not handle ${parked.event_type || "a damaged event"} at position
+    <p><strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not ${what} at position
       ${eventLink(parked.position)} in ${streamLink(parked.stream_id)} after ${parked.attempts} ${parked.attempts === 1 ? "attempt" : "attempts"}.</p>
-    <pre>${parked.traceback || parked.error}</pre>
+    <pre class="reason">${parked.error}</pre>
+    ${wasRetried && !parked.is_retried ? html`<p><strong>The retry failed too.</strong></p>` : nothing}
     ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
     ${page.about.allow_changes
-      ? html`<p><button @click=${() => decide(false)}>Retry</button> <button @click=${() => confirm("Leave this event out for ever?") && decide(true)}>Skip</button></p>`
+      ? html`<p><button @click=${() => decide(false)}>Retry</button> <button @click=${() => confirm(`Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`) && decide(true)}>Skip</button></p>`
       : html`<p class="quiet">This page is read-only. Start it with --allow-changes to retry or skip events here, or use
-          <code>calliope parked</code>.</p>`}
+          <code>calliope retry</code> and <code>calliope skip</code>.</p>`}
+    ${parked.traceback ? html`<details><summary>Traceback</summary><pre>${parked.traceback}</pre></details>` : nothing}
   </section>`;
 }
 
-/** All jobs that run or will run. */
+/** All jobs that run or will run, their latest runs, and the timers. */
 export async function jobs(page) {
-  const { jobs: found } = await ask("/ui/data/jobs");
-  const start = (job) => page.act(() => change("/ui/data/jobs", { scheduler: job.scheduler, job_id: job.job_id }));
+  const { jobs: found, runs, timers, limit } = await ask("/ui/data/jobs");
+  const start = (job) => page.act(async () => {
+    await change("/ui/data/jobs", { scheduler: job.scheduler, job_id: job.job_id });
+    return `An additional run of ${job.job_id} is scheduled. Its result will appear under Latest runs.`;
+  });
   return html`<h1>Jobs</h1>
     ${table(
       [
@@ -75,10 +112,24 @@ export async function jobs(page) {
         ["Schedule", (job) => job.schedule],
         ["Next run", (job) => (job.running ? html`runs since ${time(job.running)}` : job.problem ? html`<span class="bad">${job.problem}</span>` : time(job.next_run))],
         ["Succeeded", (job) => job.succeeded, "number"],
-        ["Failed", (job) => (job.failed ? html`<span class="bad" title=${job.error}>${job.failed}: ${brief(job.error)}</span>` : 0), "number"],
+        ["Failed", (job) => (job.failed ? html`<span class="bad">${job.failed}, the last with ${job.error}</span>` : 0)],
         ...(page.about.allow_changes ? [["", (job) => html`<button @click=${() => start(job)}>Run now</button>`]] : []),
       ],
       found,
       { empty: "No job runs or will run." },
-    )}`;
+    )}
+    ${cut(found.map((job) => job.scheduler), limit, `At most ${limit} jobs of each scheduler are shown. calliope jobs lists all.`)}
+    <section aria-label="Latest runs"><h2>Latest runs</h2>
+      ${table(
+        [
+          ["Ended", (run) => time(run.ended)],
+          ["Job", (run) => `${run.scheduler}: ${run.job_id}`],
+          ["Result", (run) => (run.error === null ? "succeeded" : html`<span class="bad">failed with ${run.error}</span>`)],
+        ],
+        runs,
+        { empty: "No run has ended yet." },
+      )}</section>
+    <section aria-label="Timers"><h2>Timers</h2>
+      ${table([["Timer", (timer) => `${timer.name}: ${timer.timer_id}`], ["Due", (timer) => time(timer.due)]], timers, { empty: "No timer is set." })}
+      ${cut(timers.map((timer) => timer.name), limit, `At most ${limit} timers of each set are shown. calliope jobs --show timers lists all.`)}</section>`;
 }

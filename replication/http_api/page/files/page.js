@@ -1,15 +1,23 @@
 // The frame of the page: it shows the view that the address names, and shows it again when something has changed.
+// It polls. A browser opens at most six connections to a host, so with a feed in each tab, six tabs would block all others.
 
 import { html, nothing, render } from "/ui/files/lit-html.js";
-import { TokenNeeded, ask, follow, keepToken } from "/ui/files/data.js";
+import { TokenNeeded, ask, hasToken, keepToken } from "/ui/files/data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "/ui/files/events.js";
 import { followers, jobs } from "/ui/files/followers.js";
 import { oneKey, replicas } from "/ui/files/replicas.js";
 
-const REFRESH_SECONDS = 3;
+const REFRESH_SECONDS = 2;
 
-const page = { about: null, seen: Infinity, view: nothing, problem: nothing, parked: 0, act };
-let shown = 0, newest = 0;
+const OUTCOME_SECONDS = 8;
+
+const CHANGE_WITHOUT_EVENTS = ["followers", "replicas", "key"];
+
+const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, act };
+
+/** The address and the last position of the journal when the present view was loaded. */
+let loaded = { address: null, head: null };
+let lastLoad = 0, loading = 0, needsToken = false;
 
 const LINKS = [
   ["events", "Events"],
@@ -47,10 +55,13 @@ function draw() {
           <a href="#/${name}" aria-current=${name === current ? "page" : nothing}>${title}${name === "followers" && page.parked ? html`<span class="badge">${page.parked}</span>` : nothing}</a>`)}
         </nav>
         <span class="about">${page.about ? html`${page.about.replica_id ?? "journal"} ${page.about.journal.slice(0, 8)}` : nothing}</span></header>
-      <main aria-live="off">${page.problem}${view === "followers" || !page.parked ? nothing : notice()}${page.view}</main>`,
+      <main>${page.problem ? warning(page.problem) : nothing}<div class="outcome" role="status" tabindex="-1">${page.outcome}</div>
+        ${view === "followers" || !page.parked ? nothing : notice()}${page.view}</main>`,
     document.body,
   );
 }
+
+const warning = (text) => html`<p class="notice" role="alert">${text}</p>`;
 
 function notice() {
   const what = page.parked === 1 ? "An event" : `${page.parked} events`;
@@ -61,7 +72,7 @@ function tokenForm() {
   const enter = (event) => {
     event.preventDefault();
     keepToken(new FormData(event.target).get("token").trim());
-    start();
+    show();
   };
   return html`<h1>This node needs a token</h1>
     <p>It is the content of the file that the node was started with: <code>--http-token-file</code>.</p>
@@ -69,66 +80,81 @@ function tokenForm() {
 }
 
 /** Load the present view and show it, unless the reader has gone on meanwhile. */
-async function show() {
-  const number = ++shown;
-  let view = page.view, problem = nothing;
+async function show({ onlyIfChanged = false } = {}) {
+  const number = ++lastLoad, address = location.hash, here = place(), isNew = address !== loaded.address;
+  let view = isNew || needsToken ? nothing : page.view, head = null, failure = null;
+  loading++;
   try {
-    view = await viewOf(place());
+    page.about = await ask("/ui/data/about");
+    const isSame = !isNew && page.about.head === loaded.head && !CHANGE_WITHOUT_EVENTS.includes(here.view);
+    if (onlyIfChanged && isSame) return;
+    if (isNew || needsToken) page.seen = page.about.head;
+    const asked = page.about.head;
+    view = await viewOf(here);
+    head = asked;
   } catch (error) {
-    if (error instanceof TokenNeeded) view = tokenForm();
-    else problem = html`<p class="notice" role="alert">${error.message}</p>`;
+    failure = error;
+  } finally {
+    loading--;
   }
-  if (number !== shown) return;
-  Object.assign(page, { view, problem });
+  if (number !== lastLoad) return;
+  const isFirst = loaded.address === null;
+  loaded = { address, head };
+  needsToken = failure instanceof TokenNeeded;
+  page.view = needsToken ? tokenForm() : view;
+  page.problem = needsToken ? (hasToken() ? "This token is wrong." : "") : failure?.message;
+  if (isNew) page.outcome = nothing;
   draw();
+  introduce(isNew && !isFirst);
+  if (!needsToken && here.view !== "followers") await countParked(); // that view counts them itself
 }
 
-/** Change something, then show the result. */
+/** Name the tab after the view. After a link has gone with the previous view, continue at the new heading. */
+function introduce(isNew) {
+  const heading = document.querySelector("h1");
+  document.title = heading ? `${heading.textContent} - Calliope` : "Calliope";
+  if (!isNew) return;
+  scrollTo(0, 0);
+  if (heading && document.activeElement === document.body) {
+    heading.tabIndex = -1;
+    heading.focus({ preventScroll: true });
+  }
+}
+
+/** Change something, then show the result. `action` returns a sentence that says what it did. */
 async function act(action) {
   try {
-    await action();
-    await Promise.all([show(), countParked()]);
+    const done = html`<p class="done">${await action()}</p>`;
+    page.outcome = done;
+    setTimeout(() => {
+      if (page.outcome === done) page.outcome = nothing;
+      draw();
+    }, OUTCOME_SECONDS * 1000);
   } catch (error) {
-    page.problem = html`<p class="notice" role="alert">${error.message}</p>`;
-    draw();
+    page.outcome = warning(error.message);
   }
+  // The lists may move. A second Enter must not press the button of another event or job.
+  document.querySelector(".outcome").focus({ preventScroll: true });
+  await show();
 }
 
 async function countParked() {
-  const { followers: found } = await ask("/ui/data/followers");
-  page.parked = found.reduce((sum, follower) => sum + follower.parked.length, 0);
+  try {
+    const { followers: found } = await ask("/ui/data/followers");
+    page.parked = found.reduce((sum, follower) => sum + follower.parked_count, 0);
+  } catch (error) {
+    page.problem ||= error.message;
+    loaded.head = null; // so that the next refresh tries again
+  }
   draw();
 }
 
-function isEdited() {
-  return document.activeElement?.matches("input, select") || getSelection()?.type === "Range";
-}
-
-async function start() {
-  try {
-    page.about = await ask("/ui/data/about");
-    page.seen = newest = page.about.head;
-  } catch (error) {
-    page.view = error instanceof TokenNeeded ? tokenForm() : html`<p class="notice" role="alert">${error.message}</p>`;
-    draw();
-    return;
-  }
-  await show();
-  countParked();
-  let isChanged = false;
-  follow(page.about.head, (event) => { isChanged = true; newest = event.position; }, new AbortController().signal);
-  setInterval(() => {
-    const isLive = ["replicas", "followers"].includes(place().view); // these change without an event
-    if (document.hidden || isEdited() || !(isChanged || isLive)) return;
-    isChanged = false;
-    show();
-    countParked();
-  }, REFRESH_SECONDS * 1000);
+async function refresh() {
+  const isSelected = getSelection()?.type === "Range" && !getSelection().isCollapsed; // the reader wants to copy text
+  if (!document.hidden && !loading && !needsToken && !isSelected) await show({ onlyIfChanged: true });
+  setTimeout(refresh, REFRESH_SECONDS * 1000);
 }
 
 document.body.replaceChildren();
-addEventListener("hashchange", () => {
-  page.seen = newest;
-  show().then(() => scrollTo(0, 0));
-});
-start();
+addEventListener("hashchange", () => show());
+show().then(() => setTimeout(refresh, REFRESH_SECONDS * 1000));

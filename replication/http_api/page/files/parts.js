@@ -24,19 +24,20 @@ export function brief(value, length = 120) {
 export function table(columns, rows, { empty = "There is nothing here yet.", marked = () => false } = {}) {
   if (!rows.length) return html`<p class="quiet">${empty}</p>`;
   return html`<table>
-    <thead><tr>${columns.map(([title]) => html`<th scope="col">${title}</th>`)}</tr></thead>
+    <thead><tr>${columns.map(([title, , kind]) => html`<th scope="col" class=${kind ?? nothing}>${title}</th>`)}</tr></thead>
     <tbody>${rows.map((row) => html`<tr class=${marked(row) ? "new" : nothing}>
       ${columns.map(([title, cell, kind]) => html`<td data-name=${title} class=${kind ?? nothing}>${cell(row)}</td>`)}
     </tr>`)}</tbody>
   </table>`;
 }
 
+/** Return a table of events. `options` are those of `table`, and `showsWriter` for the events of one replicated stream. */
 export const events = (rows, options) =>
   table(
     [
       ["Position", (event) => eventLink(event.position), "number"],
       ["Time", (event) => time(event.timestamp)],
-      ["Stream", (event) => streamLink(event.stream_id)],
+      options.showsWriter ? ["Writer", (event) => event.replica_id] : ["Stream", (event) => streamLink(event.stream_id)],
       ["Type", (event) => event.type],
       ["Data", (event) => html`<code>${brief(event.data)}</code>`],
     ],

@@ -40,7 +40,9 @@ def test_a_user_cuts_off_one_replica_and_kills_another(url):
         expect(oslo).to_contain_text("killed")
         berlin.get_by_role("button", name="Add one").click()
         lisbon.get_by_role("button", name="Connect it again").click()
-        oslo.get_by_role("button", name="Start it again").click()
+        # An impatient user clicks twice. Only one process must start.
+        oslo.get_by_role("button", name="Start it again").evaluate("button => { button.click(); button.click(); }")
         expect(oslo).to_contain_text("<b>pears</b>")
         expect(oslo.locator("strong")).to_have_text("1")
         expect(page.get_by_role("status")).to_contain_text("show the same")
+        expect(page.get_by_role("alert")).to_have_count(0)

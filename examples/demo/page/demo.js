@@ -31,10 +31,10 @@ function network() {
   return html`<svg viewBox="0 0 300 160" width="300" height="160" role="img" aria-label="${links.length} of 3 links work">
     ${links.map(([one, other]) => svg`<line class="seen" x1=${PLACES[one][0]} y1=${PLACES[one][1]} x2=${PLACES[other][0]} y2=${PLACES[other][1]}></line>`)}
     ${replicas.map(({ name, state }) => svg`<a class=${state === "up" ? "" : "concurrent"}><circle cx=${PLACES[name][0]} cy=${PLACES[name][1]} r="9"></circle></a>
-      <text x=${PLACES[name][0] + 14} y=${PLACES[name][1] + 4}>${name}</text>`)}</svg>`;
+      <text text-anchor="middle" x=${PLACES[name][0]} y=${PLACES[name][1] + (name === "berlin" ? -15 : 24)}>${name}</text>`)}</svg>`;
 }
 
-function card({ name, state, visits, cart }) {
+function card({ name, state, is_changing, visits, cart }) {
   const runs = state === "up" || state === "severed";
   return html`<section class="card" aria-label=${name}>
     <h2>${name} <span class=${state === "up" ? "quiet" : "bad"}>${{ up: "connected", severed: "cut off", killed: "killed", down: "stopped" }[state]}</span></h2>
@@ -44,6 +44,7 @@ function card({ name, state, visits, cart }) {
       <form @submit=${(event) => add(name, event)}><label>Shopping list<input name="item" maxlength="40" autocomplete="off"></label><button>Add</button></form>
       <p><button @click=${() => act(name, state === "up" ? "sever" : "mend")}>${state === "up" ? "Cut its network" : "Connect it again"}</button>
         <button @click=${() => act(name, "kill")}>Kill it</button></p>`
+    : is_changing ? html`<p>Please wait…</p>`
     : html`<p>Its process has ended. Its data is on its disk.</p><p><button @click=${() => act(name, "restart")}>Start it again</button></p>`}
   </section>`;
 }

@@ -1,5 +1,6 @@
 """Serves the page with which a user plays with the three replicas, and carries out what the user does."""
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -21,6 +22,9 @@ PORT = 7420
 
 CLUSTER = web.AppKey("cluster", Cluster)
 
+CHANGES = web.AppKey("changes", dict[str, asyncio.Task[Any]])
+"""The last start or kill of each replica."""
+
 Action = Callable[[Cluster, RemoteReplica, str], Awaitable[Any]]
 
 ACTIONS: dict[str, Action] = {
@@ -39,7 +43,7 @@ async def serve_page(stage: Stage) -> None:
 
     def made(on_asked: OnAsked, is_beyond_limit: IsBeyondLimit) -> web.Application:
         app = guarded(b"", on_asked, is_beyond_limit)
-        app[CLUSTER] = stage.cluster
+        app[CLUSTER], app[CHANGES] = stage.cluster, {}
         app.add_routes(
             [
                 web.get("/ui", _show_page),
@@ -65,24 +69,38 @@ async def _show_script(request: web.Request) -> web.Response:
 
 
 async def _show_replicas(request: web.Request) -> web.Response:
-    return answer({"replicas": [_shown(replica) for replica in request.app[CLUSTER]]})
+    return answer({"replicas": [_shown(replica, request.app) for replica in request.app[CLUSTER]]})
 
 
 async def _act(request: web.Request) -> web.Response:
     """Carry out an action: {"replica": "oslo", "do": "add", "text": "bread"}."""
     cluster, asked = request.app[CLUSTER], json.loads(await request.read())
+    replica, action = cluster[asked["replica"]], ACTIONS[asked["do"]]
     try:
-        await ACTIONS[asked["do"]](cluster, cluster[asked["replica"]], asked.get("text", ""))
+        if asked["do"] not in ("kill", "restart"):
+            await action(cluster, replica, asked.get("text", ""))
+        elif not _is_changing(replica, request.app) and (asked["do"] == "kill") == (replica.state in ("up", "severed")):
+            # A second click must not start a second process, and a reload of the page must not interrupt the first.
+            change = asyncio.ensure_future(action(cluster, replica, ""))
+            request.app[CHANGES][replica.replica_id] = change
+            await asyncio.shield(change)
     except (CommandFailedError, ReplicaGoneError) as error:
         raise RefusedRequestError(409, str(error)) from None
     return await _show_replicas(request)
 
 
-def _shown(replica: RemoteReplica) -> dict[str, Any]:
+def _is_changing(replica: RemoteReplica, app: web.Application) -> bool:
+    """Return whether the process of a replica is starting or being killed."""
+    change = app[CHANGES].get(replica.replica_id)
+    return change is not None and not change.done()
+
+
+def _shown(replica: RemoteReplica, app: web.Application) -> dict[str, Any]:
     values = replica.status["values"]
     return {
         "name": replica.replica_id,
         "state": replica.state,
+        "is_changing": _is_changing(replica, app),
         "connected": replica.status["connected"],
         "visits": values.get(VISITS, 0),
         "cart": values.get(CART, []),

@@ -14,6 +14,7 @@ from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.reacting.delivering import derived_id
 from calliope.domain.reacting.outages import Outages, is_journal_away
+from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.user_calls import finish
 from calliope.errors import ExpectedVersionError
 from calliope.flow import Backoff, Clock
@@ -140,7 +141,7 @@ class JobWork:
                 error = self._outages.hide(error)
                 _logger.warning("job %r failed, attempt %d of %d", job.job_id, attempt, self._attempts, exc_info=error)
                 if attempt == self._attempts:
-                    return JobFailed(job.job_id, planned, f"{type(error).__name__}: {error}", attempt)
+                    return JobFailed(job.job_id, planned, in_words(error), attempt)
                 await self._clock.sleep(self._backoff.pause_seconds(attempt, self._chance()))
                 attempt += 1
             else:

@@ -10,7 +10,7 @@ from uuid import NAMESPACE_URL, uuid5
 
 from calliope.domain.errors import CommandExpiredError
 from calliope.domain.reacting.outages import Outages, is_journal_away
-from calliope.domain.reacting.parked import Parked, in_words
+from calliope.domain.reacting.parked import Parked, in_words, storable, text_of
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.user_calls import finish
 from calliope.domain.rejection import Rejection
@@ -20,6 +20,9 @@ from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.clock import LOOP_CLOCK, check_clock
 from calliope.personal.hiding import without_text
 from calliope.personal.payloads import has_marks
+
+REASONS_CHARACTERS_MAX = 64_000
+"""How much of the reasons of one rejection is recorded, in all. It must fit into one event, next to the command."""
 
 _logger = logging.getLogger(__name__)
 
@@ -171,6 +174,11 @@ def derived_id(*parts: object) -> str:
 def reasons_of(rejection: Exception) -> tuple[str, ...]:
     """Return why a command was rejected: the exception's `reasons`, or its text."""
     reasons = getattr(rejection, "reasons", None)
-    if isinstance(reasons, (list, tuple)) and reasons:
-        return tuple(map(str, reasons))
-    return (str(rejection) or type(rejection).__name__,)
+    if not isinstance(reasons, (list, tuple)) or not reasons:
+        reasons = [text_of(rejection) or type(rejection).__name__]
+    kept, room = [], REASONS_CHARACTERS_MAX
+    for reason in reasons:
+        if room > 0:
+            kept.append(storable(str(reason), room))
+            room -= len(kept[-1])
+    return tuple(kept)

@@ -8,6 +8,9 @@ from calliope.errors import CorruptRecordError, JournalError, UnreadableEventErr
 from calliope.events.recorded_event import RecordedEvent
 from calliope.personal.hiding import Hide, unhidden, without_text
 
+ERROR_CHARACTERS_MAX = 4_000
+"""How much of an error's text is recorded. The text may quote a whole event, and would then not fit into another."""
+
 TRACEBACK_CALLS_MAX = 8
 TRACEBACK_CHARACTERS_MAX = 4_000
 
@@ -41,13 +44,27 @@ class Parked:
 
 def in_words(error: BaseException) -> str:
     """Return the text with which an error is recorded."""
-    return f"{type(error).__name__}: {error}"
+    return storable(f"{type(error).__name__}: {text_of(error)}", ERROR_CHARACTERS_MAX)
+
+
+def text_of(error: BaseException) -> str:
+    """Return the text of an error, even if its `__str__` fails."""
+    try:
+        return str(error)
+    except Exception:
+        return "(its text cannot be read)"
+
+
+def storable(text: str, characters_max: int) -> str:
+    """Return the beginning of a text, with escapes for what UTF-8 cannot encode, such as some names of files."""
+    beginning = text if len(text) <= characters_max else f"{text[: characters_max - 1]}…"
+    return beginning.encode(errors="backslashreplace").decode()
 
 
 def traceback_of(error: BaseException | None) -> str:
     """Return the traceback of an error as text, without its beginning if it is long."""
     lines = [] if error is None else format_exception(error, limit=-TRACEBACK_CALLS_MAX)
-    return "".join(lines)[-TRACEBACK_CHARACTERS_MAX:]
+    return storable("".join(lines)[-TRACEBACK_CHARACTERS_MAX:], TRACEBACK_CHARACTERS_MAX)
 
 
 def parked_at(record: RecordedEvent[Any], error: Exception, attempts: int = 1, hide: Hide = unhidden) -> Parked:

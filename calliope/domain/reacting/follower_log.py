@@ -10,6 +10,7 @@ Invariant: a failure is recorded once, however many processes run the follower, 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Literal, Self
 
 from calliope.domain.reacting.delivering import derived_id
@@ -172,7 +173,7 @@ class FollowerLog:
         """Return when an event is no longer parked, or when a retry was requested."""
         await self.load()
         while position in self.parked and not self.parked[position].is_retried:
-            await self._wait()
+            await self._wait(self._seen)
 
     async def run_decisions(
         self,
@@ -189,12 +190,16 @@ class FollowerLog:
         """
         await self.load()
         while not stop.requested:
-            for parked in [parked for parked in self.parked.values() if parked.is_retried and not stop.requested]:
-                await retry(parked)
+            # Recording an outcome also reads the decisions that came meanwhile, so they must end the next wait.
+            seen = self._seen
+            for position in list(self.parked):
+                parked = self.parked.get(position)
+                if parked is not None and parked.is_retried and not stop.requested:
+                    await retry(parked)
             while self._left_out and skip is not None:
-                await skip(self._left_out[-1])
-                self._left_out.pop()
-            await stop.unless_requested(self._wait)
+                await skip(self._left_out[0])
+                del self._left_out[0]  # not the last one: more may have been added meanwhile
+            await stop.unless_requested(partial(self._wait, seen))
 
     @property
     def _stream(self) -> EventStream[FollowerEvent]:
@@ -205,9 +210,9 @@ class FollowerLog:
         await self.load()
         return reply.records
 
-    async def _wait(self) -> None:
-        """Wait for a new record and read it."""
-        await self._stream.live_records(self._seen).run_first()
+    async def _wait(self, after: int) -> None:
+        """Wait until there is a record after a sequence number, and read all new ones."""
+        await self._stream.live_records(after).run_first()
         await self.load()
 
     async def _check_parked(self, position: int) -> Parked:

@@ -22,7 +22,10 @@ from calliope.domain import (
 from calliope.domain.jobs.events import JobFailed
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.processes.events import CommandRejected
+from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.parked import Parked
 from calliope.domain.reacting.parked_events import EventParked
+from calliope.domain.reacting.stop import Stop
 from calliope.domain.receptors.events import ReceptorRejected
 from calliope.limits import PAYLOAD_BYTES_MAX
 from tests.unit.domain.scheduling import START, World
@@ -120,3 +123,62 @@ async def test_a_rejection_whose_reasons_cannot_be_stored_is_recorded(
     await memory_journal.event_stream("uploads", Uploaded).persist(Uploaded("a"))
     async with follower_of(kind, memory_journal, rejection, fails_in="deliver").running():
         assert (await first(memory_journal, recorded)).reasons[:2] == ("no file caf\\udce9", "x" * 1_000)
+
+
+async def logs_with_parked(journal: Journal, *positions: int) -> tuple[FollowerLog, FollowerLog]:
+    """Return the log of a follower, and the same log as an operator opens it."""
+    log = FollowerLog(journal, "receptor", "uploads")
+    for position in positions:
+        await log.record_parked(Parked(position, "Uploaded", "uploads", "KeyError", 1))
+    return log, FollowerLog(journal, "receptor", "uploads")
+
+
+async def test_a_retry_that_is_requested_during_another_one_is_carried_out(memory_journal: Journal) -> None:
+    log, operator = await logs_with_parked(memory_journal, 1, 2)
+    stop = Stop()
+
+    async def retry(parked: Parked) -> None:
+        if parked.position == 1:
+            await operator.retry(2)
+        await log.recover(parked.position)
+        if not log.parked:
+            stop.request()
+
+    await operator.retry(1)
+    with anyio.fail_after(HANGING_SECONDS):
+        await log.run_decisions(stop, retry)
+
+
+async def test_an_event_that_is_skipped_while_it_waits_for_its_retry_is_not_retried(memory_journal: Journal) -> None:
+    log, operator = await logs_with_parked(memory_journal, 1, 2, 3)
+    stop, retried = Stop(), []
+
+    async def retry(parked: Parked) -> None:
+        retried.append(parked.position)
+        if parked.position == 1:
+            await operator.skip(2)
+        await log.recover(parked.position)
+        if parked.position == 3:
+            stop.request()
+
+    for position in (1, 2, 3):
+        await operator.retry(position)
+    with anyio.fail_after(HANGING_SECONDS):
+        await log.run_decisions(stop, retry)
+    assert retried == [1, 3]
+
+
+async def test_a_skip_that_is_requested_during_another_one_is_carried_out(memory_journal: Journal) -> None:
+    log, operator = await logs_with_parked(memory_journal, 1, 2)
+    stop, skipped = Stop(), []
+
+    async def skip(parked: Parked) -> None:
+        skipped.append(parked.position)
+        if len(skipped) == 1:
+            await operator.skip(2)
+        await log.recover(parked.position)
+        stop.request()
+
+    await operator.skip(1)
+    await log.run_decisions(stop, skip, skip)
+    assert skipped == [1, 2]

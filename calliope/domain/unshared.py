@@ -29,7 +29,8 @@ def is_mutable(value: Any) -> bool:
         return any(map(is_mutable, value))
     names = field_names(type(value))
     if names is None:
-        return hasattr(value, "__dict__") or hasattr(type(value), "__slots__")
+        is_unhashable = type(value).__hash__ is None  # such as a deque or an array of NumPy
+        return is_unhashable or hasattr(value, "__dict__") or hasattr(type(value), "__slots__")
     return not _is_frozen(type(value)) or any(is_mutable(getattr(value, name, None)) for name in names)
 
 

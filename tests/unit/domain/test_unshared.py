@@ -1,5 +1,7 @@
 """No aggregate and no process sees the state of another, even if `evolve` changes the state that it is given."""
 
+from array import array
+from collections import deque
 from dataclasses import dataclass, field
 from threading import Lock
 from types import MappingProxyType
@@ -77,7 +79,7 @@ async def test_a_process_receives_each_event_once_if_evolve_changes_the_state(jo
     assert (await manager.status("ada")).state == Wishes(["loom", "engine"])
 
 
-@pytest.mark.parametrize("initial", [[], {}, set(), ([],), Wishes(), Frozen([])], ids=repr)
+@pytest.mark.parametrize("initial", [[], {}, set(), ([],), Wishes(), Frozen([]), deque(), array("i")], ids=repr)
 def test_a_mutable_value_is_copied(initial):
     assert unshared(initial) == initial
     assert unshared(initial) is not initial

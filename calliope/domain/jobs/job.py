@@ -16,7 +16,7 @@ from calliope.domain.jobs.events import (
     JobSucceeded,
     Missed,
 )
-from calliope.domain.jobs.schedule import Cron, Every, Schedule
+from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
 from calliope.event import event
 from calliope.events.recorded_event import RecordedEvent
 from calliope.events.values.changes import first_change
@@ -110,9 +110,14 @@ class Job:
 
     def follows(self, schedule: Schedule) -> bool:
         """Return whether the job already has this schedule. An interval without a start continues the current one."""
-        if isinstance(schedule, Every) and isinstance(self.schedule, Every) and schedule.start is None:
-            return not self.cancelled and schedule.interval == self.schedule.interval
-        return not self.cancelled and schedule == self.schedule
+        match schedule, self.schedule:
+            case Every(interval, start), Every(own_interval, own_start):
+                is_same = interval == own_interval and (start is None or _is_same_instant(start, own_start))
+            case Once(at), Once(own_at):
+                is_same = _is_same_instant(at, own_at)
+            case _:
+                is_same = schedule == self.schedule
+        return is_same and not self.cancelled
 
     def is_as(self, scheduled: JobScheduled) -> bool:
         """Return whether recording an event would change nothing."""
@@ -138,6 +143,11 @@ class Plan:
 
 
 _ENDED: dict[str, Any] = {"running": None, "run_id": None, "runner": None}
+
+
+def _is_same_instant(time: datetime, other: datetime | None) -> bool:
+    """Subtract, because with `==` a time in a skipped or repeated hour differs from all times of other zones."""
+    return other is not None and not time - other
 
 
 def job_of(records: Iterable[RecordedEvent[JobEvent]], job: Job | None = None) -> Job | None:

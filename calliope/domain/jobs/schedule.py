@@ -63,9 +63,12 @@ class Every(msgspec.Struct, frozen=True, tag="every"):
             raise ValueError(f"interval must be at least {INTERVAL_MIN}, not {self.interval!r}")
 
     def next_after(self, time: datetime) -> datetime | None:
-        """Return the first run after a time."""
+        """Return the first run after a time, or None if it would be after the year 9999."""
         start = self._start
-        return start if time < start else start + ((time - start) // self.interval + 1) * self.interval
+        try:
+            return start if time < start else start + ((time - start) // self.interval + 1) * self.interval
+        except OverflowError:
+            return None
 
     def last_until(self, time: datetime) -> datetime | None:
         """Return the last run until a time, that time included, or None."""

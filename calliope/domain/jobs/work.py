@@ -16,6 +16,7 @@ from calliope.domain.reacting.delivering import derived_id
 from calliope.domain.reacting.outages import Outages, is_journal_away
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.user_calls import finish
+from calliope.domain.unshared import unshared
 from calliope.errors import ExpectedVersionError
 from calliope.flow import Backoff, Clock
 from calliope.flow.clock import check_clock
@@ -36,7 +37,7 @@ class JobRun:
         job_id: the job.
         planned: when the run was due.
         attempt: the number of this attempt: 1, 2 …
-        data: the job's data.
+        data: a copy of the job's data.
     """
 
     id: str
@@ -133,7 +134,7 @@ class JobWork:
         function, attempt = self._tasks[job.task], 1
         while True:
             try:
-                await finish(function(JobRun(run_id, job.job_id, planned, attempt, job.data)))
+                await finish(function(JobRun(run_id, job.job_id, planned, attempt, unshared(job.data))))
             except Exception as error:
                 if is_journal_away(error):  # the function is not to blame, so this is not an attempt
                     await self._outages.wait(error)

@@ -11,6 +11,7 @@ from calliope.domain.jobs import schedule as schedule_module
 from calliope.domain.jobs.events import JobCancelled, JobScheduled
 from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
 from calliope.domain.jobs.streams import SNAPSHOT_EVENTS
+from calliope.domain.jobs.work import JobRun
 from tests.unit.domain.scheduling import MINUTE, START, World, rest
 
 pytestmark = pytest.mark.anyio
@@ -41,6 +42,32 @@ async def test_a_single_run_does_not_happen_again_at_the_next_start(world: World
     for _ in range(3):
         await start_again(world, Once(START + MINUTE), minutes=5)
     assert world.minutes == [1]
+
+
+@pytest.mark.parametrize("day", [(3, 31), (10, 27)], ids=["skipped", "repeated"])
+async def test_a_time_in_the_hour_when_clocks_change_counts_as_unchanged(world: World, day: tuple[int, int]) -> None:
+    """Python says that such a time differs from every time in another zone, and it is read with a fixed offset."""
+    at = datetime(2030, *day, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
+    for _ in range(2):
+        await world.scheduler().schedule("once", "work", Once(at))
+        await world.scheduler().schedule("every", "work", Every(MINUTE, at))
+    assert len(await world.recorded(JobScheduled)) == 2
+
+
+async def test_a_run_that_changes_its_data_does_not_change_the_job(world: World) -> None:
+    recipients = []
+
+    async def send(run: JobRun) -> None:
+        recipients.append(run.data["to"].pop())
+
+    async with world.scheduler(tasks={"work": send}).running():
+        await world.scheduler().schedule("report", "work", Every(MINUTE), data={"to": ["ada", "grace"]})
+        await world.clock.advance(150)
+    assert recipients == ["grace", "grace"]
+
+
+def test_an_interval_ends_with_the_calendar() -> None:
+    assert Every(timedelta.max, START).next_after(START) is None
 
 
 async def test_a_run_that_was_missed_while_the_service_was_stopped_is_started(world: World) -> None:

@@ -17,6 +17,7 @@ from calliope.domain.projections.selection import head_of
 from calliope.domain.projections.target import Exclusive, Rebuildable
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import Parked
+from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.turns import TurnLostError
 from calliope.errors import JournalClosedError, JournalError
@@ -167,11 +168,20 @@ class ProjectionRun(Generic[View]):
             yield
 
     async def _run_in_turn(self) -> None:
-        async with self._turn():
+        async with self._turn(self._begin_without_turn):
             while not self._stop.requested:
                 parked = await self._run_until_parked()
                 if parked is not None and not self._stop.requested:
                     await self._stand_still(parked)
+
+    async def _begin_without_turn(self) -> bool:
+        """Save the starting position while another process has the turn; return False: the turn is still needed."""
+        parts = self._parts
+        if not self.begun.is_set() and parts.after == "now":
+            if await parts.target.offset(parts.name) == 0:
+                await first_position(parts.journal, parts.log, parts.after)
+            self.begun.set()
+        return False
 
     async def _heed_forgotten(self) -> None:
         """Have the view rebuilt whenever a person is forgotten."""
@@ -229,6 +239,7 @@ class ProjectionRun(Generic[View]):
         parts.progress.begin()
         parked = await Rebuild(parts, self._stop).run_if_foreign()
         if parked is not None or self._stop.requested:
+            self.begun.set()
             return parked
         feed = await parts.feed(self._stop)
         self.begun.set()

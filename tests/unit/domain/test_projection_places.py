@@ -251,6 +251,32 @@ async def test_two_programs_run_an_at_least_once_projection_one_at_a_time_and_th
     assert sent == [1, 2, 3]
 
 
+async def test_a_second_program_starts_although_the_first_runs_the_projection_that_begins_now(journal):
+    sent = []
+    stream = journal.event_stream("a", Happened)
+    await stream.persist(counted(1))
+    with anyio.fail_after(120):
+        async with mailing(journal, sent, after="now").running(), mailing(journal, sent, after="now").running() as last:
+            await last.wait_for((await stream.persist(counted(2))).position)
+
+    assert sent == [2]
+
+
+async def test_a_program_starts_although_the_rebuild_of_a_foreign_view_that_begins_now_is_parked(journal):
+    former, target = summing(journal)
+    await journal.event_stream("a", Happened).persist(counted(1))
+    await former.catch_up()
+    async with Journal.open("memory://") as other:
+        await summing(other, after="now")[0].catch_up()
+        reply = await other.event_stream("a", Happened).persist(counted(0))
+        projection = Projection("numbers", other, target, after="now", attempts=1)
+        projection.on(Counted)(lambda record, view: view.append(1 / record.data.n))
+        with anyio.fail_after(120):
+            async with projection.running():
+                with pytest.raises(ProjectionParkedError):
+                    await projection.wait_for(reply.position)
+
+
 async def test_a_turn_of_a_process_that_gives_no_signs_of_life_is_taken_over(journal):
     clock = ManualClock()
     await journal.snapshots.save_snapshot("calliope:turn:mails:dead", Note(1, 7, ""), sequence_number=1)

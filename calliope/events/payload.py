@@ -19,6 +19,7 @@ from calliope.event import EventDefinition, definition_of
 from calliope.events.upcasting import upcasted
 from calliope.events.values.changes import first_change
 from calliope.events.values.complaints import reason_of
+from calliope.events.values.keys import decode_untyped
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import decode_data, may_have_offsets, with_offsets
 from calliope.events.values.proofs import proof_for
@@ -44,8 +45,8 @@ class Decoder(NamedTuple):
     def from_plain(cls, convert: Callable[[Any], Any]) -> "Decoder":
         """Return a decoder that makes objects from plain data."""
         return cls(
-            lambda payload: convert(decode_data(payload)),
-            lambda array: list(map(convert, decode_data(array))),
+            lambda payload: convert(decode_untyped(payload)),
+            lambda array: list(map(convert, decode_untyped(array))),
         )
 
 

@@ -191,3 +191,19 @@ def test_text_that_looks_like_a_stored_time_is_text_or_rejected():
     assert read_back(event_with(dict[str, str] | list, {text: text})).x == {text: text}
     with pytest.raises(EventEncodingError, match="it would read back as datetime"):
         read_back(event_with(Any, text))
+
+
+@pytest.mark.anyio
+async def test_an_event_with_objects_as_keys_is_read_as_plain_data() -> None:
+    at = datetime(2026, 7, 1, tzinfo=UTC)
+    many = {Line("tea", count): [at] for count in range(20)}
+    event = event_with(list[dict[Line | tuple[Line, int], list[datetime]]], [many, {(Line("tea"), 1): []}, {}])
+    async with Journal.open("memory://") as journal:
+        await journal.event_stream("stock", type(event)).persist(event)
+        (untyped,) = await journal.event_stream("stock", UntypedEvent).query().run_collect()
+    assert [list(each.items()) for each in untyped.data["x"]] == [
+        [({"sku": "tea", "count": count}, [at]) for count in range(20)],
+        [(({"sku": "tea", "count": 1}, 1), [])],
+        [],
+    ]
+    assert msgspec.convert(untyped.data, type(event)) == event  # as after an upcaster

@@ -1,5 +1,6 @@
 """Where projections start, which journal their views belong to, and how several processes share one."""
 
+from dataclasses import dataclass
 from pathlib import Path
 from shutil import copytree
 
@@ -275,6 +276,25 @@ async def test_a_program_starts_although_the_rebuild_of_a_foreign_view_that_begi
             async with projection.running():
                 with pytest.raises(ProjectionParkedError):
                     await projection.wait_for(reply.position)
+
+
+@dataclass(frozen=True)
+class Shelf:
+    row: int
+
+
+@dataclass
+class Stocked:
+    counts: dict[Shelf, int]
+
+
+async def test_a_projection_passes_an_event_that_has_objects_as_keys(journal):
+    await journal.event_stream("a", Happened).persist(counted(1))
+    await journal.event_stream("shelves", Stocked).persist(Stocked({Shelf(1): 2}))
+    projection, target = summing(journal)
+    await projection.catch_up()
+
+    assert target.view == [1]
 
 
 async def test_a_turn_of_a_process_that_gives_no_signs_of_life_is_taken_over(journal):

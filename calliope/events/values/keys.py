@@ -1,0 +1,55 @@
+"""Decodes payloads to plain data, also if keys of their dictionaries are objects, as in `dict[Shelf, int]`.
+
+An object is stored as a map, and a dict cannot be a key in Python. Without this module, such an event would stop every
+reader that does not know its class: a projection that only passes it, or an upcaster.
+"""
+
+from typing import Any
+
+import msgspec
+
+from calliope.events.values.offsets import decode_data
+
+_decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+_ARRAY_32 = b"\xdd"
+
+_SMALL_MAPS = range(0x80, 0x90)
+_SIZE_BYTES_OF_MAPS = {0xDE: 2, 0xDF: 4}
+
+
+class KeyFields(dict[Any, Any]):
+    """The fields of an object that is the key of a dictionary."""
+
+    def __hash__(self) -> int:  # type: ignore[override] # nothing changes it while it is a key
+        return hash(frozenset(self.items()))
+
+
+def decode_untyped(payload: bytes) -> Any:
+    """Decode a payload as `decode_data` does; an object that is a key becomes a hashable dict."""
+    try:
+        return decode_data(payload)
+    except (msgspec.DecodeError, TypeError) as error:
+        if "hashable" not in str(error):
+            raise
+    as_array = _map_as_array(payload)
+    parts = [decode_untyped(bytes(part)) for part in _decode_parts(as_array or payload)]
+    return parts if as_array is None else dict(zip(map(_hashable, parts[::2]), parts[1::2], strict=True))
+
+
+def _map_as_array(payload: bytes) -> bytes | None:
+    """Return an array of the keys and values of a map, in turns; None if the payload is not a map."""
+    if payload[0] in _SMALL_MAPS:
+        size, start = payload[0] - _SMALL_MAPS.start, 1
+    elif payload[0] in _SIZE_BYTES_OF_MAPS:
+        start = 1 + _SIZE_BYTES_OF_MAPS[payload[0]]
+        size = int.from_bytes(payload[1:start], "big")
+    else:
+        return None
+    return _ARRAY_32 + (2 * size).to_bytes(4, "big") + payload[start:]
+
+
+def _hashable(data: Any) -> Any:
+    if isinstance(data, dict):
+        return KeyFields({name: _hashable(value) for name, value in data.items()})
+    return tuple(map(_hashable, data)) if isinstance(data, list) else data

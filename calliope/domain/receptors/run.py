@@ -4,7 +4,7 @@ Commands to one aggregate wait in a *lane* and are delivered in order; the lanes
 until all its commands are answered.
 
 Invariant: the checkpoint names every open event up to its position. It is saved when an event is finished, before the
-    next command of that lane. So after a kill, only the commands that were being delivered are repeated.
+    next command of that lane. So after a kill, only the commands of open events are repeated.
 """
 
 from collections import deque
@@ -23,6 +23,7 @@ from calliope.domain.reacting.parked import Parked, parked_at, parked_unread
 from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.turns import Turn
+from calliope.domain.receptors.answered import AnsweredCommands
 from calliope.domain.receptors.commands import ReceptorCommand, ReceptorCommands
 from calliope.domain.receptors.events import ReceptorParked
 from calliope.event import definition_of
@@ -82,6 +83,7 @@ class ReceptorRun(Generic[Event]):
         self._permits = anyio.Semaphore(parallelism)
         self._open: dict[int, int] = {}  # the number of unanswered commands, by position
         self._left_open: set[int] = set()  # left by the last run, and not started again yet
+        self._answered = AnsweredCommands(journal, name)
         self._lanes: dict[str, deque[ReceptorCommand]] = {}
         self._ready: deque[str] = deque()
         self._new_lane = Signal()
@@ -113,6 +115,17 @@ class ReceptorRun(Generic[Event]):
             return
         self._tasks.start_soon(self._start_lanes)
         self._left_open = set(await self._outages.through(self._begin))  # another program may have continued meanwhile
+        if self._left_open:
+            await self._outages.through(self._answered.load)
+        try:
+            await self._follow()
+        finally:
+            with anyio.CancelScope(shield=True):
+                await self._answered.save()
+        self._tasks.cancel_scope.cancel()
+
+    async def _follow(self) -> None:
+        """Finish what is open, then follow the journal. After a stop, wait for the commands under way."""
         for position in sorted(self._left_open):
             await self._outages.through(partial(self._take_up, position))
         async with anyio.create_task_group() as tasks:
@@ -120,7 +133,6 @@ class ReceptorRun(Generic[Event]):
             await self._following.run()
         while self._lanes:
             await self._change.wait()
-        self._tasks.cancel_scope.cancel()
 
     async def _begin(self) -> list[int]:
         """Continue at the last checkpoint; return the positions of the events that were open then."""
@@ -163,7 +175,7 @@ class ReceptorRun(Generic[Event]):
 
     async def _commands_of(self, record: RecordedEvent[Event]) -> list[ReceptorCommand]:
         try:
-            return self._commands.of(record)
+            return self._answered.without_answered(self._commands.of(record))
         except Exception as error:
             await self._log.park(parked_at(record, error))
             return []
@@ -187,7 +199,7 @@ class ReceptorRun(Generic[Event]):
     async def _run_lane(self, to: str) -> None:
         lane = self._lanes[to]
         while lane and await self._deliver(lane[0]):
-            await self._note_answered(lane.popleft().cause.position)
+            await self._note_answered(lane.popleft())
         del self._lanes[to]
         self._permits.release()
         self._change.set()
@@ -197,10 +209,13 @@ class ReceptorRun(Generic[Event]):
         await self._outages.through(self._turn.check)
         return not (await self._commands.deliver(command, self._stop)).is_open
 
-    async def _note_answered(self, position: int) -> None:
+    async def _note_answered(self, command: ReceptorCommand) -> None:
+        position = command.cause.position
+        self._answered.note(command)
         self._open[position] -= 1
         if self._open[position] == 0:
             del self._open[position]
+            self._answered.forget(position)
             await self._following.keep()
             self._change.set()
 

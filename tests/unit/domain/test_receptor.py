@@ -490,3 +490,26 @@ async def test_a_start_after_the_end_of_the_journal_is_refused(journal: Journal)
         await receptor(journal, after=7).run()
     with pytest.raises(ValueError, match="position of the journal or \"now\", not 'yesterday'"):
         receptor(journal, after="yesterday")
+
+
+async def test_a_clean_stop_between_the_commands_of_one_event_repeats_none(journal: Journal) -> None:
+    def thrice(record: RecordedEvent[Ordered]) -> list[Send]:
+        return [Send(Bill(record.data.number + part), to="ledger") for part in range(3)]
+
+    async def run_for_one_command() -> None:
+        is_delivering, is_stopping = anyio.Event(), anyio.Event()
+
+        async def deliver(stream_id: str, command: Bill, /, *, command_id: str) -> None:
+            delivered.append(command.number)
+            is_delivering.set()
+            await is_stopping.wait()
+
+        async with receptor(journal, thrice, deliver=deliver, stop_seconds=120).running():
+            await is_delivering.wait()
+            is_stopping.set()  # the stop is requested before `deliver` can continue
+
+    delivered: list[int] = []
+    await order(journal, Ordered(10), Ordered(20))
+    for _ in range(6):
+        await run_for_one_command()
+    assert delivered == [10, 11, 12, 20, 21, 22]

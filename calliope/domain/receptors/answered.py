@@ -1,0 +1,60 @@
+"""`AnsweredCommands`: the answered commands of events that have further commands to deliver.
+
+A checkpoint names only whole events. A run may end between two commands of one event, and the next run would deliver
+the first of them again. So a run saves their ids when it ends, as a snapshot next to the checkpoint. It is only a
+cache: without it the commands are delivered again, under the same ids.
+"""
+
+import logging
+from collections.abc import Sequence
+
+from calliope.domain.reacting.own_streams import reserved_name
+from calliope.domain.receptors.commands import ReceptorCommand
+from calliope.errors import CalliopeError
+from calliope.journal import Journal
+
+_logger = logging.getLogger(__name__)
+
+
+class AnsweredCommands:
+    """Remembers, for one run of a receptor, which commands of open events need no further delivery.
+
+    Args:
+        journal: the journal of the receptor.
+        name: the receptor.
+    """
+
+    def __init__(self, journal: Journal, name: str) -> None:
+        self._snapshots = journal.snapshots
+        self._snapshot_id = reserved_name("answered", name)
+        self._by_position: dict[int, list[str]] = {}
+        self._loaded: set[str] = set()
+
+    async def load(self) -> None:
+        """Read what the last run has saved."""
+        snapshot = await self._snapshots.load_snapshot(self._snapshot_id, list[str])
+        self._loaded = set(() if snapshot is None else snapshot.state)
+
+    def without_answered(self, commands: Sequence[ReceptorCommand]) -> list[ReceptorCommand]:
+        """Return those commands of an event that no earlier run has delivered, and remember the others."""
+        for command in commands:
+            if command.command_id in self._loaded:
+                self.note(command)
+        return [command for command in commands if command.command_id not in self._loaded]
+
+    def note(self, command: ReceptorCommand) -> None:
+        """Remember that a command was answered."""
+        self._by_position.setdefault(command.cause.position, []).append(command.command_id)
+
+    def forget(self, position: int) -> None:
+        """Forget the commands of an event, because all of them were answered."""
+        self._by_position.pop(position, None)
+
+    async def save(self) -> None:
+        """Save the commands for the next run, if there are any and the journal allows it."""
+        command_ids = [command_id for of_event in self._by_position.values() for command_id in of_event]
+        try:
+            if command_ids:
+                await self._snapshots.save_snapshot(self._snapshot_id, command_ids, sequence_number=1)
+        except CalliopeError as error:
+            _logger.warning("%s was not saved, so some commands will be delivered again: %s", self._snapshot_id, error)

@@ -21,7 +21,7 @@ from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.projections.handlers import Handler, Handlers
 from calliope.domain.projections.lineage import lineage_at
 from calliope.domain.projections.progress import Progress
-from calliope.domain.projections.target import Target
+from calliope.domain.projections.target import AtLeastOnce, Target
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import Parked, parked_at
 from calliope.domain.reacting.stop import Stop
@@ -116,6 +116,8 @@ class Batches(Generic[View]):
         self._progress = progress
         self._lane = lane
         self._order = order
+        self._has_lasting_effects = isinstance(target, AtLeastOnce)
+        self._handled = 0  # the position up to which handlers had such effects, even if saving the offset failed
         self.offset = 0
 
     async def load(self) -> None:
@@ -193,11 +195,13 @@ class Batches(Generic[View]):
                     if self._patience.stop.requested:
                         break
                     at = record
-                    for event in self._order.at(record):
+                    for event in self._order.at(record) if record.position > self._handled else ():
                         if not self._skipped or event.position not in self._skipped:
                             result = handle(event, transaction.view)
                             if result is not None:
                                 await finish(result)
+                    if self._has_lasting_effects:
+                        self._handled = max(self._handled, record.position)
                     if self._order.is_broken_by(record):
                         self._progress.note_disordered()
                     transaction.reached, transaction.last = at.position, at

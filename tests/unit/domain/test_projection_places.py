@@ -353,3 +353,36 @@ async def test_a_projection_waits_while_a_service_is_unavailable(journal, caplog
         "projection 'numbers' waits because of an outage: ConnectionRefusedError: away",
         "projection 'numbers' continues after 300 attempts",
     ]
+
+
+class AwayOffsets:
+    """An offset store whose first saves fail."""
+
+    def __init__(self, failures):
+        self.failures = failures
+        self.position = 0
+
+    async def load_offset(self, name):
+        return self.position
+
+    async def save_offset(self, name, position):
+        if self.failures:
+            self.failures -= 1
+            raise ConnectionError("the database is away")
+        self.position = position
+
+
+class HurriedClock(ManualClock):
+    async def sleep(self, seconds):
+        await anyio.lowlevel.checkpoint()
+
+
+@pytest.mark.parametrize("batch", [1, 10])
+async def test_no_mail_is_sent_again_while_its_offset_cannot_be_saved(journal, batch):
+    sent, offsets = [], AwayOffsets(failures=20)
+    projection = Projection("mails", journal, AtLeastOnce(sent, offsets), batch=batch, clock=HurriedClock())
+    projection.on(Counted)(lambda record, mails: mails.append(record.data.n))
+    await journal.event_stream("a", Happened).persist(counted(1, 2))
+    await projection.catch_up()
+
+    assert (sent, offsets.position) == ([1, 2], 2)

@@ -126,9 +126,9 @@ def _check_unmarked(event_class: type, hints: dict[str, Any]) -> None:
     bases = [base for each in event_class.__mro__ for base in vars(each).get("__orig_bases__", ())]
     defaults = _defaults_of(event_class) if hints else {}
     for name, hint in hints.items():
-        parts = [hint, *_parts_of(hint, ())]
+        parts = [hint, *_parts_of(hint, {})]
         if any(isinstance(part, TypeVar) for part in parts):  # its type is an argument of a base class
-            parts += [part for base in bases for each in get_args(base) for part in (each, *_parts_of(each, ()))]
+            parts += [part for base in bases for each in get_args(base) for part in (each, *_parts_of(each, {}))]
         if isinstance(defaults.get(name), Personal) or any(map(_is_mark, parts)):
             raise TypeError(
                 f"{event_class.__qualname__}.{name} has personal data inside: mark the whole field as"
@@ -197,10 +197,11 @@ def _mark_in(hint: Any) -> Personal | None:
     return None
 
 
-def _parts_of(hint: Any, within: tuple[Any, ...]) -> Iterator[Any]:
+def _parts_of(hint: Any, visited: dict[int, Any]) -> Iterator[Any]:
     """Yield all types within the type of a field, those of the fields of nested classes too."""
-    if any(hint is each for each in within):
+    if id(hint) in visited:  # types that refer to each other can be reached on billions of paths
         return
+    visited[id(hint)] = hint  # keeps it alive, so that no other object gets its id
     inner: list[Any] = list(get_args(hint))
     if (origin := get_origin(hint)) is not None:  # a generic class or alias may have marks of its own
         inner.append(origin)
@@ -214,7 +215,7 @@ def _parts_of(hint: Any, within: tuple[Any, ...]) -> Iterator[Any]:
         inner += _hints_of(hint).values()
     for part in inner:
         yield part
-        yield from _parts_of(part, (*within, hint))
+        yield from _parts_of(part, visited)
 
 
 def _empty_value(hint: Any) -> Any:

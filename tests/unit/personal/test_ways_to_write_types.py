@@ -1,10 +1,12 @@
 """Aliases, generics and the syntax of newer Pythons: a type means the same however it is written."""
 
 import sys
+from contextlib import nullcontext
 from itertools import count
 from textwrap import dedent
 from types import ModuleType
 
+import pydantic
 import pytest
 
 from calliope import EventEncodingError, Journal, UntypedEvent
@@ -153,3 +155,22 @@ def test_a_snapshot_is_outdated_when_the_type_behind_an_alias_changes(program):
 def test_a_snapshot_that_release_0_2_0_saved_with_an_alias_stays_usable(program):
     saved = bytes.fromhex("c70c535fd2ba2c24e0697a0000000181a5746f74616c03")  # on Python 3.13
     assert decoded_state(saved, program("type Total = int", BASKET).Basket, StoredType("Basket", 1), 1).total == 3
+
+
+@pytest.mark.parametrize(("last", "is_marked"), [("str", False), ("Annotated[str, MARK]", True)])
+def test_a_class_that_many_fields_lead_to_is_searched_for_marks_once(program, last, is_marked):
+    """There are 2**60 paths to the last class here. The types behind pydantic's `SecretStr` are like this."""
+    levels = [f"@dataclass\nclass Level{n + 1}:\n    left: Level{n}\n    right: Level{n}" for n in range(60)]
+    module = program(f"@dataclass\nclass Level0:\n    email: {last}", *levels)
+    with pytest.raises(TypeError, match="has personal data inside") if is_marked else nullcontext():
+        assert not marks_of(module.Level60)
+
+
+async def test_an_event_can_have_an_empty_secret_of_pydantic():
+    class Invited(pydantic.BaseModel):
+        password: pydantic.SecretStr | None = None
+
+    async with Journal.open("memory://") as journal:
+        stream = journal.event_stream("users", Invited)
+        await stream.persist(Invited())
+        assert await stream.query().run_collect() == [Invited()]

@@ -1,7 +1,7 @@
 """The shape of a type: its fields and their types. If two releases have the same shape, they share stored states."""
 
 from collections.abc import Callable, Collection
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from hashlib import blake2b
 from types import UnionType
 from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
@@ -16,6 +16,12 @@ NO_SHAPE = bytes(SHAPE_BYTES)
 
 SHAPES_REMEMBERED_MAX = 1_024
 
+PATHS_MAX = 20_000
+"""How many paths to nested classes are followed. Ten classes that all refer to each other have a million."""
+
+LEVELS_MAX = 16
+"""The shape of a type with more paths depends on the classes that are at most this many levels below it."""
+
 
 def shape_of_type(state_type: Any) -> bytes:
     """Return a digest of the fields that a type declares and of their types, including those of nested classes.
@@ -23,7 +29,7 @@ def shape_of_type(state_type: Any) -> bytes:
     It changes if a field is added, removed or renamed, or gets another type. It does not change with a default, a
     method, the order of the fields, or the name of a class. If the type declares no fields, the result is `NO_SHAPE`.
     """
-    return _digest(_described(state_type, is_alias))
+    return _digest(_Describer(is_alias).text_of(state_type))
 
 
 shape_of: Callable[[type], bytes] = lru_cache(SHAPES_REMEMBERED_MAX)(shape_of_type)
@@ -34,38 +40,75 @@ def former_shape_of(state_type: Any) -> bytes:
 
     Such a snapshot must stay usable, because the events before it may be deleted.
     """
-    return _digest(_described(state_type, lambda hint: is_alias(hint) and type(hint).__module__ != "typing"))
+    return _digest(_Describer(lambda hint: is_alias(hint) and type(hint).__module__ != "typing").text_of(state_type))
 
 
 def _digest(described: str) -> bytes:
     return blake2b(described.encode(), digest_size=SHAPE_BYTES).digest() if "{" in described else NO_SHAPE
 
 
-def _described(
-    declared: Any, expands: Callable[[Any], bool], within: tuple[Any, ...] = (), aliases: tuple[Any, ...] = ()
-) -> str:
-    """Describe a type. `within` has the classes around it, and `aliases` those expanded since the innermost class."""
-    if expands(declared) and declared not in aliases:
-        return _described(declared.__value__, expands, within, (*aliases, declared))
-    if declared in within:  # a class that contains itself
-        return f"^{within.index(declared)}"
-    origin, arguments = get_origin(declared), get_args(declared)
-    describe = partial(_described, expands=expands, within=within, aliases=aliases)
-    if origin is Annotated:
-        return describe(arguments[0])
-    if origin in (Union, UnionType):
-        return "|".join(sorted(map(describe, arguments)))
-    if origin is not None:
-        return f"{describe(origin)}[{','.join(map(describe, arguments))}]"
-    names = _names_in(declared) if isinstance(declared, type) else None
-    if names is None:
-        is_named = isinstance(declared, (type, TypeVar))
-        return declared.__name__ if is_named else repr(declared)
-    hints, within = _hints_of(declared), (*within, declared)
-    fields = sorted(
-        f"{name}:{_described(hints.get(name, Any), expands, within)}" for name in names if not name.startswith("__")
-    )
-    return f"{{{','.join(fields)}}}"
+class _TooManyPathsError(Exception):
+    """The classes of a type refer to each other on more than `PATHS_MAX` paths."""
+
+
+class _Describer:
+    """Describes one type as text.
+
+    Args:
+        expands: returns whether a type is an alias that is replaced by its value.
+    """
+
+    def __init__(self, expands: Callable[[Any], bool]) -> None:
+        self._expands = expands
+        self._paths = 0
+        self._hints = cache(_hints_of)
+        self._by_level: dict[tuple[type, int], str] = {}
+
+    def text_of(self, declared: Any) -> str:
+        """Return the description. Stored shapes depend on it, so it must never change."""
+        try:
+            return self._described(declared, partial(self._on_path, ()))
+        except (_TooManyPathsError, RecursionError):
+            return self._described(declared, partial(self._on_level, LEVELS_MAX))
+
+    def _on_path(self, within: tuple[type, ...], declared: type) -> str:
+        """Describe a class completely. `within` has the classes around it."""
+        if declared in within:  # a class that contains itself
+            return f"^{within.index(declared)}"
+        self._paths += 1
+        if self._paths > PATHS_MAX:
+            raise _TooManyPathsError
+        return self._fields(declared, partial(self._on_path, (*within, declared)))
+
+    def _on_level(self, levels: int, declared: type) -> str:
+        """Describe a class by a digest of its next levels. That is the same on every path, so it is computed once."""
+        if (declared, levels) not in self._by_level:
+            fields = self._fields(declared, partial(self._on_level, levels - 1)) if levels else ""
+            self._by_level[declared, levels] = f"{{{_digest(fields).hex()}}}"
+        return self._by_level[declared, levels]
+
+    def _fields(self, declared: type, of_class: Callable[[type], str]) -> str:
+        hints, names = self._hints(declared), _names_in(declared) or ()
+        fields = sorted(
+            f"{name}:{self._described(hints.get(name, Any), of_class)}" for name in names if not name.startswith("__")
+        )
+        return f"{{{','.join(fields)}}}"
+
+    def _described(self, declared: Any, of_class: Callable[[type], str], aliases: tuple[Any, ...] = ()) -> str:
+        """Describe a type. `aliases` has those that were expanded since the innermost class."""
+        if self._expands(declared) and declared not in aliases:
+            return self._described(declared.__value__, of_class, (*aliases, declared))
+        origin, arguments = get_origin(declared), get_args(declared)
+        describe = partial(self._described, of_class=of_class, aliases=aliases)
+        if origin is Annotated:
+            return describe(arguments[0])
+        if origin in (Union, UnionType):
+            return "|".join(sorted(map(describe, arguments)))
+        if origin is not None:
+            return f"{describe(origin)}[{','.join(map(describe, arguments))}]"
+        if isinstance(declared, type) and _names_in(declared) is not None:
+            return of_class(declared)
+        return declared.__name__ if isinstance(declared, (type, TypeVar)) else repr(declared)
 
 
 def _names_in(declared: Any) -> Collection[str] | None:

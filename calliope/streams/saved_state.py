@@ -50,7 +50,7 @@ def encoded_state(state: Any, evolve_version: int, state_type: Any = None) -> by
     """
     declared, shape = type(state), shape_of(type(state))
     if shape == NO_SHAPE and state_type is not None:
-        declared, shape = state_type, shape_of_type(state_type)
+        declared, shape = state_type, (shape_of if _is_hashable(state_type) else shape_of_type)(state_type)
     payload = _encoder_of(declared)(state)
     if shape == NO_SHAPE and evolve_version == 1:
         return payload

@@ -20,6 +20,10 @@ from calliope.limits import NESTING_MAX
 Proof = Callable[[Any], bool]
 """Returns True if a value is certainly unchanged when it is read; False means that it must be tried."""
 
+_Known = dict[int, Proof | None]
+"""The proof of each class, by the id of its description. Classes that refer to each other are on too many paths to make
+a proof for each path."""
+
 _EXACT: dict[type[inspect.Type], type] = {
     inspect.NoneType: type(None),
     inspect.BoolType: bool,
@@ -47,19 +51,19 @@ def proof_for(payload_type: Any) -> Proof:
         described = inspect.type_info(payload_type)
     except Exception:  # such as a pydantic model, which msgspec does not know
         return _proves_nothing
-    return _proof(described, ()) or _proves_nothing
+    return _proof(described, {}) or _proves_nothing
 
 
 def _proves_nothing(value: Any) -> bool:
     return False
 
 
-def _proof(described: inspect.Type, within: tuple[type, ...]) -> Proof | None:
+def _proof(described: inspect.Type, known: _Known) -> Proof | None:
     """Return the proof for a described type, or None if its values must be tried.
 
     Args:
         described: the type.
-        within: the classes that contain the type; used to stop at a class that contains itself.
+        known: the classes that were already found.
     """
     types = _exact_types(described)
     if types is not None:
@@ -72,15 +76,18 @@ def _proof(described: inspect.Type, within: tuple[type, ...]) -> Proof | None:
         case inspect.UnionType(types=members) if any(isinstance(member, inspect.AnyType) for member in members):
             return _is_plain  # msgspec then decodes as if no type were declared
         case inspect.UnionType(types=members):
-            return _union_proof(members, within)
+            return _union_proof(members, known)
         case inspect.ListType(item_type=item, min_length=None, max_length=None):
-            return _elements_proof(list, item, within)
+            return _elements_proof(list, item, known)
         case inspect.VarTupleType(item_type=item, min_length=None, max_length=None):
-            return _elements_proof(tuple, item, within)
+            return _elements_proof(tuple, item, known)
         case inspect.DictType(key_type=key, value_type=item, min_length=None, max_length=None):
-            return _dict_proof(key, item, within)
-        case inspect.DataclassType(cls=cls) | inspect.StructType(cls=cls) if _is_filled_by_decoding_alone(cls, within):
-            return _object_proof(cls, described.fields, (*within, cls))
+            return _dict_proof(key, item, known)
+        case inspect.DataclassType(cls=cls) | inspect.StructType(cls=cls) if _is_filled_by_decoding_alone(cls):
+            if (number := id(described)) not in known:
+                known[number] = None  # until its proof is complete, so a value inside one of the same class is tried
+                known[number] = _object_proof(cls, described.fields, known)
+            return known[number]
     return None
 
 
@@ -96,14 +103,14 @@ def _exact_types(described: inspect.Type) -> frozenset[type] | None:
     return None
 
 
-def _is_filled_by_decoding_alone(cls: type, within: tuple[type, ...]) -> bool:
+def _is_filled_by_decoding_alone(cls: type) -> bool:
     """Return whether decoding only sets the fields and runs no code of the class; attrs classes may convert values."""
-    return cls not in within and not hasattr(cls, "__post_init__") and not hasattr(cls, "__attrs_attrs__")
+    return not hasattr(cls, "__post_init__") and not hasattr(cls, "__attrs_attrs__")
 
 
-def _object_proof(cls: type, fields: tuple[inspect.Field, ...], within: tuple[type, ...]) -> Proof | None:
+def _object_proof(cls: type, fields: tuple[inspect.Field, ...], known: _Known) -> Proof | None:
     exact = {field.name: types for field in fields if (types := _exact_types(field.type)) is not None}
-    others = {field.name: _proof(field.type, within) for field in fields if field.name not in exact}
+    others = {field.name: _proof(field.type, known) for field in fields if field.name not in exact}
     proofs = [(attrgetter(name), proof) for name, proof in others.items() if proof is not None]
     if len(proofs) < len(others):
         return None
@@ -120,32 +127,32 @@ def _object_proof(cls: type, fields: tuple[inspect.Field, ...], within: tuple[ty
     return is_proved
 
 
-def _union_proof(members: tuple[inspect.Type, ...], within: tuple[type, ...]) -> Proof | None:
+def _union_proof(members: tuple[inspect.Type, ...], known: _Known) -> Proof | None:
     """Return the proof for a union; msgspec only accepts unions whose types it can distinguish when decoding."""
-    proofs = [proof for member in members if (proof := _proof(member, within)) is not None]
+    proofs = [proof for member in members if (proof := _proof(member, known)) is not None]
     return (lambda value: any(proof(value) for proof in proofs)) if proofs else None
 
 
-def _elements_proof(container: type, item: inspect.Type, within: tuple[type, ...]) -> Proof | None:
-    are_proved = _all_proof(item, within)
+def _elements_proof(container: type, item: inspect.Type, known: _Known) -> Proof | None:
+    are_proved = _all_proof(item, known)
     if are_proved is None:
         return None
     return lambda value: type(value) is container and are_proved(value)
 
 
-def _dict_proof(key: inspect.Type, item: inspect.Type, within: tuple[type, ...]) -> Proof | None:
-    are_keys_proved, are_items_proved = _all_proof(key, within), _all_proof(item, within)
+def _dict_proof(key: inspect.Type, item: inspect.Type, known: _Known) -> Proof | None:
+    are_keys_proved, are_items_proved = _all_proof(key, known), _all_proof(item, known)
     if are_keys_proved is None or are_items_proved is None:
         return None
     return lambda value: type(value) is dict and are_keys_proved(value) and are_items_proved(value.values())
 
 
-def _all_proof(item: inspect.Type, within: tuple[type, ...]) -> Proof | None:
+def _all_proof(item: inspect.Type, known: _Known) -> Proof | None:
     """Return the proof for all elements of a collection."""
     types = _exact_types(item)
     if types is not None:
         return lambda values: types.issuperset(map(type, values))
-    proof = _proof(item, within)
+    proof = _proof(item, known)
     return None if proof is None else lambda values: all(map(proof, values))
 
 

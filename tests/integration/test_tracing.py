@@ -15,7 +15,7 @@ from calliope.runtime.tracing import Recording
 from calliope.telemetry import trace_calls
 from replication import Node
 from tests.integration.tracing_service import Ordered
-from tests.unit.replication.http_nodes import api, api_of
+from tests.unit.replication.http_api.http_nodes import api, api_of
 
 pytestmark = pytest.mark.anyio
 

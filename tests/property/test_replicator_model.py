@@ -20,7 +20,7 @@ from calliope.stores.memory import MemoryStore
 from calliope.stores.replica_store import ReplicaStore
 from crdts import BoundedCounter, Crdt, CrdtError, GCounter, LWWMap, Operation, ORMap, ORSet, PNCounter, Text
 from replication.keys.replicator import Replicator
-from tests.unit.replication.replicators import EVERYTHING, Peers, send
+from tests.unit.replication.keys.replicators import EVERYTHING, Peers, send
 
 REPLICAS = 3
 TYPES: dict[str, type[Any]] = {

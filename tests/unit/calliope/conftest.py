@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from calliope import Journal
-from tests.unit.calliope.damaged_journals import make_closed, make_crashed
+from tests.unit.calliope.sqlite.damaged_journals import make_closed, make_crashed
 
 TIME_MICROSECONDS = 1_700_000_000_000_000
 

@@ -30,7 +30,7 @@ from calliope.inspection.processes import waiting_processes
 from calliope.inspection.related import record_at, related_records
 from calliope.stores import memory
 from calliope.streams.selecting import selection_of
-from tests.unit.calliope.damaged_journals import execute
+from tests.unit.calliope.sqlite.damaged_journals import execute
 
 pytestmark = pytest.mark.anyio
 

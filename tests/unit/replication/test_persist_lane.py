@@ -13,7 +13,7 @@ from replication.core.messages import Acknowledgement, Cursor, SnapshotChunk
 from replication.core.replica import ReplicaCore
 from replication.engine.persist_lane import PersistLane
 from replication.engine.staging import StagingArea
-from tests.unit.replication.replicators import running, value_of
+from tests.unit.replication.keys.replicators import running, value_of
 
 pytestmark = pytest.mark.anyio
 

@@ -22,8 +22,8 @@ from calliope.domain import (
 )
 from calliope.domain.reacting import following
 from calliope.domain.reacting.following import Checkpoint
+from tests.unit.domain.processes.test_receptor import CHECKPOINT, Bill, Office, Ordered, bill
 from tests.unit.domain.scheduling import MINUTE, START, World
-from tests.unit.domain.test_receptor import CHECKPOINT, Bill, Office, Ordered, bill
 from tests.unit.retention.journals import DAY, Site, numbers, write
 
 pytestmark = pytest.mark.anyio

@@ -18,8 +18,8 @@ from calliope.stores.sqlite.removal import gaps, steps
 from calliope.stores.sqlite.search import blocks
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
-from tests.unit.calliope.damaged_journals import damages_of, execute, flip
-from tests.unit.calliope.test_copies_by_sqlite import COPYING, LITESTREAM
+from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute, flip
+from tests.unit.calliope.sqlite.test_copies_by_sqlite import COPYING, LITESTREAM
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 

@@ -17,7 +17,7 @@ from calliope.stores.sqlite.search import blocks, seeking, summary
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.testing.search_contract import backwards
-from tests.unit.calliope.damaged_journals import damages_of, execute
+from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute
 from tests.unit.calliope.sqlite.test_removing_from_files import format_of, opened, write
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]

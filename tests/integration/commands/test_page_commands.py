@@ -1,0 +1,124 @@
+"""`calliope lag`, `jobs` and `ui`: what a journal's programs do, seen from a shell."""
+
+import json
+import socket
+import subprocess
+import sys
+import urllib.request
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import anyio
+import pytest
+
+from calliope import Journal
+from calliope.domain import AtLeastOnce, Every, JournalOffsets, Projection, Scheduler, Timers
+from calliope.domain.jobs.events import JobFailed
+from calliope.inspection import jobs
+from tests.integration.commands.test_parked_command import calliope
+
+
+@dataclass(frozen=True)
+class Invited:
+    name: str
+
+
+@pytest.fixture
+def party(tmp_path: Path) -> Path:
+    """A journal with a projection that has handled two events, and a job."""
+    path = tmp_path / "party.db"
+
+    async def main() -> None:
+        async with Journal.open(path) as journal:
+            guests = journal.event_stream("party", Invited)
+            await guests.persist([Invited("Ada"), Invited("Alan")])
+            projection = Projection("guests", journal, AtLeastOnce([], JournalOffsets(journal)))
+            projection.on(Invited)(lambda record, view: view.append(record.data.name))
+            await projection.catch_up()
+            await guests.persist(Invited("Grace"))
+            await Scheduler(journal, "office", {}).schedule("daily", "report", Every(timedelta(days=1)))
+
+    anyio.run(main)
+    return path
+
+
+def test_the_lag_of_a_projection_is_shown(party: Path) -> None:
+    assert calliope("lag", party).stdout.splitlines()[0] == "projection:guests  2 of 4"
+    first = json.loads(calliope("lag", party, "--format", "jsonl").stdout.splitlines()[0])
+    assert (first["follower"], first["position"], first["head"], first["parked"]) == ("projection:guests", 2, 4, [])
+
+
+def test_the_events_of_a_replicated_stream_are_shown(party: Path) -> None:
+    async def main() -> None:
+        async with Journal.open(party) as journal:
+            await journal.replicated_event_stream("chat", Invited, replica_id="oslo").persist(Invited("Ada"))
+
+    anyio.run(main)
+    assert calliope("events", party, "chat").stdout.endswith('Invited  {"name":"Ada"}\n')
+
+
+def test_jobs_are_listed_and_started(party: Path) -> None:
+    (line,) = calliope("jobs", party).stdout.splitlines()
+    assert line.startswith("office:daily  report  next 2")
+    assert calliope("jobs", party, "--run", "office:daily").stdout.startswith(
+        "office:daily will run now, as job daily/"
+    )
+    assert len(calliope("jobs", party, "--format", "jsonl").stdout.splitlines()) == 2
+    failed = calliope("jobs", party, "--run", "office:weekly")
+    assert (failed.exit_code, failed.stderr) == (
+        1,
+        "calliope: there is no job 'office:weekly'; `calliope jobs` lists them\n",
+    )
+
+
+def test_the_command_lists_and_starts_more_jobs_than_the_page_shows(
+    party: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(jobs, "JOBS_MAX", 0)
+    assert calliope("jobs", party).stdout.startswith("office:daily")
+    assert calliope("jobs", party, "--run", "office:daily").exit_code == 0
+
+
+def test_timers_and_ended_runs_are_listed(party: Path) -> None:
+    morning = datetime(2030, 1, 1, 8, tzinfo=UTC)
+
+    async def main() -> None:
+        async with Journal.open(party) as journal:
+            await Timers(journal, "reminders").set("tea", at=morning)
+            failed = JobFailed("daily", morning, "OSError: no printer", 3)
+            await journal.event_stream("calliope:job:office:daily", JobFailed).persist(failed)
+
+    anyio.run(main)
+    assert calliope("jobs", party, "--show", "timers").stdout == "reminders:tea  due 2030-01-01T08:00:00+00:00\n"
+    assert calliope("jobs", party, "--show", "runs").stdout.endswith("  failed with OSError: no printer\n")
+    timer = json.loads(calliope("jobs", party, "--show", "timers", "--format", "jsonl").stdout)
+    assert timer == {"name": "reminders", "timer_id": "tea", "due": "2030-01-01T08:00:00Z"}
+    assert calliope("jobs", party, "--show", "runs", "--run", "office:daily").exit_code == 2
+
+
+def test_the_page_of_a_journal_is_served_until_it_is_interrupted(party: Path) -> None:
+    arguments = ["ui", str(party), "--http", "127.0.0.1:0"]
+    with subprocess.Popen([sys.executable, "-m", "replication.cli", *arguments], stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        url = process.stdout.readline().decode().removeprefix("The page is at ").strip()
+        with urllib.request.urlopen(f"{url}/data/about") as answer:
+            about = json.load(answer)
+        process.terminate()
+    assert (about["head"], about["allow_changes"]) == (4, False)
+    assert process.returncode == 0
+
+
+def test_a_page_whose_address_is_in_use_names_the_option_that_changes_it(party: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        result = calliope("ui", party, "--http", address)
+    assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
+    assert result.stderr.startswith(f"calliope: cannot listen on {address}: ")
+    assert result.stderr.endswith("; choose another address with --http\n")
+
+
+@pytest.mark.parametrize("function", ["nothing", "json:missing", "json:__name__", "missing:function"])
+def test_the_aggregates_of_a_page_are_named_by_a_function(party: Path, function: str) -> None:
+    result = calliope("ui", party, "--aggregates", function)
+    assert (result.exit_code, "--aggregates must" in result.stderr) == (2, True)

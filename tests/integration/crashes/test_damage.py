@@ -1,0 +1,63 @@
+"""Damaged files: all damage is reported or harmless; a reader never gets other data than was written."""
+
+import shutil
+import warnings
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from calliope import Journal
+from calliope.errors import CorruptJournalError, JournalFormatError
+from calliope.streams.snapshots import UnreadableSnapshotWarning
+from tests.integration.crashes.damaging import Source, contents, damaged_copy, replies, sources
+
+pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+
+
+async def outcome(source: Source, path: Path) -> str:
+    """Open a damaged journal, read it and write to it; return how the damage was reported."""
+    place = "opening"
+    try:
+        async with Journal.open(path) as journal:
+            place = "reading"
+            found = await contents(journal)
+            place = "writing"
+            written = await replies(journal, source.contents)
+    except (CorruptJournalError, JournalFormatError, UnreadableSnapshotWarning) as error:
+        return f"reported on {place}: {type(error).__name__}"
+    if found == source.contents and written == source.replies:
+        return "harmless"
+    differing = [key for key, value in source.contents.items() if found[key] != value]
+    return f"SILENT: {differing or 'replies'}"
+
+
+async def damage(folder: Path, times: int) -> None:
+    journals = await sources(folder)
+    chance = Random(times)
+    classes: Counter[str] = Counter()
+    silent = []
+    for number in range(times):
+        source = journals[number % len(journals)]
+        copy = folder / str(number)
+        done = damaged_copy(source, copy, chance)
+        with warnings.catch_warnings():
+            warnings.simplefilter("error")
+            shown = await outcome(source, copy / "journal.db")
+        shutil.rmtree(copy)
+        classes[f"{done.split()[0]:9} {done.split()[1]:5} {shown.split(' [')[0]}"] += 1
+        if shown.startswith("SILENT"):
+            silent.append(f"{number}: {source.name}: {done}: {shown}")
+    for name, count in sorted(classes.items()):
+        print(f"{count:5} {name}")
+    assert not silent, "\n".join(silent)
+
+
+async def test_damage_is_reported_or_harmless(folder_in_memory: Path) -> None:
+    await damage(folder_in_memory, 100)
+
+
+@pytest.mark.soak
+async def test_two_thousand_damages_are_reported_or_harmless(folder_in_memory: Path) -> None:
+    await damage(folder_in_memory, 2_000)

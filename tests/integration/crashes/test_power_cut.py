@@ -1,0 +1,64 @@
+"""Cut the power at every call that changes a file: acknowledged writes survive, and no write is partial."""
+
+import shutil
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from calliope import Journal
+from calliope.verification import verify_journal
+from tests.integration.crashes.faulty_file_layer import FaultyFileLayer, FileCall
+from tests.integration.crashes.power_cut import Disk, write_files
+from tests.integration.journals.journal_workload import Acknowledgement, check, persist, work
+
+pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+
+
+async def recorded_run(folder: Path, requests: int) -> tuple[list[FileCall], list[Acknowledgement]]:
+    """Let eight callers persist, open the journal twice, and return all calls that changed the files."""
+    layer = FaultyFileLayer()
+    path = folder / "journal.db"
+    acknowledged: list[Acknowledgement] = []
+
+    def acknowledge(done: Acknowledgement) -> None:
+        acknowledged.append(done)
+        layer.acknowledge(path)
+
+    for run in range(2):
+        async with layer.journal(path) as journal:
+            await work(journal, run, 8, range(requests), acknowledge, persist)
+    return layer.calls, acknowledged
+
+
+async def cut_everywhere(folder: Path, requests: int, step: int, cuts: int) -> None:
+    """Cut the power before every `step`-th call, each time in several ways, and check the journal."""
+    source = folder / "source"
+    source.mkdir()
+    calls, acknowledged = await recorded_run(source, requests)
+    chance = Random(requests)
+    disk = Disk()
+    acknowledgements = checked = 0
+    for number, call in enumerate(calls):
+        if number % step == 0 or call.kind == "sync":
+            for way in range(cuts):
+                left = folder / f"{number}-{way}"
+                left.mkdir()
+                write_files(left, disk.after_power_cut(chance if way else None))
+                async with Journal.open(left / "journal.db") as journal:
+                    await check(journal, acknowledged[:acknowledgements])
+                assert verify_journal(left / "journal.db").damages == []
+                shutil.rmtree(left)
+                checked += 1
+        disk.carry_out(call)
+        acknowledgements += call.kind == "acknowledge"
+    print(f"{len(calls)} calls, {len(acknowledged)} acknowledgements, {checked} power cuts")
+
+
+async def test_acknowledged_events_survive_a_power_cut(folder_in_memory: Path) -> None:
+    await cut_everywhere(folder_in_memory, requests=4, step=10, cuts=3)
+
+
+@pytest.mark.soak(seconds=120)
+async def test_acknowledged_events_survive_a_power_cut_at_every_call(folder_in_memory: Path) -> None:
+    await cut_everywhere(folder_in_memory, requests=12, step=1, cuts=3)

@@ -1,0 +1,34 @@
+"""A store that cannot write is not an error of a peer. The peer stays connected, and sends lost entries again."""
+
+import anyio
+import pytest
+
+from calliope import StorageFullError
+from crdts import GCounter
+from replication.engine import persist_lane
+from tests.unit.replication.http_api.http_nodes import MemoryNetwork, node_of
+
+pytestmark = pytest.mark.anyio
+
+
+async def test_a_replica_whose_disk_is_full_for_a_moment_blames_no_peer_and_catches_up(monkeypatch, caplog):
+    monkeypatch.setattr(persist_lane, "RETRY_SECONDS", 0.01)
+    async with MemoryNetwork() as network, node_of(network, "a") as a, node_of(network, "b", ("a",)) as b:
+        await a.replicator.update("n", GCounter, GCounter.increment, replicas=2)
+        store, receive = b.journal.store, b.journal.store.receive
+        more_came = anyio.Event()
+
+        async def fail_once(entries, *, snapshot=None):
+            store.receive = receive
+            await more_came.wait()
+            raise StorageFullError("there is no room left")
+
+        store.receive = fail_once
+        for _ in range(5):
+            await a.replicator.update("n", GCounter, GCounter.increment)
+            await anyio.wait_all_tasks_blocked()
+        more_came.set()
+        await b.replicator.wait_until("n", lambda counter: counter.value == 6, timeout=20)
+        assert b.refusals == 0
+        assert b.peers == {"a"}
+    assert "Receive was not stored: there is no room left" in caplog.text

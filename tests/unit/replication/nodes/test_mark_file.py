@@ -1,0 +1,157 @@
+"""With a mark file, a replica keeps its log over restarts of its machine, and still recognises a restored disk."""
+
+import errno
+import shutil
+import sqlite3
+from contextlib import closing
+
+import anyio
+import pytest
+
+from crdts import BoundedCounter, PNCounter
+from replication import Node, QuorumTimeoutError
+from replication.restarts import log_keeper, mark_file, sent_mark
+from replication.restarts.copy_check import CopyCheck
+from tests.unit.replication.nodes.test_restored import copied, walk_on
+
+pytestmark = pytest.mark.anyio
+
+LONG = 60.0
+"""Seconds that only end what hangs."""
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    """Return one event loop; other tests run nodes on the other one."""
+    return "asyncio"
+
+
+@pytest.fixture
+async def home():
+    async with Node.open("memory://", replica_id="home", listen="127.0.0.1:0") as node:
+        yield node
+
+
+@pytest.fixture
+def watch(tmp_path, monkeypatch):
+    """Return a function that opens a node. Each start is like one after a restart of the machine."""
+    monkeypatch.setattr(sent_mark, "MEMORY", tmp_path / "missing")
+
+    def opened(*peers, mark=tmp_path / "mark"):
+        addresses = [peer.address for peer in peers]
+        return Node.open(tmp_path / "watch.db", replica_id="watch", peers=addresses, mark_file=mark)
+
+    return opened
+
+
+@pytest.fixture
+def disk_images(monkeypatch):
+    """Let the lock file show no restore, as with an image of the whole disk."""
+    monkeypatch.setattr(CopyCheck, "seal", b"unchanged")
+
+
+async def walk(opened, steps):
+    async with opened as node:
+        log_id = await walk_on(node, steps)
+        await node.wait_until_held(1 + len(node.peer_addresses), LONG)
+        return log_id
+
+
+async def steps_of_both(watch, home):
+    async with watch(home) as node:
+        return [(await each.replicator.get("steps", PNCounter, 2, LONG)).value for each in (node, home)]
+
+
+async def test_one_log_lasts_over_online_and_offline_restarts(watch, home):
+    assert len({await walk(watch(*peers), 1) for peers in ([home], [], [], [home], [], [home])}) == 1
+    assert await steps_of_both(watch, home) == [6, 6]
+
+
+async def test_rights_can_be_spent_offline_after_restarts(watch, home):
+    async with watch(home) as node:
+        await node.replicator.update("stock", BoundedCounter, lambda s: s.increment(9), replicas=2, timeout=LONG)
+    async with watch():
+        pass
+    async with watch() as node:
+        await node.replicator.update("stock", BoundedCounter, lambda stock: stock.decrement(9))
+        assert (await node.replicator.get("stock", BoundedCounter)).value == 0
+
+
+@pytest.mark.parametrize("has_met", [False, True])
+async def test_a_restored_disk_image_loses_no_write(watch, home, disk_images, tmp_path, has_met):
+    await walk(watch(home) if has_met else watch(), 1)
+    copied(tmp_path, "watch", "image", "-node")
+    await walk(watch(home), 10)
+    copied(tmp_path, "image", "watch", "-node")
+    await walk(watch(), 100)
+    assert await steps_of_both(watch, home) == [111, 111]
+
+
+async def test_an_image_from_the_last_run_loses_no_write(watch, home, disk_images, tmp_path):
+    async with watch(home) as node:
+        await walk_on(node, 1)
+        with closing(sqlite3.connect(tmp_path / "watch.db")) as connection:
+            connection.execute("VACUUM INTO ?", [str(tmp_path / "image.db")])
+        await walk_on(node, 10)
+        await node.wait_until_held(2, LONG)
+    (tmp_path / "watch.db-mark").unlink()
+    shutil.copy(tmp_path / "image.db", tmp_path / "watch.db")
+    await walk(watch(), 100)
+    assert await steps_of_both(watch, home) == [111, 111]
+
+
+async def test_a_start_without_the_mark_file_never_writes_to_its_log(watch, home, disk_images, tmp_path):
+    await walk(watch(home), 1)
+    copied(tmp_path, "watch", "image", "-node")
+    async with watch(home, mark=None) as node:
+        await node.replicator.get("steps", PNCounter, "all", LONG)  # otherwise enough to return to the old log
+        await walk_on(node, 10)
+        await node.wait_until_held(2, LONG)
+    copied(tmp_path, "image", "watch", "-node")
+    await walk(watch(), 100)
+    assert await steps_of_both(watch, home) == [111, 111]
+
+
+@pytest.mark.parametrize("left", [b"", bytes(80), mark_file.HEADER + b"torn"], ids=["empty", "zeros", "torn"])
+async def test_a_lost_mark_costs_one_log(watch, home, tmp_path, left):
+    first = await walk(watch(home), 1)
+    (tmp_path / "mark").write_bytes(left)
+    assert first != await walk(watch(), 1) == await walk(watch(), 1)
+
+
+async def test_nothing_is_sent_while_the_mark_cannot_be_written(watch, home, monkeypatch, caplog):
+    def fail(descriptor):
+        raise OSError(errno.EIO, "Input/output error")
+
+    async with watch(home) as node:
+        await node.replicator.get("steps", PNCounter, 2, LONG)
+        with monkeypatch.context() as broken, anyio.fail_after(LONG):
+            broken.setattr(mark_file, "_flush", fail)
+            await walk_on(node, 1)
+            while "the mark file cannot be written" not in caplog.text:
+                with pytest.raises(QuorumTimeoutError):
+                    await node.wait_until_held(2, 0.01)
+            assert not home.journal.store.vector
+        await node.wait_until_held(2, LONG)
+
+
+async def test_a_file_with_other_content_is_refused_and_not_changed(watch, tmp_path):
+    (tmp_path / "mark").write_text("my notes")
+    with pytest.raises(FileExistsError, match=r"mark_file must be a new file .*mark contains something else"):
+        await walk(watch(), 1)
+    assert (tmp_path / "mark").read_text() == "my notes"
+
+
+def test_a_mark_file_that_is_not_a_path_is_refused(watch):
+    with pytest.raises(TypeError, match="mark_file must be a path or None, not True"):
+        watch(mark=True)
+
+
+async def test_a_replica_with_many_logs_warns_and_names_the_remedy(watch, home, monkeypatch, caplog):
+    monkeypatch.setattr(log_keeper, "MANY_LOGS", 2)
+    await walk(watch(home, mark=None), 1)
+    await walk(watch(mark=None), 1)
+    assert "mark_file" not in caplog.text
+    await walk(watch(mark=None), 1)
+    assert "has written 2 logs" in caplog.text
+    assert "mark_file" in caplog.text

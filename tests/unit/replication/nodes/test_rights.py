@@ -1,0 +1,164 @@
+"""The rights of a `BoundedCounter` belong to a replica, whichever log it writes, and are never spent twice."""
+
+from contextlib import asynccontextmanager
+from operator import methodcaller
+
+import anyio
+import pytest
+
+from crdts import BoundedCounter, GCounter, InsufficientRightsError, ORMap
+from replication import Node
+from replication.restarts import sent_mark
+from replication.transports.memory import MemoryNetwork
+from tests.unit.replication.nodes.test_restored import copied
+
+pytestmark = pytest.mark.anyio
+
+LONG = 60.0
+"""Seconds that only end what hangs."""
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    """Return one event loop; other tests run nodes on the other one."""
+    return "asyncio"
+
+
+@pytest.fixture
+async def network():
+    async with MemoryNetwork() as network:
+        yield network
+
+
+@pytest.fixture
+async def office(network):
+    transport = network.transport("office", address="office")
+    async with Node.open("memory://", replica_id="office", transport=transport) as node:
+        yield node
+
+
+@pytest.fixture
+def till(tmp_path, monkeypatch, network, office):
+    """Return a function that opens a node. Each start is like one after a restart of the machine."""
+    monkeypatch.setattr(sent_mark, "MEMORY", tmp_path / "missing")
+
+    @asynccontextmanager
+    async def opened(*, is_online=True):
+        async with MemoryNetwork() as nowhere:
+            transport = (network if is_online else nowhere).transport("till", address="till")
+            peers = ["office"] if is_online else []
+            async with Node.open(tmp_path / "till.db", replica_id="till", transport=transport, peers=peers) as node:
+                yield node
+
+    return opened
+
+
+async def do(node, method, *arguments, replicas=2, timeout=LONG):
+    change = methodcaller(method, *arguments)
+    await node.replicator.update("stock", BoundedCounter, change, replicas=replicas, timeout=timeout)
+
+
+async def stock_of(node):
+    return await node.replicator.get("stock", BoundedCounter)
+
+
+async def begin_a_log(till):
+    async with till(is_online=False) as node:
+        await node.replicator.update("starts", GCounter, GCounter.increment)
+
+
+@pytest.fixture
+async def ten_in_an_earlier_log(till):
+    async with till() as node:
+        await do(node, "increment", 10)
+    await begin_a_log(till)
+
+
+async def test_a_new_log_spends_the_rights_of_an_earlier_one(till, office, ten_in_an_earlier_log):
+    async with till() as node:
+        await do(node, "decrement", 4)
+        assert (await stock_of(node)).rights() == (await stock_of(office)).rights("till") == 6
+        with pytest.raises(InsufficientRightsError, match="needs rights to 7 and has 6"):
+            await do(node, "decrement", 7)
+    with pytest.raises(InsufficientRightsError):
+        await do(office, "decrement", 1)
+
+
+async def test_so_does_a_counter_in_a_map(till, office):
+    for method, amount in (("increment", 10), ("decrement", 4), ("decrement", 5)):
+        async with till() as node:
+            change = methodcaller("update", "tea", BoundedCounter, methodcaller(method, amount))
+            await node.replicator.update("shelf", ORMap, change, replicas=2, timeout=LONG)
+        await begin_a_log(till)
+    assert (await office.replicator.get("shelf", ORMap)).value == {"tea": 1}
+
+
+async def test_two_values_from_get_inherit_the_rights_only_once(till, office, ten_in_an_earlier_log):
+    async with till() as node:
+        await node.wait_until_held(2, LONG)  # by now the node has chosen its log, so values do not become stale
+        values = [await node.replicator.get("stock", BoundedCounter, "all", LONG) for _ in range(3)]
+        for value in values:
+            value.decrement(4)
+        for value in values[:2]:
+            await node.replicator.update("stock", value, replicas=2, timeout=LONG)
+        with pytest.raises(InsufficientRightsError):
+            await node.replicator.update("stock", values[2])
+    assert (await stock_of(office)).value == 2
+
+
+async def test_a_restored_replica_does_not_spend_rights_again(till, office, tmp_path):
+    async with till() as node:
+        await do(node, "increment", 10)
+    copied(tmp_path, "till", "backup")
+    await begin_a_log(till)
+    async with till() as node:
+        await do(node, "decrement", 7)
+    copied(tmp_path, "backup", "till")
+    async with till(is_online=False) as node:
+        with pytest.raises(InsufficientRightsError, match=r"10 more .* once all members have answered"):
+            await do(node, "decrement", 7, replicas=1, timeout=0.01)
+    async with till() as node:
+        with pytest.raises(InsufficientRightsError):
+            await do(node, "decrement", 7)
+        await do(node, "decrement", 3)
+    assert (await stock_of(office)).value == 0
+
+
+async def test_a_replica_that_knows_no_member_takes_its_rights_over_only_on_request(till):
+    async with till(is_online=False) as node:
+        await do(node, "increment", 10, replicas=1)
+    async with till(is_online=False) as node:
+        await node.replicator.get("stock", BoundedCounter, "all")
+        with pytest.raises(InsufficientRightsError, match="take_over"), anyio.fail_after(LONG):
+            await do(node, "decrement", 1, replicas=1, timeout=10 * LONG)
+        await do(node, "take_over", "till", replicas=1)
+        assert (await stock_of(node)).rights() == 10
+
+
+async def test_rights_are_transferred_to_a_connected_replica_by_its_id(till, office):
+    async with till() as node:
+        await do(office, "increment", 10)
+        await do(office, "transfer", 4, "till")
+        assert (await stock_of(node)).rights() == 4
+
+
+async def test_rights_are_transferred_to_an_absent_replica_that_has_never_written(till, office):
+    async with till():
+        await do(office, "increment", 10)
+    await do(office, "transfer", 4, "till", replicas=1)
+    async with till() as node:
+        await office.wait_until_held(2, LONG)
+        await do(node, "decrement", 4)
+    assert (await stock_of(office)).value == 6
+
+
+@pytest.mark.parametrize("receiver", ["tlil", "tlil~0a", "till"], ids=["unknown", "its log", "removed"])
+async def test_only_members_receive_rights(office, ten_in_an_earlier_log, receiver):
+    await office.remove("till")
+    await do(office, "take_over", "till", replicas=1)
+    message = f"only to a member of the cluster, not to '{receiver}'; members: office"
+    with pytest.raises(ValueError, match=message):
+        await do(office, "transfer", 1, receiver)
+    with pytest.raises(ValueError, match=message):
+        (await stock_of(office)).transfer(1, receiver)
+    assert (await stock_of(office)).rights() == 10

@@ -1,5 +1,6 @@
 """Whatever error parks an event, the program continues; and each decision about a parked event takes effect."""
 
+import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -53,6 +54,12 @@ AWKWARD_ERRORS = pytest.mark.parametrize(
         pytest.param(MuteError, "MuteError: ", id="no-text"),
     ],
 )
+
+
+@pytest.fixture(autouse=True)
+def _without_logs(caplog: pytest.LogCaptureFixture) -> None:
+    """Capture no logs: a parallel worker of pytest ends when it must report a text that is not UTF-8."""
+    caplog.set_level(logging.CRITICAL, "calliope")
 
 
 def follower_of(kind: str, journal: Journal, error: Exception, *, fails_in: str) -> Any:

@@ -53,6 +53,7 @@ def _estimated_seconds(item: pytest.Item) -> float:
 def _without_finished_tasks() -> None:
     """Free the tasks of earlier tests. Each step of a `ManualClock` looks at all tasks that are still in memory."""
     gc.collect()
+    gc.freeze()  # the rest is mostly modules and reports, which later collections can skip
 
 
 @pytest.fixture(params=["asyncio", "trio"])

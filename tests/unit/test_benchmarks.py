@@ -22,8 +22,9 @@ BENCHMARKS = [
 
 @pytest.fixture(autouse=True)
 def uncollected(monkeypatch):
-    """Skip garbage collection before each measurement: with all the other tests loaded it takes a second."""
-    monkeypatch.setattr(gc, "collect", lambda: 0)
+    """Keep benchmarks away from the garbage collector. After `unfreeze`, each later collection would take a second."""
+    for name in ("collect", "freeze", "unfreeze"):
+        monkeypatch.setattr(gc, name, lambda: 0)
 
 
 @pytest.mark.parametrize("benchmark", BENCHMARKS)

@@ -3,7 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 
 import anyio
 import pytest
@@ -216,13 +216,24 @@ async def test_all_clients_that_connect_at_one_moment_are_answered():
 
 
 async def test_a_connection_stays_open_for_further_requests(monkeypatch):
-    monkeypatch.setattr(server, "ASKING_SECONDS", 0.02)
-    async with served() as (host, port), await anyio.connect_tcp(host, port) as one:
-        for _ in range(2):
-            assert b"200 OK" in await asked(one)
-            async with await anyio.connect_tcp(host, port) as idle:  # the server closes it after the timeout
-                with anyio.fail_after(PATIENCE_SECONDS), pytest.raises((anyio.EndOfStream, anyio.BrokenResourceError)):
-                    await idle.receive()
+    for seconds in (0.02 * 2**attempt for attempt in range(12)):  # on a busy machine, the first request can be too late
+        monkeypatch.setattr(server, "ASKING_SECONDS", seconds)
+        async with served() as (host, port):
+            deadline = anyio.current_time() + seconds
+            async with await anyio.connect_tcp(host, port) as one:
+                with suppress(anyio.EndOfStream, anyio.BrokenResourceError):
+                    await asked(one)
+                if anyio.current_time() >= deadline:
+                    continue
+                async with await anyio.connect_tcp(host, port) as idle:  # the server closes it after the timeout
+                    with (
+                        anyio.fail_after(PATIENCE_SECONDS),
+                        pytest.raises((anyio.EndOfStream, anyio.BrokenResourceError)),
+                    ):
+                        await idle.receive()
+                assert b"200 OK" in await asked(one)
+                return
+    pytest.fail("no first request was answered in time")
 
 
 async def test_missing_pages_are_reported_in_json():

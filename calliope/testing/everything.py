@@ -22,9 +22,10 @@ async def everything(
             after = max(after, page.through)
         else:
             page = await store.read_stream(selection.stream_id, after=after, limit=limit)
-            after = page.records[-1].sequence_number if page.records else after
         check_page(page, limit)
         records += page.records
+        if selection.stream_id is not None and records:
+            after = records[-1].sequence_number
         if page.complete:
             return records
         assert page.through > through, f"{page.through} follows {through}: reading does not advance"

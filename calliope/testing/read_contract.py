@@ -111,12 +111,13 @@ class ReadContract:
                 while after < min(first + 7 * limit, len(own)):  # some pages, one after another
                     page = await store.read_stream(stream_id, after=after, limit=limit)
                     check_page(page, limit)
-                    assert page.records
-                    assert page.records == own[after : after + len(page.records)]
-                    assert page.run.last_sequence_number == page.records[-1].sequence_number
-                    assert page.run.last_position == page.records[-1].position
-                    assert len(page.run) == len(page.records)
-                    after += len(page.records)
+                    records = page.records  # each use of the property builds them again
+                    assert records
+                    assert records == own[after : after + len(records)]
+                    assert page.run.last_sequence_number == records[-1].sequence_number
+                    assert page.run.last_position == records[-1].position
+                    assert len(page.run) == len(records)
+                    after += len(records)
         for record in log[:: len(log) // 20]:
             page = await store.read_all(ALL, after=record.position, limit=limit)
             check_page(page, limit)
@@ -131,11 +132,11 @@ class ReadContract:
             Selection(prefix="b", types=frozenset({"even", "single"})),
             Selection(types=frozenset({"never"})),
         ):
-            assert await everything(store, selection, limit=100) == selection.among(log), selection
+            selected = selection.among(log)
+            assert await everything(store, selection, limit=100) == selected, selection
             for record in log[:: len(log) // 10]:
                 page = await store.read_all(selection, after=record.position, limit=70)
-                expected = [r for r in selection.among(log) if record.position < r.position <= page.through]
-                assert page.records == expected
+                assert page.records == [r for r in selected if record.position < r.position <= page.through]
 
     async def test_payloads_by_type_are_those_of_the_records(self, store: EventStore) -> None:
         await _log_of_large_requests(store)

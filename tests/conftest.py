@@ -10,6 +10,8 @@ from hypothesis import find, settings, strategies
 from tests.folders import folder_in_memory
 from tests.postgres import server
 
+IN_MEMORY = [Path(__file__).parent / name for name in ("contract", "unit/calliope", "unit/domain", "unit/retention")]
+
 
 def pytest_configure() -> None:
     """Let SIGINT interrupt child processes, even when the tests run as a background job of a shell.
@@ -67,6 +69,14 @@ def _folder_in_memory() -> Iterator[Path]:
     """A folder for tests that simulate the disk's failures themselves."""
     with folder_in_memory() as folder:
         yield Path(folder)
+
+
+@pytest.fixture
+def tmp_path(request: pytest.FixtureRequest) -> Path:
+    """A folder in memory for the many short tests of `IN_MEMORY`; all other tests use the disk."""
+    is_short = any(map(request.path.is_relative_to, IN_MEMORY))
+    folder: Path = request.getfixturevalue("folder_in_memory" if is_short else "tmp_path")
+    return folder
 
 
 @pytest.fixture(scope="session")

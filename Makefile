@@ -25,6 +25,11 @@ $(VENV)/.ready: pyproject.toml $(LOCK)
 	$(PIP_INSTALL) --editable '.[dev]'
 	@touch $@
 
+$(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
+	$(PYTHON) -m venv $(VENV)-lowest
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[dev]'
+	@touch $@
+
 demo: $(VENV)/.ready  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
 	$(BIN)/python -m examples.demo $(ARGS)
 
@@ -36,9 +41,7 @@ soak: lowest long  ## all slower tests
 long: $(VENV)/.ready  ## many examples, long simulations, kill and damage sweeps
 	$(BIN)/python -m pytest -n $(WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
-lowest: $(VENV)/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
-	$(BIN)/python -m venv $(VENV)-lowest
-	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[dev]'
+lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
 	$(VENV)-lowest/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" tests/unit tests/contract
 
 check: $(VENV)/.ready  ## ruff, mypy --strict, the import rules between packages

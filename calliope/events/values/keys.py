@@ -10,12 +10,14 @@ import msgspec
 
 from calliope.events.values.offsets import decode_data
 
+_decode_whole = msgspec.msgpack.Decoder(msgspec.Raw).decode  # only checks that nothing is missing or left over
 _decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 _ARRAY_32 = b"\xdd"
 
 _SMALL_MAPS = range(0x80, 0x90)
 _SIZE_BYTES_OF_MAPS = {0xDE: 2, 0xDF: 4}
+_CONTAINERS = frozenset([*range(0x80, 0xA0), *range(0xDC, 0xE0)])  # the first bytes of maps and arrays
 
 
 class KeyFields(dict[Any, Any]):
@@ -29,9 +31,10 @@ def decode_untyped(payload: bytes) -> Any:
     """Decode a payload as `decode_data` does; an object that is a key becomes a hashable dict."""
     try:
         return decode_data(payload)
-    except (msgspec.DecodeError, TypeError) as error:
-        if "hashable" not in str(error):
+    except (msgspec.DecodeError, TypeError):
+        if bytes(_decode_whole(payload))[0] not in _CONTAINERS:
             raise
+    # Decode the parts one by one. If the error has another cause, one of them raises it again.
     as_array = _map_as_array(payload)
     parts = [decode_untyped(bytes(part)) for part in _decode_parts(as_array or payload)]
     return parts if as_array is None else dict(zip(map(_hashable, parts[::2]), parts[1::2], strict=True))

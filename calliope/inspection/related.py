@@ -4,8 +4,8 @@ Events name their cause in their metadata; see `calliope.context`. No index lead
 are searched near the event.
 """
 
+import logging
 from collections.abc import Callable
-from contextlib import suppress
 from typing import NamedTuple
 
 from calliope.errors import CorruptRecordError
@@ -21,6 +21,10 @@ EFFECTS_MAX = 100
 
 _DAMAGED_MAX = 100
 """A search ends after it has passed so many damaged positions."""
+
+_SKIPPED = "the search for causes and effects skipped a damaged record: %s"
+
+_logger = logging.getLogger(__name__)
 
 
 class Related(NamedTuple):
@@ -46,7 +50,7 @@ async def record_at(journal: Journal, position: int) -> RecordedEvent[UntypedEve
 
 
 async def related_records(journal: Journal, record: RecordedEvent[UntypedEvent]) -> Related:
-    """Return the cause and the effects of an event."""
+    """Return the cause and the effects of an event. Damaged records are logged and left out."""
     effects = await _near(
         journal, record.position, 1, lambda later: later.metadata.get("causation_id") == record.id, EFFECTS_MAX
     )
@@ -59,9 +63,11 @@ async def _cause_of(journal: Journal, record: RecordedEvent[UntypedEvent]) -> Re
         return None
     position = position_of_minted_id(cause_id, journal.id)
     if position is not None:
-        with suppress(CorruptRecordError):
+        try:
             return await record_at(journal, position)
-        return None
+        except CorruptRecordError as error:
+            _logger.warning(_SKIPPED, error)
+            return None
     found = await _near(journal, record.position, -1, lambda earlier: earlier.id == cause_id, 1)
     return found[0] if found else None
 
@@ -89,6 +95,7 @@ async def _near(
         try:
             await records.take(unread).filter(note).take(limit - len(found)).run_for_each(found.append)
         except CorruptRecordError as error:
+            _logger.warning(_SKIPPED, error)
             beyond = (position + step, error.position or position)
             position = max(beyond) if step > 0 else min(beyond)
         else:

@@ -143,7 +143,7 @@ async def test_causes_and_effects_are_searched_among_near_events_however_far_apa
         assert len((await related_records(journal, cause)).effects) == 2
 
 
-async def test_a_damaged_record_does_not_hide_the_causes_and_effects_of_other_events(tmp_path):
+async def test_a_damaged_record_does_not_hide_the_causes_and_effects_of_other_events(tmp_path, caplog):
     async with Journal.open(tmp_path / "orders.db") as journal:
         cause = await persist(journal, "order-1", Ordered("1"), event_id="chosen-by-the-caller")
         with caused_by(cause):
@@ -156,6 +156,9 @@ async def test_a_damaged_record_does_not_hide_the_causes_and_effects_of_other_ev
             4,
         ]
         assert (await related_records(journal, await record_at(journal, 4))).cause.position == 1
+    assert ["position 3" in message for message in caplog.messages if "skipped a damaged record" in message] == [
+        True
+    ] * 2
 
 
 async def test_followers_jobs_and_processes_are_found_without_their_programs():

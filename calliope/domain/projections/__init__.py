@@ -1,5 +1,5 @@
 """Projections: views that follow the events of a journal.
 
-Start reading at `projection.py`. `target.py` says what a view must offer, `run.py` is the loop that feeds it, and
-`sql/` keeps views in a database.
+Start reading at `projection.py`. `run.py` is its loop: `feed.py` reads records, and `batches.py` calls the handlers and
+commits the offset. `target.py` says what a view must offer, and `sql/` keeps views in a database.
 """

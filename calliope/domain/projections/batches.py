@@ -126,7 +126,7 @@ class Batches(Generic[View]):
         self._progress.start_at(self.offset)
 
     async def take(self, records: Sequence[Record]) -> Parked | None:
-        """Apply records to the view. Return the event at which this failed, or None.
+        """Apply the records after the offset to the view. Return the event at which this failed, or None.
 
         Raises:
             OffsetMovedError: another process moved the offset. Call `load` and continue from there.

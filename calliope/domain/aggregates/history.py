@@ -6,7 +6,8 @@ observes everything before that change, and so at least one event more. So a cha
 depends on, and later arrivals never reorder existing changes.
 
 A change *conflicts* if its writer had not observed every change that counts before it. Then the policy decides which of
-its events count.
+its events count. A change is a *twin*, and does not count, if an earlier one with its id counts that its writer had not
+observed: two replicas have executed the same command.
 
 Invariant: a change without conflicts is applied to exactly the state on which its writer decided. Its writer had
     observed everything that counts before it; and changes that did not count there do not count here either, because
@@ -17,6 +18,8 @@ Invariant: histories of the same changes have the same state, whatever the order
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import reduce
 from itertools import groupby
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
@@ -61,6 +64,27 @@ class _Folded(Generic[State, Event]):
         return bool(self.events)
 
 
+@dataclass(frozen=True)
+class Boundary:
+    """Describes the first changes of a history well enough to judge later ones without them.
+
+    Attributes:
+        place: the place of the last of them.
+        counting: the version vector of those that count.
+        observed: the part of `counting` that all known later changes have observed.
+        recent: the ids and versions of the changes that count and are not in `observed`. Only these can have twins.
+    """
+
+    place: tuple[int, datetime, str, str]
+    counting: VersionVector
+    observed: VersionVector
+    recent: Sequence[tuple[str, VersionVector]]
+
+    def admits(self, change: Change[Any]) -> bool:
+        """Return whether a further change can be applied without the changes before the boundary."""
+        return self.place < change.place and change.version.descends(self.observed)
+
+
 class History(Generic[State, Event]):
     """Applies changes in the common order, whatever the order in which they arrive.
 
@@ -100,7 +124,7 @@ class History(Generic[State, Event]):
 
     def add(self, changes: Sequence[Change[Event]]) -> bool:
         """Apply further changes. If that needs changes that are no longer remembered, do nothing and return False."""
-        if not all(map(self._is_within_memory, changes)):
+        if self._boundary is not None and not all(map(self._boundary.admits, changes)):
             return False
         new = sorted(changes, key=_place)
         if new:
@@ -110,6 +134,15 @@ class History(Generic[State, Event]):
                 self._keep([*self._folded[: kept - 1], self._after_first(kept)] if kept else [])
             self._fold_all(sorted([*again, *new], key=_place))
         return True
+
+    def first(self, count: int) -> tuple[Boundary, State]:
+        """Return the boundary and the state after the first `count` remembered changes, which are at least one."""
+        last = self._after_first(count)
+        assert last.change is not None
+        later = [folded.change.version for folded in self._folded[count:] if folded.change is not None]
+        observed = reduce(VersionVector.meet, later, last.counting)
+        recent = [each for each in self._counting_among(self._folded[:count]) if not observed.descends(each[1])]
+        return Boundary(last.change.place, last.counting, observed, recent), last.state
 
     @property
     def _last(self) -> _Folded[State, Event]:
@@ -131,40 +164,44 @@ class History(Generic[State, Event]):
 
     def _forget_all(self) -> None:
         self._beginning: _Folded[State, Event] = _Folded(None, self._decider.new_state(), VersionVector(), ())
-        self._folded: list[_Folded[State, Event]] = []
-        self._ids: set[str] = set()
+        self._boundary: Boundary | None = None
+        self._keep([])
 
-    def _is_within_memory(self, change: Change[Event]) -> bool:
-        first = self._beginning.change
-        return first is None or (first.place < change.place and change.version.descends(self._beginning.counting))
+    def _begin_at(self, boundary: Boundary, state: State, folded: list[_Folded[State, Event]]) -> None:
+        self._beginning, self._boundary = _Folded(None, state, boundary.counting, ()), boundary
+        self._keep(folded)
 
     def _fold_all(self, changes: Iterable[Change[Event]]) -> None:
         for change in changes:
             folded = self._after(self._last, change)
             self._folded.append(folded)
             if folded.counts:
-                self._ids.add(change.id)
+                self._versions.setdefault(change.id, []).append(change.version)
         if len(self._folded) > 2 * self._changes_max:
-            self._forget(len(self._folded) - self._changes_max)
+            count = len(self._folded) - self._changes_max
+            self._begin_at(*self.first(count), self._folded[count:])
 
     def _after(self, before: _Folded[State, Event], change: Change[Event]) -> _Folded[State, Event]:
         events = change.events
         if not change.version.descends(before.counting):
-            is_twin = change.id in self._ids  # another replica has executed the same command too
+            is_twin = not all(map(change.version.descends, self._versions.get(change.id, ())))
             events = () if is_twin else listed_events(self._policy(before.state, change))
         if not events:
             return _Folded(change, before.state, before.counting, ())
         state = self._decider.state_after(events, before.state)
         return _Folded(change, state, before.counting.merge(change.version), events)
 
-    def _forget(self, count: int) -> None:
-        self._beginning = self._after_first(count)
-        self._keep(self._folded[count:])
-
     def _keep(self, folded: list[_Folded[State, Event]]) -> None:
         """Remember only these changes, and update the ids: one of two twins may be dropped while the other stays."""
-        self._folded = folded
-        self._ids = {each.change.id for each in folded if each.counts and each.change is not None}
+        self._folded: list[_Folded[State, Event]] = folded
+        self._versions: dict[str, list[VersionVector]] = {}
+        for change_id, version in self._counting_among(folded):
+            self._versions.setdefault(change_id, []).append(version)
+
+    def _counting_among(self, folded: Sequence[_Folded[State, Event]]) -> list[tuple[str, VersionVector]]:
+        """Return the ids and versions of the changes that count: these, and the recent ones before the boundary."""
+        remembered = [(each.change.id, each.change.version) for each in folded if each.change and each.counts]
+        return remembered if self._boundary is None else [*self._boundary.recent, *remembered]
 
 
 def accepted_records(

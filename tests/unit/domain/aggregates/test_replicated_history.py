@@ -64,6 +64,26 @@ def test_a_twin_that_is_folded_anew_is_recognised_again() -> None:
     assert history.state == 6
 
 
+@pytest.mark.parametrize("changes_max", [2, 256])
+def test_a_twin_stays_one_when_the_first_execution_is_forgotten(changes_max: int) -> None:
+    changes = [change(5, {"berlin": number}, "berlin", "rent" if number == 3 else "") for number in (1, 2, 3)]
+    changes += [change(100, {"lisbon": 5}, "lisbon", "rent"), change(1, {"lisbon": 6}, "lisbon")]
+    history = History(BALANCE, all_stand, changes_max)
+    history.begin(changes)
+    assert history.add([change(1, {"berlin": 4}, "berlin")]), "it comes between the two"
+    assert history.state == 17
+
+
+@pytest.mark.parametrize("changes_max", [1, 256])
+def test_a_command_whose_writer_had_observed_its_first_execution_is_no_twin(changes_max: int) -> None:
+    """A journal forgets the ids of archived events, so it executes such a command again."""
+    history = History(BALANCE, all_stand, changes_max)
+    history.begin([change(5, {"berlin": number}, "berlin", "rent" if number == 1 else "") for number in (1, 2, 3)])
+    again = change(100, {"berlin": 3, "lisbon": 1}, "lisbon", "rent")
+    assert history.add([change(1, {"berlin": 4}, "berlin"), again])
+    assert history.state == 116
+
+
 @pytest.mark.parametrize("changes_max", [1, 2, 256])
 def test_evolve_may_change_the_state_in_place(changes_max: int) -> None:
     changes = [change(number, {"berlin": number}, "berlin") for number in (1, 2, 3)]

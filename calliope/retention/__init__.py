@@ -7,6 +7,7 @@
     archive.py    a journal that keeps the old events of another one; index.py finds them by position
     reader.py     reads a journal together with its archive, or says what is missing
     replicated/   the log entries of replicated events
+    snapshots/    the snapshots of replicated aggregates, which let them load without archived events
 
 `calliope.domain.Retention` applies rules in the background.
 """

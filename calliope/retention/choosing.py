@@ -1,18 +1,21 @@
 """`Choice`: the conditions for old events, and how far they let one stream be cut."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Self
 
 from calliope.errors import shortened
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.snapshots import is_encrypted
-from calliope.retention.stream_ends import PAGE_RECORDS, last_record, records_left
+from calliope.retention.snapshots.stream import SNAPSHOTS_KEPT, covered_by_kept, needs_archive, snapshots_id
+from calliope.retention.stream_ends import PAGE_RECORDS, last_record, last_removed, records_left
 from calliope.runtime.instants import microseconds_of
 from calliope.stores.protocol import EventStore, StreamSummary
 from calliope.stores.record import Selection, StoredRecord, StreamKind
 from calliope.streams.persisting import checked_tags
+from crdts import VersionVector
 
 RESERVED = "calliope:"
 """The beginning of the ids of the library's own streams."""
@@ -27,12 +30,14 @@ class Cut:
         through: the sequence number of the last event that may go.
         last_position: the position of the stream's last event if the whole stream goes, else None.
         kind: the kind of the stream.
+        includes: selects its events in place of the conditions of the call.
     """
 
     stream_id: str
     through: int
     last_position: int | None = None
     kind: StreamKind = "plain"
+    includes: Callable[[StoredRecord], bool] | None = None
 
 
 @dataclass(frozen=True)
@@ -87,9 +92,16 @@ class Choice:
         if not first or first[0].sequence_number >= stream.sequence_number or not self.includes(first[0]):
             return None
         through = await before_snapshots(store, stream, is_archived=is_archived)
-        if through is None and not self.needs_snapshot:
+        covered = await covered_by_kept(store, stream_id) if stream.kind == "replicated" else None
+        if through is None and (covered is not None or not self.needs_snapshot):
             through = stream.sequence_number - 1
-        return Cut(stream_id, through, kind=stream.kind) if through and through >= first[0].sequence_number else None
+        if not through or through < first[0].sequence_number:
+            return None
+        includes = None if covered is None else partial(self._includes_covered, covered)
+        return Cut(stream_id, through, kind=stream.kind, includes=includes)
+
+    def _includes_covered(self, covered: VersionVector, record: StoredRecord) -> bool:
+        return self.includes(record) and covered.descends(VersionVector.wrap(record.version))
 
     async def _whole(self, store: EventStore, stream_id: str) -> Cut | None:
         last, after = await last_record(store, stream_id), 0
@@ -120,6 +132,18 @@ async def before_snapshots(store: EventStore, stream: StreamSummary, *, is_archi
         if snapshot.payload is not None and (is_archived or not is_encrypted(snapshot.payload)):
             usable.append(through)
     return min(usable, default=0)
+
+
+async def cut_of_snapshots(store: EventStore, stream_id: str) -> Cut | None:
+    """Return the cut of those old snapshots of a replicated stream that leave out archived events, or None."""
+    snapshots = await store.stream(snapshots_id(stream_id))
+    if snapshots is None or snapshots.kind != "replicated" or snapshots.sequence_number <= SNAPSHOTS_KEPT:
+        return None
+    removed = await last_removed(store, stream_id, "replicated")
+    if removed is None:
+        return None
+    includes = partial(needs_archive, archived_count=removed.through)
+    return Cut(snapshots.stream_id, snapshots.sequence_number - SNAPSHOTS_KEPT, kind="replicated", includes=includes)
 
 
 def check_unreserved(name: str, text: str) -> None:

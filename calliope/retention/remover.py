@@ -14,7 +14,7 @@ from itertools import takewhile
 from calliope.errors import ArchiveError, StreamKindError
 from calliope.limits import POSITION_MAX
 from calliope.retention.archive import STEPS_ID, Archive
-from calliope.retention.choosing import Choice, Cut
+from calliope.retention.choosing import Choice, Cut, cut_of_snapshots
 from calliope.retention.deleting import delete_streams
 from calliope.retention.ledger import LEDGER_ID, Deletion, Ledger, change_ledger, ledger_of
 from calliope.retention.reader import WholeReader
@@ -113,6 +113,7 @@ class Remover:
         await self._begin()
         if stream is not None and (cut := await cut_of(stream)) is not None:
             await self._apply([cut], choice.includes)
+        await self._cut_snapshots([] if stream is None else [stream])
         return self._removed
 
     async def sweep(
@@ -131,6 +132,7 @@ class Remover:
                 if len(cuts) == STEP_STREAMS or stream is streams[-1]:
                     await self._apply(cuts, includes)
                     cuts = []
+            await self._cut_snapshots(streams)
             after = streams[-1].stream_id
         return self._removed
 
@@ -182,6 +184,13 @@ class Remover:
             [each for each in streams if self._target is None or each.previous == each.cut.last_position]
         )
 
+    async def _cut_snapshots(self, streams: Sequence[StreamSummary]) -> None:
+        """Archive the snapshots of replicated streams that their archived events have made useless."""
+        stream_ids = [stream.stream_id for stream in streams if stream.kind == "replicated" and not self._obstacle]
+        cuts = [cut for stream_id in stream_ids if (cut := await cut_of_snapshots(self._store, stream_id))]
+        for start in range(0, len(cuts), STEP_STREAMS):
+            await self._apply(cuts[start : start + STEP_STREAMS], lambda record: False)
+
     async def _cutting(self, cut: Cut) -> _Cutting:
         if cut.kind == "replicated" and self._held_position is None:
             self._held_position = await self._mover.held_position()
@@ -201,7 +210,7 @@ class Remover:
         if kind == "replicated":
             records = [record for record in records if record.position <= (self._held_position or 0)]
         is_next = bool(records) and records[0].sequence_number == stream.after + 1  # else another process is ahead
-        stream.page = list(takewhile(includes, records)) if is_next else []
+        stream.page = list(takewhile(stream.cut.includes or includes, records)) if is_next else []
 
     async def _step(self, streams: Sequence[_Cutting]) -> None:
         target = self._target

@@ -117,9 +117,11 @@ class History(Generic[State, Event]):
             (folded.change, folded.events) for folded in self._folded if folded.change is not None and folded.events
         ]
 
-    def begin(self, changes: Iterable[Change[Event]]) -> None:
-        """Drop everything and apply these changes."""
+    def begin(self, changes: Iterable[Change[Event]], start: tuple[Boundary, State] | None = None) -> None:
+        """Drop everything and apply these changes: to the initial state, or after a boundary that admits them."""
         self._forget_all()
+        if start is not None:
+            self._begin_at(*start, [])
         self._fold_all(sorted(changes, key=_place))
 
     def add(self, changes: Sequence[Change[Event]]) -> bool:

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from typing_extensions import TypeForm
@@ -11,7 +12,8 @@ from calliope.domain.aggregates.conflict_policy import ConflictPolicy
 from calliope.domain.aggregates.decider import Decider
 from calliope.domain.aggregates.history import EXECUTION, History, changes_in
 from calliope.domain.aggregates.plain import PROBE
-from calliope.errors import ExpectedVersionError, ReplicaIdInUseError
+from calliope.domain.aggregates.resuming import SharedSnapshots, all_records
+from calliope.errors import EventsRemovedError, ExpectedVersionError, ReplicaIdInUseError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.limits import POSITION_MAX
@@ -32,6 +34,7 @@ class ReplicatedAggregate(Generic[State, Event]):
         policy: which conflicting changes count.
         open_stream: returns a new handle on its stream.
         open_probes: returns a new handle on the same stream, for events of any type.
+        snapshots: saves and finds its snapshots; None: it always loads from all events.
     """
 
     def __init__(
@@ -40,7 +43,9 @@ class ReplicatedAggregate(Generic[State, Event]):
         policy: ConflictPolicy[State, Event],
         open_stream: Callable[[], ReplicatedEventStream[Event]],
         open_probes: Callable[[], ReplicatedEventStream[UntypedEvent]],
+        snapshots: SharedSnapshots[State, Event] | None = None,
     ) -> None:
+        self._snapshots = snapshots
         self._open_stream = open_stream
         self._open_probes = open_probes
         self._stream = open_stream()
@@ -57,19 +62,35 @@ class ReplicatedAggregate(Generic[State, Event]):
         return self._stream.stream_id
 
     async def load(self, state_type: TypeForm[State] | None) -> None:
-        """Read all events. There are no snapshots, because later arrivals may belong before any saved state."""
-        records = await self._stream.records().run_collect()
-        self._history.begin(changes_in(records))
-        self._note(records)
+        """Read the newest snapshot that fits and the other events, or all events. `state_type` is not needed."""
+        snapshots = self._snapshots
+        resumed = await (all_records(self._stream) if snapshots is None else snapshots.resumed(self._stream))
+        self._history.begin(changes_in(resumed.records), resumed.start)
+        self._note([] if resumed.last is None else [resumed.last])
+        if snapshots is not None:
+            self.snapshot_version = sum(resumed.covered.values()) + snapshots.every
         self.is_loaded = True
 
     async def catch_up(self) -> None:
-        """Read the events that were written or have arrived since; all events, if some of them belong far back."""
-        records = await self._stream.records(after=self.version).run_collect()
-        if self._history.add(changes_in(records)):
-            self._note(records)
-        else:
-            await self.load(None)
+        """Read the events that were written or have arrived since; load again if some of them belong far back."""
+        with suppress(EventsRemovedError):  # a snapshot may replace them; if not, loading raises the error again
+            records = await self._stream.records(after=self.version).run_collect()
+            if self._history.add(changes_in(records)):
+                self._note(records)
+                return
+        await self.load(None)
+
+    async def save_snapshot(self) -> None:
+        """Save a snapshot for all replicas, unless another replica has just done so.
+
+        The events are read again, because the state in memory includes the newest ones, which a snapshot leaves out.
+        """
+        snapshots, stream = self._snapshots, self._open_stream()
+        assert snapshots is not None
+        generation = 0 if snapshots.journal.keyring is None else snapshots.journal.keyring.generation()
+        resumed = await snapshots.resumed(stream)
+        self.snapshot_version = self.version + len(resumed.records)  # so attempts that fail become rarer
+        self.snapshot_version = await snapshots.save(stream, resumed, generation) + snapshots.every
 
     async def persist(
         self, events: Sequence[Event], *, metadata: Mapping[str, Any], event_id: str | None

@@ -18,6 +18,7 @@ from calliope.domain.aggregates.history import accepted_records
 from calliope.domain.aggregates.instruction import Instruction
 from calliope.domain.aggregates.plain import PlainAggregate
 from calliope.domain.aggregates.replicated import ReplicatedAggregate
+from calliope.domain.aggregates.resuming import SharedSnapshots
 from calliope.domain.errors import ConflictError, UnsavedSnapshotWarning
 from calliope.domain.identity import Identifier
 from calliope.errors import ExpectedVersionError, shortened
@@ -60,8 +61,8 @@ class Repository(Generic[State, Command, Event]):
             while it is `running`.
         prefix: the common beginning of all stream ids, if the ids passed to `execute` do not include it.
         replica_id: set it for replicated streams: the replica id under which this repository writes. Each repository of
-            these streams needs its own, such as the id of its `Node`. Versions are then those of the local streams, and
-            there are no snapshots.
+            these streams needs its own, such as the id of its `Node`. Versions are then those of the local streams.
+            Snapshots reach all replicas, and each leaves out the newest `snapshot_every` events.
         conflict_policy: decides which events count if replicas changed an aggregate concurrently.
         clock: measures how long an aggregate is unused.
         wall_clock: returns microseconds since 1970 UTC, to check deadlines.
@@ -96,8 +97,6 @@ class Repository(Generic[State, Command, Event]):
             checked_text("prefix", prefix, STREAM_ID_BYTES_MAX)
         if replica_id is not None:
             checked_replica_id(replica_id)
-        if replica_id is not None and snapshot_every:
-            raise ValueError("replicated aggregates cannot have snapshots: later arrivals may belong before them")
         if replica_id is None and conflict_policy is not all_stand:
             raise ValueError("a conflict_policy needs a replica_id: plain streams have no conflicts")
         self.decider = decider
@@ -110,6 +109,9 @@ class Repository(Generic[State, Command, Event]):
         self._snapshot_every = snapshot_every
         self._conflict_retries = conflict_retries
         self._wall_clock = wall_clock
+        self._shared_snapshots: SharedSnapshots[State, Event] | None = None
+        if replica_id is not None and state_type is not None:
+            self._shared_snapshots = SharedSnapshots(journal, decider, conflict_policy, state_type, snapshot_every)
         generation = int if journal.keyring is None else journal.keyring.generation
         self._cache = AggregateCache(self._new_aggregate, cached_aggregates_max, idle_seconds, clock, generation)
 
@@ -271,6 +273,9 @@ class Repository(Generic[State, Command, Event]):
     async def _save_snapshot(self, aggregate: Aggregate[State, Event]) -> None:
         aggregate.snapshot_version = aggregate.version  # even if saving fails, to delay the next attempt
         try:
+            if isinstance(aggregate, ReplicatedAggregate):
+                await aggregate.save_snapshot()
+                return
             await self._journal.snapshots.save_snapshot(
                 aggregate.stream_id,
                 aggregate.state,
@@ -295,6 +300,7 @@ class Repository(Generic[State, Command, Event]):
             self._conflict_policy,
             lambda: journal.replicated_event_stream(stream_id, self.event_type, replica_id=replica_id),
             lambda: journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=replica_id),
+            self._shared_snapshots,
         )
 
     def _stream_id(self, stream_id: str | Identifier) -> str:

@@ -20,10 +20,12 @@ from calliope.verification import verify_journal
 from crdts import ORSet
 from replication.transports.memory import MemoryNetwork
 from tests import nats, postgres
+from tests.data.stored.write_shared_snapshots import emails_of
 from tests.unit.personal import replicas as personal
 from tests.unit.personal.people import Registered
 from tests.unit.retention.journals import read, write
 from tests.unit.retention.replicas import PATIENCE, Cluster, Said, agree, chat, chats, entries_in, heard, say
+from tests.unit.retention.snapshots import chats_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
@@ -108,6 +110,24 @@ async def test_events_written_before_joining_take_their_place_among_archived_one
         ours, theirs = [(await chats(node).load("chat")).state for node in (anna, late)]
         assert ours == theirs
         assert (set(ours[:2]), set(ours[2:4]), ours[4:]) == ({"a", "X"}, {"b", "Y"}, ("c", "d", "e"))
+
+
+@on_each_store
+async def test_an_aggregate_loads_without_the_archive_also_on_a_newcomer(cluster):
+    async with cluster.node("anna") as anna:
+        for text in "abcdefgh":
+            await chats_of(anna.journal, "anna").execute("chat", text)
+        await agree(anna)
+        assert await anna.journal.archive(prefix="chat") == Removed(4 + 1)  # and the first of three snapshots
+        async with cluster.node("new", "anna") as new:
+            await agree(anna, new)
+            assert await new.journal.archive(prefix="chat") == Removed(4 + 1)
+            for node in (anna, new):
+                node.journal.reader.archive = None
+                done = await chats_of(node.journal, node.replica_id).execute("chat", "!")
+                assert "".join(done.state).startswith("abcdefgh!")
+                with pytest.raises(EventsRemovedError):
+                    await heard(node)
 
 
 @on_each_store
@@ -285,6 +305,14 @@ async def test_the_stored_sample_serves_a_newcomer(cluster, folder_in_memory):
         await agree(anna, new)
         assert await anna.journal.archive(prefix="chat") == Removed(1)
         assert await heard(new) == await heard(anna) == "abcd"
+
+
+async def test_the_aggregates_of_the_stored_sample_load_from_their_snapshots(cluster, url, folder_in_memory):
+    with tarfile.open(Path(__file__).parents[2] / "data/stored/shared-snapshots-1.tar.gz") as sample:
+        sample.extractall(folder_in_memory, filter="data")
+    async with cluster.node("anna", archive=None, keys=url("anna_keys")) as anna:
+        assert (await chats_of(anna.journal, "anna").load("chat")).state == tuple("abcd")
+        assert (await emails_of(anna).load("people")).state == tuple(f"{name}@example.org" for name in "abcd")
 
 
 async def test_a_file_without_its_first_entries_has_a_format_that_earlier_releases_refuse(cluster, url):

@@ -196,8 +196,8 @@ async def test_an_aggregate_that_left_memory_continues_where_it_was(journals: li
 
 
 async def test_arguments_that_do_not_go_together_are_refused(memory_journal: Journal):
-    with pytest.raises(ValueError, match="cannot have snapshots"):
-        accounts(memory_journal, "berlin", state_type=Account, snapshot_every=5)
+    with pytest.raises(ValueError, match="needs a state_type"):
+        accounts(memory_journal, "berlin", snapshot_every=5)
     with pytest.raises(ValueError, match="needs a replica_id"):
         Repository(memory_journal, ACCOUNT, AccountEvent, conflict_policy=first_stands)
     with pytest.raises(ValueError, match="~"):

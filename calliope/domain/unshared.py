@@ -1,11 +1,17 @@
-"""Gives each aggregate or process its own copy of a mutable initial state, so that they cannot change each other's."""
+"""Copies mutable states and events, so that an `evolve` that works in place changes only its own state."""
 
-from copy import deepcopy
+from copy import copy, deepcopy
+from datetime import date, datetime
+from decimal import Decimal
 from typing import Any, TypeVar
+from uuid import UUID
 
 from calliope.events.values.parts import field_names
 
 State = TypeVar("State")
+Event = TypeVar("Event")
+
+_SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID})
 
 
 def unshared(initial: State) -> State:
@@ -19,6 +25,14 @@ def unshared(initial: State) -> State:
         return deepcopy(initial)
     except Exception:  # __deepcopy__ and __reduce__ may raise anything
         return initial
+
+
+def unshared_event(event: Event) -> Event:
+    """Return an event as `unshared` does, but faster if it has only simple values."""
+    names = field_names(type(event))
+    if names is None or not _SCALARS.issuperset([type(getattr(event, name, None)) for name in names]):
+        return unshared(event)
+    return event if _is_frozen(type(event)) else copy(event)
 
 
 def is_mutable(value: Any) -> bool:

@@ -16,7 +16,7 @@ Invariant: histories of the same changes have the same state, whatever the order
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import reduce
@@ -26,7 +26,7 @@ from typing import Any, Generic, TypeVar
 
 from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy
 from calliope.domain.aggregates.decider import Decider, listed_events
-from calliope.domain.unshared import is_mutable, unshared
+from calliope.domain.unshared import is_mutable, unshared, unshared_event
 from calliope.events.recorded_event import RecordedEvent
 from crdts import VersionVector
 
@@ -118,11 +118,20 @@ class History(Generic[State, Event]):
         ]
 
     def begin(self, changes: Iterable[Change[Event]], start: tuple[Boundary, State] | None = None) -> None:
-        """Drop everything and apply these changes: to the initial state, or after a boundary that admits them."""
+        """Drop everything and apply these changes: to the initial state, or after a boundary that admits them.
+
+        `evolve` may modify the events of those changes that are too old to be remembered.
+        """
         self._forget_all()
         if start is not None:
             self._begin_at(*start, [])
-        self._fold_all(sorted(changes, key=_place))
+        ordered = sorted(changes, key=_place)
+        count = self._superfluous(len(ordered))
+        if count:  # these are never applied again, so their events need no copies
+            for change in ordered[:count]:
+                self._fold(change, self._decider.state_after)
+            self._begin_at(self._boundary_after(count, ordered[count:]), self.state, [])
+        self._fold_all(ordered[count:])
 
     def add(self, changes: Sequence[Change[Event]]) -> bool:
         """Apply further changes. If that needs changes that are no longer remembered, do nothing and return False."""
@@ -139,12 +148,15 @@ class History(Generic[State, Event]):
 
     def first(self, count: int) -> tuple[Boundary, State]:
         """Return the boundary and the state after the first `count` remembered changes, which are at least one."""
-        last = self._after_first(count)
+        later = [folded.change for folded in self._folded[count:] if folded.change is not None]
+        return self._boundary_after(count, later), self._after_first(count).state
+
+    def _boundary_after(self, count: int, later: Sequence[Change[Event]]) -> Boundary:
+        last = self._folded[count - 1]
         assert last.change is not None
-        later = [folded.change.version for folded in self._folded[count:] if folded.change is not None]
-        observed = reduce(VersionVector.meet, later, last.counting)
+        observed = reduce(VersionVector.meet, [change.version for change in later], last.counting)
         recent = [each for each in self._counting_among(self._folded[:count]) if not observed.descends(each[1])]
-        return Boundary(last.change.place, last.counting, observed, recent), last.state
+        return Boundary(last.change.place, last.counting, observed, recent)
 
     @property
     def _last(self) -> _Folded[State, Event]:
@@ -161,8 +173,12 @@ class History(Generic[State, Event]):
             return folded
         state = unshared(self._beginning.state)
         for earlier in self._folded[:count]:
-            state = self._decider.state_after(earlier.events, state)
+            state = self._after_copies(earlier.events, state)
         return replace(folded, state=state)
+
+    def _after_copies(self, events: Iterable[Event], state: State) -> State:
+        """Apply events so that they can be applied again: `evolve` may put them into the state, and modify that."""
+        return self._decider.state_after(map(unshared_event, events), state)
 
     def _forget_all(self) -> None:
         self._beginning: _Folded[State, Event] = _Folded(None, self._decider.new_state(), VersionVector(), ())
@@ -175,23 +191,29 @@ class History(Generic[State, Event]):
 
     def _fold_all(self, changes: Iterable[Change[Event]]) -> None:
         for change in changes:
-            folded = self._after(self._last, change)
-            self._folded.append(folded)
-            if folded.counts:
-                self._versions.setdefault(change.id, []).append(change.version)
-        if len(self._folded) > 2 * self._changes_max:
-            count = len(self._folded) - self._changes_max
+            self._fold(change, self._after_copies)
+        if count := self._superfluous(len(self._folded)):
             self._begin_at(*self.first(count), self._folded[count:])
 
-    def _after(self, before: _Folded[State, Event], change: Change[Event]) -> _Folded[State, Event]:
-        events = change.events
-        if not change.version.descends(before.counting):
-            is_twin = not all(map(change.version.descends, self._versions.get(change.id, ())))
-            events = () if is_twin else listed_events(self._policy(before.state, change))
+    def _superfluous(self, change_count: int) -> int:
+        """Return how many of so many changes are not remembered. They are dropped in batches."""
+        return change_count - self._changes_max if change_count > 2 * self._changes_max else 0
+
+    def _fold(self, change: Change[Event], state_after: Callable[[Sequence[Event], State], State]) -> None:
+        before = self._last
+        events = self._counting_events(before, change)
         if not events:
-            return _Folded(change, before.state, before.counting, ())
-        state = self._decider.state_after(events, before.state)
-        return _Folded(change, state, before.counting.merge(change.version), events)
+            self._folded.append(_Folded(change, before.state, before.counting, ()))
+            return
+        state = state_after(events, before.state)
+        self._folded.append(_Folded(change, state, before.counting.merge(change.version), events))
+        self._versions.setdefault(change.id, []).append(change.version)
+
+    def _counting_events(self, before: _Folded[State, Event], change: Change[Event]) -> Sequence[Event]:
+        if change.version.descends(before.counting):
+            return change.events
+        is_twin = not all(map(change.version.descends, self._versions.get(change.id, ())))
+        return () if is_twin else listed_events(self._policy(before.state, change))
 
     def _keep(self, folded: list[_Folded[State, Event]]) -> None:
         """Remember only these changes, and update the ids: one of two twins may be dropped while the other stays."""

@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from calliope import UntypedEvent
-from calliope.domain import Decider, UnsavedSnapshotWarning, all_stand, first_stands
+from calliope.domain import Decider, Repository, UnsavedSnapshotWarning, all_stand, first_stands
 from calliope.domain.aggregates.resuming import SharedSnapshots
 from calliope.errors import EventsRemovedError, StorageError
 from calliope.limits import PAYLOAD_BYTES_MAX, STREAM_ID_BYTES_MAX
@@ -141,6 +141,11 @@ class Text:
     text: str = ""
 
 
+@dataclass
+class Draft:
+    text: str
+
+
 def text_with_length():
     @dataclass(frozen=True)
     class Text:
@@ -163,6 +168,21 @@ async def test_a_snapshot_of_other_code_is_ignored(anna):
     ):
         with pytest.raises(EventsRemovedError):
             await chats_of(anna.alone, "anna", **{**options, **changed}).load("chat")
+
+
+async def test_a_snapshot_is_right_if_evolve_changes_an_event_that_it_has_made_the_state(anna):
+    def evolve(state: Draft | None, event: Draft) -> Draft:
+        if state is not None:
+            state.text += event.text
+        return state or event
+
+    def drafts() -> Repository:
+        decider = Decider(None, lambda text, state: Draft(text), evolve)
+        return Repository(anna.journal, decider, Draft, replica_id="anna", state_type=Draft | None, snapshot_every=2)
+
+    for text in "abcd":
+        await drafts().execute("chat", text)
+    assert (await covered(anna), (await drafts().load("chat")).state) == ([2], Draft("abcd"))
 
 
 async def test_damaged_snapshots_are_ignored_with_a_warning_and_newer_formats_without_one(anna):

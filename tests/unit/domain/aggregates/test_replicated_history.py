@@ -1,5 +1,6 @@
 """A history of changes forgets old ones, and knows when they are needed again."""
 
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import permutations
 
@@ -102,3 +103,43 @@ def entered(amounts: list[int], amount: int) -> list[int]:
 
 
 ENTRIES = Decider[list[int], int, int]([], lambda command, amounts: command, entered)
+
+
+@dataclass
+class Noted:
+    amounts: list[int]
+    count: int = 1
+
+
+def added_to_list(notes: Noted | None, event: Noted) -> Noted:
+    if notes is None:
+        return Noted(event.amounts)
+    notes.amounts.extend(event.amounts)
+    return notes
+
+
+def added_to_event(notes: Noted | None, event: Noted) -> Noted:
+    if notes is None:
+        return event
+    notes.count += event.count
+    return notes
+
+
+@pytest.mark.parametrize("changes_max", [1, 256])
+@pytest.mark.parametrize("first_count", [0, 4, 5])
+@pytest.mark.parametrize(
+    ("evolve", "expected"), [(added_to_list, Noted([1, 2, 10, 3, 4])), (added_to_event, Noted([1], 5))]
+)
+def test_evolve_may_change_a_part_of_an_event_that_it_has_put_into_the_state(
+    evolve, expected: Noted, first_count: int, changes_max: int
+) -> None:
+    def arrived() -> list[Change]:
+        changes = [change(number, {"berlin": number}, "berlin") for number in (1, 2, 3, 4)]
+        changes.append(change(10, {"berlin": 1, "lisbon": 1}, "lisbon"))
+        return [replace(each, events=(Noted([*each.events]),)) for each in changes]
+
+    history = History(Decider(None, lambda command, notes: command, evolve), all_stand, changes_max)
+    history.begin(arrived()[:first_count])
+    if not all(history.add([each]) for each in arrived()[first_count:]):
+        history.begin(arrived())
+    assert history.state == expected

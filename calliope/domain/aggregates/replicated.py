@@ -96,7 +96,8 @@ class ReplicatedAggregate(Generic[State, Event]):
         self, events: Sequence[Event], *, metadata: Mapping[str, Any], event_id: str | None
     ) -> PersistReply[Event]:
         """Store events after the included ones, as one change."""
-        marked = {EXECUTION: os.urandom(8).hex(), **metadata}
+        # A command with an id has its mark already. Any other mark is the caller's, and may be that of other commands.
+        marked = {**metadata, EXECUTION: os.urandom(8).hex()} if event_id is None else metadata
         try:
             return await self._stream.persist(events, expected_version=self.version, metadata=marked, event_id=event_id)
         except ReplicaIdInUseError as error:

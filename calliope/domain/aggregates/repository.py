@@ -139,7 +139,7 @@ class Repository(Generic[State, Command, Event]):
             deadline: when the command expires, as an aware datetime. It is checked before each attempt to store; a
                 running commit is not interrupted.
             metadata: plain data for the events. `command_id` is added to it, and the context that `caused_by` and
-                `with_metadata` set around the call.
+                `with_metadata` set around the call. The key `execution_id` is reserved.
             expected_version: the version that the aggregate must have.
 
         Returns:

@@ -104,6 +104,16 @@ async def test_a_policy_decides_which_concurrent_changes_are_kept(journals: list
     assert await states_of(*both) == [Account("Ada", 0)] * 2
 
 
+async def test_commands_with_the_same_metadata_are_separate_changes(journals: list[Journal]):
+    berlin, lisbon = await with_balance(journals, 5, covered)
+    await berlin.execute("account-1", Withdraw(3))
+    for amount in (1, 4):
+        await lisbon.execute("account-1", Withdraw(amount), metadata={"execution_id": "copied from a cause"})
+    await exchange(*journals)
+    restarted = accounts(journals[1], "lisbon", covered)
+    assert await states_of(berlin, lisbon, restarted) == [Account("Ada", 1)] * 3
+
+
 async def test_changes_based_on_a_rejected_change_are_checked_too(journals: list[Journal]):
     both = berlin, lisbon = await with_balance(journals, 5, first_stands)
     await berlin.execute("account-1", Withdraw(4))

@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from functools import reduce
+from functools import partial, reduce
 from itertools import accumulate
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
@@ -136,7 +136,11 @@ class SharedSnapshots(Generic[State, Event]):
 
     @property
     def _policy_name(self) -> str:
-        return str(getattr(self.policy, "__name__", ""))
+        """The name of the policy's function or class. Arguments are left out: their text may differ by process."""
+        policy: Any = self.policy
+        while isinstance(policy, partial):
+            policy = policy.func
+        return str(getattr(policy, "__name__", type(policy).__name__))
 
     async def _start_in(self, snapshot: SharedSnapshot, stream_id: str) -> tuple[Boundary, State] | None:
         try:

@@ -1,6 +1,7 @@
 """A replicated aggregate loads from a snapshot only if that gives the state of all its events."""
 
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import count
 
 import pytest
@@ -183,6 +184,27 @@ async def test_a_snapshot_is_right_if_evolve_changes_an_event_that_it_has_made_t
     for text in "abcd":
         await drafts().execute("chat", text)
     assert (await covered(anna), (await drafts().load("chat")).state) == ([2], Draft("abcd"))
+
+
+class AllStand:
+    __call__ = staticmethod(all_stand)
+
+
+class FirstStands:
+    __call__ = staticmethod(first_stands)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later"), [(AllStand, FirstStands), (lambda: partial(all_stand), lambda: partial(first_stands))]
+)
+async def test_partial_functions_and_objects_are_told_apart_as_policies(anna, ben, earlier, later):
+    await anna.say("a")
+    await ben.say("X")
+    await anna.take_from(ben)
+    await anna.say("bc", conflict_policy=earlier())
+    assert await anna.loaded(conflict_policy=later()) == "abc"
+    await anna.journal.archive(prefix="chat")
+    assert await anna.loaded(conflict_policy=earlier()) == "aXbc"
 
 
 async def test_damaged_snapshots_are_ignored_with_a_warning_and_newer_formats_without_one(anna):

@@ -14,7 +14,7 @@ from itertools import takewhile
 from calliope.errors import ArchiveError, StreamKindError
 from calliope.limits import POSITION_MAX
 from calliope.retention.archive import STEPS_ID, Archive
-from calliope.retention.choosing import Choice, Cut, cut_of_snapshots
+from calliope.retention.choosing import RESERVED, Choice, Cut, cut_of_snapshots
 from calliope.retention.deleting import delete_streams
 from calliope.retention.ledger import LEDGER_ID, Deletion, Ledger, change_ledger, ledger_of
 from calliope.retention.reader import WholeReader
@@ -44,7 +44,8 @@ class Removed:
     Attributes:
         events: the number of events.
         streams: the number of streams that are gone as a whole.
-        replicated_streams: the number of replicated streams that this call may not change; see `Journal.archive`.
+        replicated_streams: the number of the program's replicated streams that this call may not change; see
+            `Journal.archive`.
     """
 
     events: int = 0
@@ -126,7 +127,7 @@ class Remover:
             plain_ids = {stream.stream_id for stream in streams if stream.kind == "plain"}
             for stream in streams:
                 if stream.kind != "plain" and (self._obstacle or stream.stream_id in plain_ids):
-                    self._removed += Removed(replicated_streams=1)
+                    self._removed += Removed(replicated_streams=0 if stream.stream_id.startswith(RESERVED) else 1)
                 elif (cut := await cut_of(stream)) is not None:
                     cuts.append(cut)
                 if len(cuts) == STEP_STREAMS or stream is streams[-1]:

@@ -291,6 +291,11 @@ async def test_needs_snapshot_moves_only_aggregates_with_a_snapshot(anna):
     assert await anna.journal.archive(prefix="chat", needs_snapshot=True) == Removed(2)
 
 
+async def test_streams_of_snapshots_do_not_count_as_left_alone(anna):
+    await anna.say("abcd")
+    assert await anna.journal.delete_events(older_than=DAY) == Removed(replicated_streams=1)
+
+
 async def interrupted(fatal: int) -> int:
     """Return how many writes archiving made."""
     writes = count()

@@ -92,7 +92,9 @@ class Choice:
         if not first or first[0].sequence_number >= stream.sequence_number or not self.includes(first[0]):
             return None
         through = await before_snapshots(store, stream, is_archived=is_archived)
-        covered = await covered_by_kept(store, stream_id) if stream.kind == "replicated" else None
+        covered = None
+        if stream.kind == "replicated":
+            covered = await covered_by_kept(store, stream, even_abandoned=self.needs_snapshot)
         if through is None and (covered is not None or not self.needs_snapshot):
             through = stream.sequence_number - 1
         if not through or through < first[0].sequence_number:

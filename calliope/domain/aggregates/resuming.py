@@ -131,7 +131,8 @@ class SharedSnapshots(Generic[State, Event]):
             snapshots_id(stream.stream_id), SharedSnapshot, replica_id=stream.replica_id
         )
         snapshots.observe(await snapshots.version())  # saves the search for concurrent events
-        await snapshots.persist(_snapshot_of(covered, self._policy_name, boundary, saved))
+        left_out = len(resumed.records) - totals[count - 1]
+        await snapshots.persist(_snapshot_of(covered, self._policy_name, boundary, saved, left_out))
         return sum(covered.values())
 
     @property
@@ -187,7 +188,9 @@ def _boundary_of(snapshot: SharedSnapshot) -> Boundary:
     return Boundary(snapshot.place, VersionVector(snapshot.counting), VersionVector(snapshot.observed), recent)
 
 
-def _snapshot_of(covered: VersionVector, policy: str, boundary: Boundary, state: SavedState) -> SharedSnapshot:
+def _snapshot_of(
+    covered: VersionVector, policy: str, boundary: Boundary, state: SavedState, left_out: int
+) -> SharedSnapshot:
     counting, observed = dict(boundary.counting), dict(boundary.observed)
     recent = [(change_id, dict(version)) for change_id, version in boundary.recent]
-    return SharedSnapshot(dict(covered), policy, boundary.place, counting, observed, recent, state)
+    return SharedSnapshot(dict(covered), policy, boundary.place, counting, observed, recent, state, left_out)

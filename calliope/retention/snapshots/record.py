@@ -48,6 +48,8 @@ class SharedSnapshot(Struct, frozen=True):
         observed: as in `Boundary`.
         recent: as in `Boundary`.
         state: the state.
+        left_out: the number of further events that the saving replica had. The next snapshot is due after at most as
+            many again.
     """
 
     covered: Counters
@@ -57,3 +59,4 @@ class SharedSnapshot(Struct, frozen=True):
     observed: Counters
     recent: list[tuple[str, Counters]]
     state: SavedState
+    left_out: int = 0

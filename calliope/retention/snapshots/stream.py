@@ -9,13 +9,16 @@ from calliope.errors import CorruptRecordError, EventError, EventsRemovedError
 from calliope.events.codec import EventCodec
 from calliope.limits import STREAM_ID_BYTES_MAX
 from calliope.retention.snapshots.record import TYPE_NAME, SharedSnapshot
-from calliope.stores.protocol import EventStore
+from calliope.stores.protocol import EventStore, StreamSummary
 from calliope.stores.record import StoredRecord, StoredType
 from calliope.streams.snapshots import UnreadableSnapshotWarning
 from crdts import VersionVector
 
 SNAPSHOTS_KEPT = 2
 """The number of newest snapshots that stay in the journal, with the events that they leave out."""
+
+OVERDUE_EVENTS_MAX = 1_000
+"""A snapshot is abandoned if newer ones should have replaced it more than this number of events ago."""
 
 _TYPE = StoredType(TYPE_NAME, 1)
 _CODEC = EventCodec(SharedSnapshot)
@@ -51,10 +54,23 @@ async def newest_snapshots(store: EventStore, stream_id: str, limit: int) -> Asy
             yield snapshot
 
 
-async def covered_by_kept(store: EventStore, stream_id: str) -> VersionVector | None:
-    """Return the events of a stream that none of its newest snapshots needs; None if it has no snapshot."""
-    covered = [VersionVector(each.covered) async for each in newest_snapshots(store, stream_id, SNAPSHOTS_KEPT)]
+async def covered_by_kept(store: EventStore, stream: StreamSummary, *, even_abandoned: bool) -> VersionVector | None:
+    """Return the events of a stream that none of its newest snapshots needs; None if it has no snapshot.
+
+    Snapshots cannot be deleted. If the state has outgrown the limits, or the program saves no more snapshots, the last
+    ones would keep all later events in the journal for ever. So abandoned snapshots count only if `even_abandoned`.
+    """
+    covered = [
+        VersionVector(each.covered)
+        async for each in newest_snapshots(store, stream.stream_id, SNAPSHOTS_KEPT)
+        if even_abandoned or not _is_abandoned(each, stream.sequence_number)
+    ]
     return reduce(VersionVector.meet, covered) if covered else None
+
+
+def _is_abandoned(snapshot: SharedSnapshot, event_count: int) -> bool:
+    replaced_at = sum(snapshot.covered.values()) + (1 + SNAPSHOTS_KEPT) * snapshot.left_out
+    return event_count > replaced_at + OVERDUE_EVENTS_MAX
 
 
 def needs_archive(snapshot: StoredRecord, archived_count: int) -> bool:

@@ -296,6 +296,17 @@ async def test_streams_of_snapshots_do_not_count_as_left_alone(anna):
     assert await anna.journal.delete_events(older_than=DAY) == Removed(replicated_streams=1)
 
 
+async def test_snapshots_that_are_no_longer_renewed_do_not_stop_archiving(anna, monkeypatch):
+    monkeypatch.setattr("calliope.retention.snapshots.stream.OVERDUE_EVENTS_MAX", 1)
+    await anna.say("abcd")
+    await anna.say("efghi", snapshot_every=0)
+    assert await anna.journal.archive(prefix="chat") == Removed(2)
+    await anna.say("j", snapshot_every=0)
+    assert await anna.journal.archive(prefix="chat", needs_snapshot=True) == Removed()
+    assert await anna.journal.archive(prefix="chat") == Removed(7)
+    assert await anna.loaded(with_archive=True) == "abcdefghij"
+
+
 async def interrupted(fatal: int) -> int:
     """Return how many writes archiving made."""
     writes = count()

@@ -65,7 +65,9 @@ class Parts:
         self.membership = Membership(said, holdings, scrutiny, members, links, farewells, tally, settings)
         self.dialling = Dialling(members, links, settings)
         self.anti_entropy = AntiEntropy(me, holdings, members, links, settings)
-        self.questions = Questions(me, holdings, scrutiny, members, links, self.anti_entropy, tally, settings)
+        self.questions = Questions(
+            me, holdings, scrutiny, members, links, self.anti_entropy, tally, settings, start.fresh_log_id
+        )
         self.source = SnapshotSource(holdings, settings)
         self.takeover = takeover = Takeover(holdings)
         progress = facts.get("bootstrap")

@@ -69,7 +69,8 @@ class Liar:
             case _ if kind is Question:
                 return Question(self.name(), self.number(), self.vector())
             case _ if kind is Answer:
-                return Answer(self.random.choice(["anna", "ben"]), self.number(), "mallory", self.vector())
+                number = self.random.choice([self.number(), *self.anna.core._parts.tally.open_questions])
+                return Answer(self.random.choice(["anna", "ben"]), number, "mallory", self.vector())
             case _ if kind is Cursor:
                 return SnapshotRequest(self.cursor(), self.random.choice([None, self.vector()]), self.vector())
             case _:

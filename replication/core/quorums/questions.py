@@ -2,9 +2,12 @@
 
 A question is passed on along every link, once. Its answers return along the same path. A question or an answer may be
 lost, so a question that is not answered in time is asked again, under a new number.
+
+Other replicas remember the numbers of questions, also when the asker restarts. So each start has its own numbers.
 """
 
 from collections.abc import Hashable
+from zlib import crc32
 
 from calliope.runtime.recent import Recent
 from replication.core.agreement import Replicas
@@ -23,6 +26,9 @@ from replication.core.settings import Settings
 ROUTES_MAX = 1024
 """How many questions of other replicas are remembered, so that their answers can be returned."""
 
+NUMBERS_A_START = 2**24
+"""The least distance between the first questions of two starts."""
+
 
 class Questions:
     """Asks questions, answers them, and passes them on.
@@ -36,6 +42,7 @@ class Questions:
         anti_entropy: sends the asker what it lacks.
         tally: the inquiries that wait for answers.
         settings: times and limits.
+        start_id: differs at each start of this replica, also after a restore.
     """
 
     def __init__(
@@ -48,6 +55,7 @@ class Questions:
         anti_entropy: AntiEntropy,
         tally: Tally,
         settings: Settings,
+        start_id: str = "",
     ) -> None:
         self._replica_id = replica_id
         self._holdings = holdings
@@ -57,7 +65,7 @@ class Questions:
         self._anti_entropy = anti_entropy
         self._tally = tally
         self._settings = settings
-        self._asked = 0
+        self._asked = crc32(start_id.encode()) * NUMBERS_A_START
         self._routes: Recent[tuple[str, int], str] = Recent(ROUTES_MAX)
 
     def ask(self, now: float, token: Hashable, replicas: Replicas, effects: Effects) -> None:

@@ -118,6 +118,24 @@ def test_a_question_is_forwarded_once_and_not_to_neighbours_of_the_asker():
     assert ben.take_sent() == []
 
 
+def test_the_first_question_after_a_restart_is_forwarded_too():
+    anna, ben = Replica("anna"), Replica("ben").meet("anna").meet("carla")
+    for _ in range(3):
+        [question] = ask(anna.meet("ben"), "read", 3)
+        ben.take_sent()
+        assert ben.hear("anna", question).take_sent(Question) == [("carla", question)]
+        anna.start()
+
+
+def test_a_late_answer_to_a_question_of_an_earlier_start_does_not_count():
+    anna = Replica().meet("ben")
+    [before] = ask(anna, "read", 2)
+    anna.start()
+    ask(anna.meet("ben"), "read", 2)
+    anna.hear("ben", Answer("anna", before.number, "ben", vector()))
+    assert said_to(anna) == []
+
+
 def test_an_answer_without_a_return_route_is_dropped():
     anna, ben = Replica("anna"), Replica("ben")
     connect(anna, ben)

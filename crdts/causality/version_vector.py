@@ -124,35 +124,41 @@ class VersionVector(Mapping[str, int]):
 
     def merge(self, other: Self) -> Self:
         """Return the pointwise maximum (least upper bound): the operations that either version has seen."""
-        if self.descends(other):
+        mine, theirs = self._counters, other._counters
+        if not theirs or mine is theirs or mine == theirs:
             return self
-        if other.descends(self):
+        if not mine:
             return other
-        merged = dict(self._counters)
-        for replica_id, counter in other._counters.items():
-            if counter > merged.get(replica_id, 0):
+        merged = mine
+        for replica_id, counter in theirs.items():
+            if counter > mine.get(replica_id, 0):
+                if merged is mine:
+                    merged = mine.copy()
                 merged[replica_id] = counter
-        return self.wrap(merged)
+        if merged is mine:
+            return self
+        return other if merged == theirs else self.wrap(merged)
 
     def meet(self, other: Self) -> Self:
         """Return the pointwise minimum (greatest lower bound): the operations that both versions have seen."""
-        theirs = other._counters
-        return self.wrap(
-            {
-                replica_id: min(counter, theirs[replica_id])
-                for replica_id, counter in self._counters.items()
-                if replica_id in theirs
-            }
-        )
+        mine, theirs = self._counters, other._counters
+        if not mine or mine == theirs:
+            return self
+        met = {}
+        for replica_id, counter in mine.items():
+            if replica_id in theirs:
+                limit = theirs[replica_id]
+                met[replica_id] = counter if counter < limit else limit  # faster than `min`
+        return self.wrap(met)
 
     def descends(self, other: Self) -> bool:
         """Return whether this version has seen everything that `other` has."""
-        mine = self._counters
-        if mine is other._counters or mine == other._counters:
+        mine, theirs = self._counters, other._counters
+        if not theirs or mine is theirs or mine == theirs:
             return True
-        if len(mine) < len(other._counters):
+        if len(mine) < len(theirs):
             return False
-        for replica_id, counter in other._counters.items():  # noqa: SIM110 - a generator takes twice the time
+        for replica_id, counter in theirs.items():  # noqa: SIM110 - a generator takes twice the time
             if counter > mine.get(replica_id, 0):
                 return False
         return True

@@ -71,13 +71,11 @@ class EffectQueue:
 
     def add(self, effects: Effects) -> None:
         """Carry effects out now if nothing has to be stored first; otherwise put them into the queue."""
-        actions: list[Action] = [*effects.send, *effects.read, *effects.refuse, *effects.announce]
         if effects.persist or (self._sends_waiting and effects.send):
             self._sends_waiting += len(effects.send)
-            self._waiting += effects.persist
-            self._waiting += actions
-        else:
-            for action in actions:
+            self._waiting += (*effects.persist, *effects.send, *effects.read, *effects.refuse, *effects.announce)
+        elif effects.send or effects.read or effects.refuse or effects.announce:
+            for action in (*effects.send, *effects.read, *effects.refuse, *effects.announce):
                 self._act(action)
 
     def forget(self, peer: str) -> None:
@@ -137,6 +135,8 @@ class EffectQueue:
         """Return the next receives as one, as long as they follow each other directly and belong to no snapshot."""
         if self._single_receives:
             self._single_receives -= 1
+            return first
+        if not self._waiting:
             return first
         entries = list(first.entries)
         while first.snapshot is None and self._waiting:

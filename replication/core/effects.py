@@ -2,11 +2,15 @@
 
 `persist` comes first, because nothing may be sent or acknowledged before it is durable. The caller reports to the core
 what became durable (`persisted`), what failed (`failed`), and what was read (`loaded`, `states_loaded`).
+
+`Effects`, `Send` and `Read` are made for nearly every input. They are structs, which are made faster than dataclasses.
 """
 
 from collections.abc import Hashable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Literal
+
+from msgspec import Struct, field
 
 from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import LogEntry, Versioned
@@ -69,8 +73,7 @@ class Remember:
 Persist = UseLog | Receive | Stage | Unstage | MergeStates | Install | Remember
 
 
-@dataclass(frozen=True, slots=True)
-class Read:
+class Read(Struct, frozen=True):
     """Read entries for a peer and pass the page to `loaded`. `for_snapshot`: the entries belong to a snapshot."""
 
     peer: str
@@ -98,8 +101,7 @@ class ReadStaged:
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class Send:
+class Send(Struct, frozen=True):
     """Send a message to a connected peer."""
 
     peer: str
@@ -146,8 +148,7 @@ class Dial:
 Announcement = MemberChanged | Agreed | Stable | Dial
 
 
-@dataclass(slots=True)
-class Effects:
+class Effects(Struct):
     """What to do, one field after another.
 
     Attributes:

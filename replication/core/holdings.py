@@ -19,6 +19,7 @@ class Holdings:
     Attributes:
         vector: what is durable. Each change replaces the vector.
         floor: operations at or below it are held only in states, no longer in our log.
+        reported_floor: the floor that peers are told. The store can compact entries before the vector includes them.
         head: the last log position.
         waiting_bytes: the size of the entries from peers that wait to be stored.
         is_whole: whether the vector covers everything that our states contain. It does not while a snapshot is being
@@ -32,18 +33,29 @@ class Holdings:
         self.waiting_bytes = 0
         self.is_whole = True
         self._promised = dict(vector.items())
+        self._report_floor()
 
     def hold(self, entries: Iterable[tuple[int, LogEntry]]) -> list[str]:
         """Note that entries are durable, with their log positions; return their logs, in a deterministic order."""
-        grown = dict(self.vector.items())
+        grown, promised = self.vector.to_dict().copy(), self._promised
         logs: dict[str, None] = {}
         for position, entry in entries:
             self.head = position
-            grown[entry.log_id] = max(entry.number, grown.get(entry.log_id, 0))
-            self.promise(entry)
-            logs[entry.log_id] = None
+            log_id, number = entry.log_id, entry.number
+            if number > grown.get(log_id, 0):
+                grown[log_id] = number
+            if number > promised.get(log_id, 0):
+                promised[log_id] = number
+            logs[log_id] = None
         self.vector = VersionVector.wrap(grown)
+        if self.reported_floor is not self.floor:
+            self._report_floor()
         return list(logs)
+
+    def compacted(self, floor: VersionVector) -> None:
+        """Note that operations up to a floor are no longer in our log."""
+        self.floor = floor
+        self._report_floor()
 
     def install(self, vector: VersionVector) -> None:
         """Note that everything up to the cut of a snapshot is durable."""
@@ -52,23 +64,22 @@ class Holdings:
         self.vector = self.vector.merge(vector)
         for log_id, number in self.vector.items():
             self._promised[log_id] = max(number, self.promised(log_id))
+        self._report_floor()
 
     def promised(self, log_id: str) -> int:
         """Return the highest entry number of a log that is durable or being stored."""
         return self._promised.get(log_id, 0)
 
-    def promise(self, entry: LogEntry) -> None:
-        """Note that an entry is durable or being stored."""
-        self._promised[entry.log_id] = max(entry.number, self.promised(entry.log_id))
-
     def wait(self, entry: LogEntry) -> None:
         """Note that an entry from a peer waits to be stored."""
-        self.promise(entry)
+        if entry.number > self._promised.get(entry.log_id, 0):
+            self._promised[entry.log_id] = entry.number
         self.waiting_bytes += len(entry.body)
 
     def waited(self, entries: Sequence[LogEntry]) -> None:
         """Note that entries from a peer no longer wait to be stored."""
-        self.waiting_bytes -= sum([len(entry.body) for entry in entries])
+        for entry in entries:
+            self.waiting_bytes -= len(entry.body)
 
     def awaits(self, replica_id: str) -> bool:
         """Return whether an entry that a replica wrote is being stored."""
@@ -81,14 +92,12 @@ class Holdings:
         self._promised = dict(self.vector.items())
 
     @property
-    def reported_floor(self) -> VersionVector:
-        """The floor that peers are told. The store can compact entries before the vector includes them."""
-        return self.floor if self.vector.descends(self.floor) else self.floor.meet(self.vector)
-
-    @property
     def fingerprint(self) -> int:
         """The fingerprint of our vector."""
         return fingerprint(self.vector)
+
+    def _report_floor(self) -> None:
+        self.reported_floor = self.floor if self.vector.descends(self.floor) else self.floor.meet(self.vector)
 
 
 @lru_cache(maxsize=64)

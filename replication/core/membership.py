@@ -81,6 +81,7 @@ class Membership:
         self._settings = settings
         self._forgotten: set[str] = set()
         self._remembered: dict[str, str] = {}
+        self._compared_at = 0  # addresses change only with an introduction
 
     def recall(self, now: float, facts: dict[str, bytes]) -> None:
         """Restore the members and fences that were stored before this start."""
@@ -100,19 +101,23 @@ class Membership:
     def hear(self, link: Link, digest: Digest, now: float, effects: Effects) -> None:
         """Take in what a peer reports of other members, except of our own neighbours: they report to us themselves."""
         members = self._members
-        self._meet(link, digest.introductions[: self._settings.introductions_max], now, effects)
+        if digest.introductions:
+            self._meet(link, digest.introductions[: self._settings.introductions_max], now, effects)
         self.agree(link, digest)
         if link.knowledge.roster == members.fingerprint:
+            near = members.bits(self._neighbours.ids) if digest.claims else 0
             for claim in digest.claims[: self._settings.claims_max]:
-                self._weigh(link, claim, effects)
-            link.knowledge.tidy(members.held(), 2 * members.variety + self._settings.claims_max)
+                self._weigh(link, claim, near, effects)
+            held = members.held()
+            link.knowledge.tidy(held, 2 * len(held) + self._settings.claims_max)
             members.hear_of(digest.heard, now)
 
     def agree(self, link: Link, said: Digest | Heartbeat) -> None:
         """Compare a peer's roster with ours."""
-        link.knowledge.hear(said.roster, said.incarnations)
-        if link.knowledge.incarnations == self._members.incarnations:
-            link.knowledge.agree(self._members.introductions)
+        knowledge, members = link.knowledge, self._members
+        knowledge.hear(said.roster, said.incarnations)
+        if knowledge.agreed_at != members.introductions and knowledge.incarnations == members.incarnations:
+            knowledge.agree(members.introductions)
 
     def _meet(self, link: Link, introductions: Sequence[Introduction], now: float, effects: Effects) -> None:
         is_anybody_new = False
@@ -126,11 +131,10 @@ class Membership:
         if is_anybody_new:
             self._remember_members(effects)
 
-    def _weigh(self, link: Link, claim: Claim, effects: Effects) -> None:
-        """Believe a claim about members if it can be true, except for members that report to us themselves."""
+    def _weigh(self, link: Link, claim: Claim, near: int, effects: Effects) -> None:
+        """Believe a claim about members if it can be true, except for the `near` ones: they report to us themselves."""
         members, vector = self._members, claim.vector
         if self._scrutiny.is_possible(vector):  # else ignore it: the peer may only repeat what it heard
-            near = members.bits(self._neighbours.ids)
             doubtful = self._doubtful(link)
             said = members.believe(claim, near | doubtful) & ~doubtful
             link.knowledge.learn(members.fingerprint, vector, said)
@@ -154,7 +158,8 @@ class Membership:
 
     def judge(self, now: float, effects: Effects) -> None:
         """Announce the members whose state has changed because of how long they have been silent."""
-        effects.announce += [MemberChanged(*judged) for judged in self._members.judge(now)]
+        for replica_id, state in self._members.judge(now):
+            effects.announce.append(MemberChanged(replica_id, state))
 
     def revive(self, replica_id: str, now: float, effects: Effects) -> None:
         """Announce at once that a member is alive again."""
@@ -242,7 +247,10 @@ class Membership:
 
     def remember_again(self, effects: Effects) -> None:
         """Store facts that could not be stored before, and addresses that have changed."""
+        if not self._forgotten and self._compared_at == self._members.introductions:
+            return
         forgotten, self._forgotten = self._forgotten, set()
+        self._compared_at = self._members.introductions
         if "fences" in forgotten:
             self._remember_fences(effects)
         if "members" in forgotten or self._members.addresses != self._remembered:

@@ -153,9 +153,18 @@ class ReplicaCore:
         return self._parts.members.are_we_removed
 
     @property
+    def fences(self) -> dict[str, VersionVector]:
+        """The other replicas that were removed, each with the highest of its entry numbers that count."""
+        return {removed: fence for removed, fence in self._parts.members.fences.items() if removed != self.replica_id}
+
+    @property
     def next_tick(self) -> float:
         """The time at which `tick` next has something to do."""
-        return min(self._rounds.next_at, self._parts.anti_entropy.next_loss_at)
+        round_at = self._rounds.next_at
+        if self._parts.settings.ordered:
+            return round_at
+        loss_at = self._parts.anti_entropy.next_loss_at
+        return loss_at if loss_at < round_at else round_at
 
     def members(self, now: float) -> list[MemberReport]:
         """Return all known replicas: ourselves first, removed ones last."""

@@ -11,6 +11,7 @@ bytes that are on their way.
 """
 
 from collections.abc import Sequence
+from math import inf
 
 from calliope.stores.replica_store import LogPage
 from calliope.stores.versioned import LogEntry, replica_of
@@ -45,16 +46,21 @@ class AntiEntropy:
 
     def feed_all(self, effects: Effects) -> None:
         """Have the next page read for each peer that needs one."""
-        for link in self._neighbours:
+        for link in self._neighbours.links:
             self.feed(link, effects)
 
     def feed(self, link: Link, effects: Effects) -> None:
         """Have the next page read for a peer, if it lacks something and the window has room."""
-        settings, holdings, delivery = self._settings, self._holdings, link.delivery
+        holdings, delivery = self._holdings, link.delivery
+        if delivery.is_reading or delivery.is_fetching:
+            return
+        if delivery.mark[1] is holdings.vector and delivery.cursor == delivery.looked == holdings.head:
+            return  # the peer was sent everything, and our log has not grown since the last call
+        settings = self._settings
         room = settings.window_bytes - delivery.byte_count
         if not link.holdings.is_known or link.holdings.is_behind_floor or room <= 0:
             return  # a peer behind our floor asks for a snapshot instead
-        if delivery.is_reading or delivery.is_fetching or self._members.are_we_removed or not holdings.is_whole:
+        if self._members.are_we_removed or not holdings.is_whole:
             return  # while a snapshot is applied, new entries may depend on operations that only states contain
         if delivery.byte_count and not settings.ordered:  # if it is lost, the peer must not take the next
             return
@@ -77,14 +83,15 @@ class AntiEntropy:
             effects.send.append(Send(link.peer, Entries(tuple(chosen), link.delivery.beginning)))
         self.feed(link, effects)
 
-    def pass_over(self, link: Link, entries: Sequence[tuple[int, LogEntry]], before: int) -> None:
-        """Leave new entries after a log position to other peers, if that is possible for all of them."""
+    def pass_over(self, link: Link, lacking: Sequence[LogEntry], before: int) -> None:
+        """Leave the entries that a peer lacks after a log position to other peers, if that is possible for all."""
         delivery = link.delivery
         if delivery.looked != before:
             return
-        lacking = [entry for _, entry in entries if entry.number > delivery.expected[entry.log_id]]
-        if all(self._is_left(link, entry) for entry in lacking):
-            delivery.look_through(self._holdings.head, is_complete=False, leaves_some=bool(lacking))
+        for entry in lacking:
+            if not self._is_left(link, entry):
+                return
+        delivery.look_through(self._holdings.head, is_complete=False, leaves_some=bool(lacking))
 
     def repair(self, link: Link, now: float, effects: Effects) -> None:
         """Begin again if entries that were sent, or left to other peers, have not arrived for a while."""
@@ -106,15 +113,19 @@ class AntiEntropy:
     @property
     def next_loss_at(self) -> float:
         """When the next unacknowledged batch counts as lost; infinity if the transport loses no messages."""
-        if self._settings.ordered:
-            return float("inf")
-        longest_seconds = self._settings.resend_after_seconds
-        return min([link.delivery.lost_at(longest_seconds) for link in self._neighbours], default=float("inf"))
+        earliest = inf
+        if not self._settings.ordered:
+            for link in self._neighbours.links:
+                if link.delivery.on_the_way:
+                    lost_at = link.delivery.lost_at(self._settings.resend_after_seconds)
+                    if lost_at < earliest:
+                        earliest = lost_at
+        return earliest
 
     def repeat_lost(self, now: float, effects: Effects) -> None:
         """Send again the batches that count as lost by now."""
-        for link in self._neighbours:
-            if link.delivery.lost_at(self._settings.resend_after_seconds) <= now:
+        for link in self._neighbours.links:
+            if link.delivery.on_the_way and link.delivery.lost_at(self._settings.resend_after_seconds) <= now:
                 link.delivery.lose()
                 self._send_again(link, effects)
 
@@ -129,7 +140,7 @@ class AntiEntropy:
         Each entry follows its causal past. So only the end of the page can be left to other peers: everything before an
         entry that must be sent is sent too.
         """
-        have = dict(link.delivery.expected.items())
+        have = link.delivery.expected.to_dict().copy()
         chosen: list[LogEntry] = []
         count, is_complete = 0, True
         for entry in page.entries:
@@ -151,8 +162,10 @@ class AntiEntropy:
 
     def _is_left(self, link: Link, entry: LogEntry) -> bool:
         """Return whether an entry is left to its writer, which is alive, connected with the peer, and sends it."""
+        if link.delivery.is_eager:
+            return False
         writer = replica_of(entry.log_id)
-        if link.delivery.is_eager or writer in (self._replica_id, link.peer) or writer not in link.knowledge.neighbours:
+        if writer not in link.knowledge.neighbours or writer in (self._replica_id, link.peer):
             return False
         return self._members.is_alive(writer)
 

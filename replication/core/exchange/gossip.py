@@ -6,6 +6,7 @@ told about another member only if it is not connected with that member, and only
 
 from collections.abc import Sequence
 from math import ceil
+from operator import attrgetter
 from random import Random
 
 from crdts import VersionVector
@@ -16,7 +17,7 @@ from replication.core.identity.own_log import OwnLog
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members, claim
-from replication.core.messages import Acknowledgement, Claim, Digest, Fence, Heard, Heartbeat, Introduction
+from replication.core.messages import Acknowledgement, Claim, Digest, Heard, Heartbeat, Introduction
 from replication.core.settings import Settings
 from replication.core.snapshots.target import SnapshotTarget
 
@@ -63,17 +64,19 @@ class Gossip:
 
     def tick(self, now: float, effects: Effects) -> None:
         """Send a few peers a digest if something is new to them, or else a heartbeat."""
+        held, rest = self._holdings.vector, self._rest()
         for link in self._next_to_hear():
-            link.told.take_turn(now)
+            told = link.told
+            told.take_turn(now)
             if self._is_too_early(link):
                 continue
             introductions, claims = self._introductions(link), self._claims(link)
-            is_known = link.told.vector == self._holdings.vector and link.told.rest == self._rest()
+            is_known = (told.vector is held or told.vector == held) and told.rest == rest
             if introductions or claims or not is_known:
                 self._send_digest(link, introductions, claims, now, effects)
             else:
-                rosters = link.told.news_of((self._members.fingerprint, self._members.incarnations))
-                heartbeat = Heartbeat(self._holdings.fingerprint, *rosters, self._heard(link, now))
+                roster, incarnations = told.news_of((self._members.fingerprint, self._members.incarnations))
+                heartbeat = Heartbeat(self._holdings.fingerprint, roster, incarnations, self._heard(link, now))
                 effects.send.append(Send(link.peer, heartbeat))
 
     def tell(self, link: Link, now: float, effects: Effects, *, asks: bool = False) -> None:
@@ -83,13 +86,13 @@ class Gossip:
 
     def greet(self, now: float, effects: Effects) -> None:
         """Send the first digest to the peers that had to wait for it."""
-        for link in self._neighbours:
+        for link in self._neighbours.links:
             if link.told.vector is None:
                 self.tell(link, now, effects, asks=True)
 
     def tell_everybody(self, now: float, effects: Effects) -> None:
         """Send a digest to every peer."""
-        for link in self._neighbours:
+        for link in self._neighbours.links:
             self.tell(link, now, effects)
 
     def pass_on(self, now: float, effects: Effects) -> None:
@@ -98,7 +101,7 @@ class Gossip:
         A peer that was just told of new members waits, so that several introductions can share one digest.
         """
         patience = self._settings.gossip_interval_seconds * INTRODUCING_A_ROUND
-        for link in self._neighbours:
+        for link in self._neighbours.links:
             if link.told.vector is not None and now - link.told.introduced_at >= patience:
                 introductions = self._introductions(link)
                 if introductions:
@@ -108,10 +111,10 @@ class Gossip:
     def tell_again(self, link: Link, now: float) -> None:
         """Where messages can be lost, repeat everything from time to time, but only after all was sent once."""
         told = link.told
-        untold = self._members.introduced_since(told.introductions)
-        if untold and untold[0][0] <= told.repeating_through:
+        if told.repeated_at is not None and now - told.repeated_at <= self._settings.resend_after_seconds:
             return
-        if told.repeated_at is None or now - told.repeated_at > self._settings.resend_after_seconds:
+        untold = self._members.introduced_since(told.introductions)
+        if not untold or untold[0][0] > told.repeating_through:
             told.repeat(self._members.introductions, now)
             link.knowledge.forget()
 
@@ -122,7 +125,8 @@ class Gossip:
             return
         grown = self._holdings.vector
         if self._settings.ordered:
-            grown = VersionVector.wrap({log: number for log, number in grown.items() if number > told[log]})
+            before = told.to_dict()
+            grown = VersionVector.wrap({log: number for log, number in grown.items() if number > before.get(log, 0)})
         link.told.acknowledge(self._holdings.vector)
         effects.send.append(Send(link.peer, Acknowledgement(grown)))
 
@@ -144,14 +148,15 @@ class Gossip:
 
     def _next_to_hear(self) -> list[Link]:
         """Return the links that have waited longest, enough of them that no peer begins to suspect us."""
-        settings = self._settings
+        settings, links = self._settings, list(self._neighbours.links)
+        if len(links) <= settings.fanout:
+            return links
         # Each link gets its turn within a third of the time after which its peer would suspect us.
         rounds = max(1.0, settings.suspect_after_seconds / settings.gossip_interval_seconds / 3)
-        count = max(settings.fanout, ceil(len(self._neighbours) / rounds))
-        links = list(self._neighbours)
+        count = max(settings.fanout, ceil(len(links) / rounds))
         if len(links) > count:
             self._random.shuffle(links)
-            links = sorted(links, key=lambda link: link.told.gossiped_at)[:count]
+            links = sorted(links, key=_gossiped_at)[:count]
         return links
 
     def _send_digest(
@@ -164,16 +169,17 @@ class Gossip:
         *,
         asks: bool = False,
     ) -> None:
-        rosters = self._members.fingerprint, self._members.incarnations
-        link.told.digest(self._holdings.vector, self._rest(), rosters)
+        roster, incarnations = self._members.fingerprint, self._members.incarnations
+        link.told.digest(self._holdings.vector, self._rest(), (roster, incarnations))
         digest = Digest(
             self._incarnation.speak(self._own_log.log_id, self._holdings.vector),
             self._holdings.reported_floor,
             tuple(introductions),
-            *rosters,
+            roster,
+            incarnations,
             tuple(claims),
             self._heard(link, now, is_news=bool(introductions)),
-            tuple([Fence(*item) for item in sorted(self._members.fences.items())]),
+            self._members.sorted_fences,
             self._neighbours.ids,
             link.wanted,
             asks,
@@ -183,41 +189,41 @@ class Gossip:
 
     def _introductions(self, link: Link) -> list[Introduction]:
         """Return the introductions that a peer was not sent yet, up to the limit, and note them as sent."""
-        members, told, introduced = self._members, link.told, list[Introduction]()
-        is_news = link.knowledge.incarnations != members.incarnations or told.introductions < members.addressed
-        if told.introductions != members.introductions and is_news:
-            for number, teller, introduction in members.introduced_since(told.introductions):
-                if len(introduced) >= self._settings.introductions_max:
-                    return introduced
-                told.introduce(number)
-                if link.peer != introduction.replica_id and link.epoch != teller:
-                    introduced.append(introduction)
-        told.introduce(members.introductions)
+        members, told = self._members, link.told
+        introduced: list[Introduction] = []
+        if told.introductions != members.introductions:
+            if link.knowledge.incarnations != members.incarnations or told.introductions < members.addressed:
+                for number, teller, introduction in members.introduced_since(told.introductions):
+                    if len(introduced) >= self._settings.introductions_max:
+                        return introduced
+                    told.introduce(number)
+                    if link.peer != introduction.replica_id and link.epoch != teller:
+                        introduced.append(introduction)
+            told.introduce(members.introductions)
         if self._has_gone_back(link):
             introduced.append(members.introduction(link.peer))
         return introduced
 
     def _has_gone_back(self, link: Link) -> bool:
         """Return whether others have heard a later incarnation of a peer: its disk was restored from an older copy."""
-        if not link.holdings.is_known or link.peer not in self._members:
-            return False
-        return self._members.incarnation(link.peer) > link.holdings.incarnation
+        return link.holdings.is_known and self._members.has_outlived(link.peer, link.holdings.incarnation)
 
     def _claims(self, link: Link) -> list[Claim]:
         """Return what a peer may not know of members it is not connected with. Both must have the same roster."""
-        members, knowledge, told = self._members, link.knowledge, list[Claim]()
+        members, knowledge = self._members, link.knowledge
+        told: list[Claim] = []
         roster = members.fingerprint
-        matrix = roster, members.changes
-        if knowledge.roster != roster or knowledge.told_matrix == matrix:
+        if knowledge.roster != roster or knowledge.told_matrix == (matrix := (roster, members.changes)):
             return told
         far = self._far(link)
         knowledge.tell(matrix)
-        knowledge.mind(members.recent(knowledge.minded_through), members.introductions)
+        if knowledge.minded_through != members.introductions:
+            knowledge.mind(members.recent(knowledge.minded_through), members.introductions)
         if not link.holdings.vector.descends(link.holdings.rumour):
             told.append(claim(link.holdings.rumour, members.bits((link.peer,))))
-        log_count = 0
-        for vector, holders in members.held():
-            news = knowledge.ignorance(roster, vector, holders & far)
+        held, log_count = members.held(), 0
+        for vector, holders in held:
+            news = holders & far and knowledge.ignorance(roster, vector, holders & far)
             if not news or not vector:
                 continue
             if len(told) >= self._settings.claims_max or log_count >= CLAIMED_LOGS_MAX:
@@ -226,7 +232,7 @@ class Gossip:
             knowledge.learn(roster, vector, news)
             told.append(claim(vector, news))
             log_count += len(vector)
-        knowledge.tidy(members.held(), 2 * members.variety)
+        knowledge.tidy(held, 2 * len(held))
         return told
 
     def _heard(self, link: Link, now: float, *, is_news: bool = False) -> tuple[Heard, ...]:
@@ -234,13 +240,20 @@ class Gossip:
         if now - link.told.heard_at < self._members.moment_seconds and not is_news:
             return ()
         link.told.hear(now)
-        return self._members.heard(now, self._far(link))
+        far = self._far(link)
+        return self._members.heard(now, far) if far else ()
 
     def _far(self, link: Link) -> int:
         """Return the members that a peer is not connected with."""
-        return self._members.others((link.peer, *link.knowledge.neighbours))
+        members, knowledge = self._members, link.knowledge
+        if knowledge.far_at != members.introductions:
+            knowledge.note_far(members.others((link.peer, *knowledge.neighbours)), members.introductions)
+        return knowledge.far
 
     def _rest(self) -> object:
-        fences = tuple(sorted(self._members.fences.items()))
         said = self._incarnation.number, self._incarnation.address, self._own_log.log_id
+        fences = self._members.sorted_fences
         return (self._holdings.reported_floor, fences, self._neighbours.ids, self._snapshot.reach, said)
+
+
+_gossiped_at = attrgetter("told.gossiped_at")

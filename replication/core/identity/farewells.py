@@ -42,6 +42,8 @@ class Farewells:
 
     def tick(self, effects: Effects) -> None:
         """Refuse the peers that have had time to read the digest."""
+        if not self._rounds_left:
+            return
         for peer, rounds in list(self._rounds_left.items()):
             self._rounds_left[peer] = rounds - 1
             if rounds <= 1:

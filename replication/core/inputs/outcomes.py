@@ -29,12 +29,15 @@ class Outcomes:
         logs = parts.holdings.hold(entries)
         for _, entry in entries:
             parts.scrutiny.know(entry)
-        parts.membership.raise_fences(logs, effects)
-        for link in parts.neighbours:
+        if parts.members.fences:
+            parts.membership.raise_fences(logs, effects)
+        for link in parts.neighbours.links:
+            expected = link.delivery.expected.to_dict()
+            lacking = [entry for _, entry in entries if entry.number > expected.get(entry.log_id, 0)]
             # A peer that has one of the entries may wait for our acknowledgement. Other peers get the entry itself.
-            if any(link.delivery.expected[entry.log_id] >= entry.number for _, entry in entries):
+            if len(lacking) < len(entries):
                 parts.gossip.acknowledge(link, effects)
-            parts.anti_entropy.pass_over(link, entries, before)
+            parts.anti_entropy.pass_over(link, lacking, before)
             parts.anti_entropy.feed(link, effects)
         parts.tally.announce(logs, effects)
 
@@ -43,10 +46,10 @@ class Outcomes:
         parts = self._parts
         parts.holdings.waited(receive.entries)
         parts.gossip.greet(now, effects)
-        link = parts.neighbours.get(receive.peer)
+        link, held = parts.neighbours.get(receive.peer), parts.holdings.vector
         if receive.snapshot is not None:
             parts.takeover.done(effects)
-        elif link is not None and link.told.vector != parts.holdings.vector:
+        elif link is not None and link.told.vector is not held and link.told.vector != held:
             parts.gossip.acknowledge(link, effects)
 
     def failed(self, persist: Persist) -> None:
@@ -94,6 +97,6 @@ class Outcomes:
 
     def compacted(self, floor: VersionVector) -> None:
         """Note that operations up to a floor are no longer in our log."""
-        self._parts.holdings.floor = floor
-        for link in self._parts.neighbours:
+        self._parts.holdings.compacted(floor)
+        for link in self._parts.neighbours.links:
             link.holdings.compare(floor)

@@ -34,32 +34,28 @@ class Reception:
     def take(self, now: float, link: Link, message: Message, effects: Effects) -> None:
         """Handle a message from a connected member."""
         parts = self._parts
-        parts.members.hear(link.peer, now)
-        self._lead(now, link, message, effects)
-        parts.membership.revive(link.peer, now, effects)
+        is_alive = parts.members.hear(link.peer, now)
+        if type(message) is Digest:  # faster than `match`
+            self._take_digest(now, link, message, effects)
+        elif type(message) is Entries:
+            parts.intake.take(now, link, message, effects)
+        elif type(message) is Acknowledgement:
+            self._take_acknowledgement(now, link, message, effects)
+        elif type(message) is Heartbeat:
+            parts.membership.agree(link, message)
+            parts.gossip.hear(now, link, message, effects)
+        else:
+            self._take_rare(now, link, message, effects)
+        if not is_alive:
+            parts.membership.revive(link.peer, now, effects)
 
-    def _lead(self, now: float, link: Link, message: Message, effects: Effects) -> None:
+    def _take_rare(self, now: float, link: Link, message: Message, effects: Effects) -> None:
         parts = self._parts
         match message:
-            case Entries():
-                parts.intake.take(now, link, message, effects)
-            case Acknowledgement():
-                self._take_acknowledgement(now, link, message, effects)
-            case Digest():
-                self._take_digest(now, link, message, effects)
-            case Heartbeat():
-                parts.membership.agree(link, message)
-                parts.gossip.hear(now, link, message, effects)
             case Question():
                 parts.questions.answer(now, link, message, effects)
             case Answer():
                 parts.questions.hear(link, message, effects)
-            case _:
-                self._lead_snapshot(now, link, message, effects)
-
-    def _lead_snapshot(self, now: float, link: Link, message: Message, effects: Effects) -> None:
-        parts = self._parts
-        match message:
             case SnapshotRequest():
                 parts.source.asked(link, message, effects)
             case SnapshotChunk():
@@ -102,7 +98,8 @@ class Reception:
         parts.membership.hear(link, digest, now, effects)
         if parts.members.introductions != introductions:
             parts.gossip.pass_on(now, effects)
-        self._decide_log(effects)
+        if parts.own_log.is_in_doubt:
+            self._decide_log(effects)
         parts.target.want(now, link, effects)
         if digest.asks:
             parts.gossip.tell(link, now, effects)
@@ -119,7 +116,6 @@ class Reception:
 
     def _decide_log(self, effects: Effects) -> None:
         parts = self._parts
-        if parts.own_log.is_in_doubt:
-            told = parts.membership.told()
-            is_everybody = len(told) == len(parts.members) and not parts.tally.is_somebody_unknown
-            parts.own_log.decide(told, effects, is_everybody=is_everybody)
+        told = parts.membership.told()
+        is_everybody = len(told) == len(parts.members) and not parts.tally.is_somebody_unknown
+        parts.own_log.decide(told, effects, is_everybody=is_everybody)

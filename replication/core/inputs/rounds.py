@@ -39,7 +39,7 @@ class Rounds:
         parts.farewells.tick(effects)
         parts.dialling.tick(now, effects)
         parts.stability.advance(effects)
-        for link in parts.neighbours:
+        for link in parts.neighbours.links:
             if link.holdings.is_known:
                 self._repair(now, link, effects)
             if not link.holdings.is_behind_floor:

@@ -9,14 +9,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import inf
 
+from msgspec import Struct
+
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.links.round_trips import RoundTrips
 
 
-@dataclass(frozen=True, slots=True)
-class Batch:
+class Batch(Struct, frozen=True):
     """Entries on their way: the highest number of each log, their size, when they were sent, and whether repeatedly."""
 
     vector: VersionVector
@@ -42,6 +43,7 @@ class Delivery:
         behind_since: since when the peer has lacked something without progress; None if it lacks nothing.
         byte_count: how many bytes of entries are on their way.
         round_trips: how long the peer takes to acknowledge entries.
+        on_the_way: the batches that the peer has not acknowledged, oldest first.
     """
 
     beginning: int = 0
@@ -56,7 +58,7 @@ class Delivery:
     behind_since: float | None = None
     byte_count: int = 0
     round_trips: RoundTrips = field(default_factory=RoundTrips)
-    _on_the_way: deque[Batch] = field(default_factory=deque)
+    on_the_way: deque[Batch] = field(default_factory=deque)
     _is_repeating: bool = False
 
     # Beginning ------------------------------------------------------------------------------------------------
@@ -69,7 +71,7 @@ class Delivery:
         self.is_reading = self.is_fetching = self.has_left_some = False
         self.behind_since = None
         self.byte_count = 0
-        self._on_the_way.clear()
+        self.on_the_way.clear()
 
     def begin_at(self, beginning: int) -> None:
         """Note how often the peer asked us to begin again."""
@@ -97,16 +99,17 @@ class Delivery:
         if is_news:
             self.behind_since = None
         self.expected = self.expected.merge(vector)
-        while self._on_the_way and vector.descends(self._on_the_way[0].vector):
-            arrived = self._on_the_way.popleft()
+        while self.on_the_way and vector.descends(self.on_the_way[0].vector):
+            arrived = self.on_the_way.popleft()
             self.byte_count -= arrived.byte_count
             if not arrived.is_repeated:
                 self.round_trips.measure(now - arrived.sent_at)
 
     def has(self, log_id: str, number: int) -> None:
         """Note that the peer has an entry, because it sent that entry to us."""
-        if number > self.expected[log_id]:
-            self.expected = self.expected.merge(VersionVector.wrap({log_id: number}))
+        expected = self.expected.to_dict()
+        if number > expected.get(log_id, 0):
+            self.expected = VersionVector.wrap({**expected, log_id: number})
 
     def lag(self, now: float) -> float:
         """Return for how many seconds the peer has lacked something without making progress."""
@@ -123,11 +126,12 @@ class Delivery:
 
     def move(self, head: int, vector: VersionVector) -> None:
         """Move the cursor as far as the peer holds our log, which ends at `head` and contains `vector`."""
+        position, marked = self.mark
         if self.expected.descends(vector):
             self.cursor = self.looked = head
             self.mark = (head, vector)
-        elif self.expected.descends(self.mark[1]):
-            self.cursor = max(self.cursor, self.mark[0])
+        elif marked is not vector and self.expected.descends(marked):
+            self.cursor = max(self.cursor, position)
             self.mark = (head, vector)
 
     def read(self) -> None:
@@ -146,10 +150,12 @@ class Delivery:
             is_complete: the peer has been sent everything up to there that it lacks.
             leaves_some: something was left to other peers.
         """
-        self.looked = max(self.looked, through)
-        if is_complete:
-            self.cursor = max(self.cursor, through)
-        self.has_left_some = self.has_left_some or leaves_some
+        if through > self.looked:
+            self.looked = through
+        if is_complete and through > self.cursor:
+            self.cursor = through
+        if leaves_some:
+            self.has_left_some = True
 
     def fetch(self) -> None:
         """Note that a part of a snapshot is being read for the peer."""
@@ -161,9 +167,12 @@ class Delivery:
 
     def send(self, entries: Sequence[LogEntry], now: float) -> None:
         """Note that entries are on their way."""
-        vector = VersionVector.wrap({entry.log_id: entry.number for entry in entries})  # the last of each log wins
-        byte_count = sum([len(entry.body) for entry in entries])
-        self._on_the_way.append(Batch(vector, byte_count, now, self._is_repeating))
+        numbers, byte_count = {}, 0
+        for entry in entries:
+            numbers[entry.log_id] = entry.number  # the last of each log wins
+            byte_count += len(entry.body)
+        vector = VersionVector.wrap(numbers)
+        self.on_the_way.append(Batch(vector, byte_count, now, self._is_repeating))
         self._is_repeating = False
         self.byte_count += byte_count
         self.expected = self.expected.merge(vector)
@@ -171,10 +180,10 @@ class Delivery:
     @property
     def oldest_sent_at(self) -> float | None:
         """When the oldest batch that is on its way was sent; None if there is no such batch."""
-        return self._on_the_way[0].sent_at if self._on_the_way else None
+        return self.on_the_way[0].sent_at if self.on_the_way else None
 
     def lost_at(self, longest_seconds: float) -> float:
         """Return when the oldest batch that is on its way counts as lost."""
-        if not self._on_the_way:
+        if not self.on_the_way:
             return inf
-        return self._on_the_way[0].sent_at + self.round_trips.timeout(longest_seconds)
+        return self.on_the_way[0].sent_at + self.round_trips.timeout(longest_seconds)

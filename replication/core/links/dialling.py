@@ -35,6 +35,8 @@ class Dialling:
     def tick(self, now: float, effects: Effects) -> None:
         """Announce which addresses to dial, if they have changed."""
         silent = [] if self._members.are_we_removed else self._silent(now)
+        if not silent and not self._dialled:
+            return
         dialled = tuple([address for address in self._dialled if address in silent])
         if len(silent) > len(dialled) and (not dialled or now - self._chosen_at > self._settings.dead_after_seconds):
             dialled = self._next(silent)
@@ -45,9 +47,10 @@ class Dialling:
 
     def _silent(self, now: float) -> list[str]:
         """Return the addresses of members that have been silent for a while, in order."""
-        addresses = self._members.addresses
-        unheard = [member for member in self._members.unheard(now) if member not in self._neighbours]
-        return sorted({addresses[member] for member in unheard} - {""})
+        unheard, addresses = self._members.unheard(now), self._members.addresses
+        if not unheard:
+            return []
+        return sorted({addresses[member] for member in unheard if addresses[member] and member not in self._neighbours})
 
     def _next(self, silent: Sequence[str]) -> tuple[str, ...]:
         """Return the next few addresses after those that were dialled last."""

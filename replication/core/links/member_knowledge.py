@@ -21,6 +21,8 @@ class MemberKnowledge:
         agreed_at: the last introduction that we knew when the peer knew the same incarnations as we did.
         minded_through: new incarnations up to this introduction are taken into account.
         told_matrix: the roster and the state of our matrix clock that it was told; None if something is left to tell.
+        far: the members that it is not connected with.
+        far_at: the introduction at which `far` was computed; None if it must be computed again.
     """
 
     neighbours: frozenset[str] = frozenset()
@@ -29,6 +31,8 @@ class MemberKnowledge:
     agreed_at: int = 0
     minded_through: int = 0
     told_matrix: tuple[int, int] | None = None
+    far: int = 0
+    far_at: int | None = None
     _holders: dict[VersionVector, int] = field(default_factory=dict)  # the members that it knows to hold a vector
     _roster_of_holders: int = 0
 
@@ -37,7 +41,12 @@ class MemberKnowledge:
         met = frozenset(neighbours)
         if met != self.neighbours:
             self.neighbours = met
+            self.far_at = None
             self.forget()
+
+    def note_far(self, members: int, introductions: int) -> None:
+        """Note which members the peer is not connected with. Their bits are valid until the next introduction."""
+        self.far, self.far_at = members, introductions
 
     def hear(self, roster: int, incarnations: int) -> None:
         """Note the fingerprints that the peer has sent. 0 means that they have not changed."""

@@ -10,15 +10,17 @@ class Neighbours:
 
     Attributes:
         ids: the connected peers, in order.
+        links: their links, from the oldest connection to the newest.
     """
 
     def __init__(self) -> None:
         self._links: dict[str, Link] = {}
         self._epochs = 0
         self.ids: tuple[str, ...] = ()
+        self.links = self._links.values()
 
     def __iter__(self) -> Iterator[Link]:
-        return iter(self._links.values())
+        return iter(self.links)
 
     def __len__(self) -> int:
         return len(self._links)

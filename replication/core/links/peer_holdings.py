@@ -39,7 +39,7 @@ class PeerHoldings:
 
     def replace(self, vector: VersionVector) -> bool:
         """Note what the peer holds; return whether that has changed."""
-        is_news = self.vector != vector
+        is_news = self.vector is not vector and self.vector != vector
         self.vector = vector
         return is_news
 

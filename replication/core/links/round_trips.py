@@ -21,10 +21,12 @@ class RoundTrips:
         self._mean: float | None = None
         self._deviation = 0.0
         self._losses = 0
+        self._timeout: float | None = None  # computed on request, and kept until the next answer or loss
 
     def measure(self, seconds: float) -> None:
         """Add the measured time of an answer."""
         self._losses = 0
+        self._timeout = None
         if self._mean is None:
             self._mean, self._deviation = seconds, seconds / 2
         else:
@@ -34,8 +36,11 @@ class RoundTrips:
     def lose(self) -> None:
         """Note that a message counts as lost, and double the next timeout."""
         self._losses += 1
+        self._timeout = None
 
     def timeout(self, longest_seconds: float) -> float:
         """Return after how many seconds without an answer a message counts as lost."""
-        first = FIRST_SECONDS if self._mean is None else self._mean + 4 * self._deviation
-        return min(longest_seconds, max(first, SHORTEST_SECONDS) * 2.0 ** min(self._losses, DOUBLINGS_MAX))
+        if self._timeout is None:
+            first = FIRST_SECONDS if self._mean is None else self._mean + 4 * self._deviation
+            self._timeout = max(first, SHORTEST_SECONDS) * 2.0 ** min(self._losses, DOUBLINGS_MAX)
+        return self._timeout if self._timeout < longest_seconds else longest_seconds

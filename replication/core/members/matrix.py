@@ -6,7 +6,7 @@ however many members there are. While entries spread, there are as many groups a
 Invariant: a member is in at most one group. A member in no group is known to hold nothing.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, ItemsView, Iterator
 
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
@@ -25,10 +25,14 @@ class Matrix:
 
     def __iter__(self) -> Iterator[tuple[VersionVector, int]]:
         """Iterate over all vectors, each with the members that hold it."""
-        return iter(self._groups.items())
+        return iter(self.groups())
 
     def __len__(self) -> int:
         return len(self._groups)
+
+    def groups(self) -> ItemsView[VersionVector, int]:
+        """Return all vectors, each with the members that hold it."""
+        return self._groups.items()
 
     def of(self, bit: int) -> VersionVector:
         """Return what a member is known to hold."""
@@ -39,10 +43,11 @@ class Matrix:
 
     def set(self, bit: int, vector: VersionVector) -> bool:
         """Replace what a member is known to hold; return whether that changed anything."""
-        if self._groups.get(vector, 0) & bit:
+        members = self._groups.get(vector, 0)
+        if members & bit:
             return False
         self.forget(bit)
-        self._groups[vector] = self._groups.get(vector, 0) | bit
+        self._groups[vector] = members | bit
         self.changes += 1
         return True
 
@@ -57,8 +62,9 @@ class Matrix:
             both = members & bits
             if both:
                 bits ^= both
-                if not known.descends(vector):
-                    self._move(both, known, known.merge(vector))
+                merged = known.merge(vector)
+                if merged is not known:
+                    self._move(both, known, merged)
                 if not bits:
                     break
         if bits:
@@ -68,9 +74,10 @@ class Matrix:
 
     def forget(self, bits: int) -> None:
         """Forget what members are known to hold."""
-        for vector, members in list(self._groups.items()):
-            if members & bits:
-                self._leave(bits, vector)
+        if self._groups:
+            for vector, members in list(self._groups.items()):
+                if members & bits:
+                    self._keep(members & ~bits, vector)
 
     def renumber(self, renumber: Callable[[int], int]) -> None:
         """Change the numbers of all members, and forget members that get no new number."""
@@ -81,7 +88,7 @@ class Matrix:
     def settle(self, current: "Matrix", counted: int) -> None:
         """Copy what the `counted` members hold from `current`; keep what is known of all others."""
         settled: dict[VersionVector, int] = {}
-        for vector, members in current:
+        for vector, members in current.groups():
             if members & counted:
                 settled[vector] = members & counted
         for vector, members in self._groups.items():
@@ -90,12 +97,12 @@ class Matrix:
         self._groups = settled
 
     def _move(self, bits: int, known: VersionVector, vector: VersionVector) -> None:
-        self._leave(bits, known)
+        self._keep(self._groups[known] & ~bits, known)
         self._groups[vector] = self._groups.get(vector, 0) | bits
         self.changes += 1
 
-    def _leave(self, bits: int, vector: VersionVector) -> None:
-        left = self._groups[vector] & ~bits
+    def _keep(self, left: int, vector: VersionVector) -> None:
+        """Keep only some members in the group of a vector."""
         if left:
             self._groups[vector] = left
         else:

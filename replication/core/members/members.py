@@ -13,7 +13,7 @@ entry numbers that any remaining replica holds.
 Invariant: a report about a member counts only for the incarnation that it describes.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import ItemsView, Iterable, Iterator, Sequence
 
 from calliope.stores.versioned import replica_of
 from crdts import VersionVector
@@ -42,6 +42,8 @@ class Members:
         introductions: counts the changes of membership: a new member, a new incarnation (also our own), a removal.
         addressed: the last introduction that only added a member's address. No fingerprint shows which peers know it.
         fences: the removed replicas, each with the highest of its entry numbers that a remaining replica holds.
+        are_we_removed: whether this replica was removed from the cluster.
+        moment_seconds: members heard within this time are reported as heard at the same moment.
     """
 
     def __init__(self, replica_id: str, settings: Settings) -> None:
@@ -55,6 +57,9 @@ class Members:
         self._introduced: dict[str, tuple[int, int, Introduction]] = {}  # in the order of introduction
         self.introductions = self.addressed = 0
         self.fences: dict[str, VersionVector] = {}
+        self._sorted_fences: tuple[Fence, ...] | None = ()
+        self.are_we_removed = False
+        self.moment_seconds = self._silence.moment_seconds
 
     def __len__(self) -> int:
         return len(self._addresses)
@@ -65,11 +70,6 @@ class Members:
 
     def __contains__(self, replica_id: object) -> bool:
         return replica_id in self._addresses
-
-    @property
-    def are_we_removed(self) -> bool:
-        """Whether this replica was removed from the cluster."""
-        return self._replica_id in self.fences
 
     @property
     def addresses(self) -> dict[str, str]:
@@ -94,7 +94,7 @@ class Members:
 
     def is_alive(self, replica_id: str) -> bool:
         """Return whether a replica is a member and was heard recently."""
-        return replica_id in self._addresses and self._silence.state(self._roster.bit(replica_id)) == "alive"
+        return replica_id in self._addresses and bool(self._silence.alive >> self._roster.numbers[replica_id] & 1)
 
     # Introductions ---------------------------------------------------------------------------------------------
 
@@ -117,6 +117,10 @@ class Members:
     def incarnation(self, replica_id: str) -> int:
         """Return the incarnation of a member; 0 if it has not been heard."""
         return self._roster.incarnation(replica_id)
+
+    def has_outlived(self, replica_id: str, incarnation: int) -> bool:
+        """Return whether a replica is a member, and was heard in a later incarnation."""
+        return replica_id in self._addresses and self._roster.incarnation(replica_id) > incarnation
 
     def knows(self, introduction: Introduction) -> bool:
         """Return whether an introduction says exactly what we already know of the member."""
@@ -184,11 +188,14 @@ class Members:
 
     def say(self, row: Row, now: float) -> None:
         """Store what a member reports of itself, unless other replicas have heard a later incarnation of it."""
-        if row.replica_id in self._addresses:
-            self._reincarnate(Introduction(row.replica_id, row.incarnation, row.address))
-            bit = self._roster.bit(row.replica_id)
+        replica_id = row.replica_id
+        if replica_id in self._addresses:
+            known = self._roster.incarnation(replica_id)
+            if row.incarnation > known or (row.address and not self._addresses[replica_id]):
+                self._reincarnate(Introduction(replica_id, row.incarnation, row.address))
+            bit = self._roster.bit(replica_id)
             self._silence.hear(bit, now)
-            if row.incarnation == self._roster.incarnation(row.replica_id):
+            if row.incarnation >= known:
                 self._matrix.set(bit, row.vector)
                 self._former.forget(bit)
 
@@ -222,10 +229,10 @@ class Members:
         """Return the bits of all members except the given ones."""
         return self._roster.everybody & ~self.bits((self._replica_id, *replica_ids))
 
-    def held(self) -> Iterator[tuple[VersionVector, int]]:
-        """Iterate over the vectors that members are known to hold, each with the bits of those members."""
+    def held(self) -> ItemsView[VersionVector, int]:
+        """Return the vectors that members are known to hold, each with the bits of those members."""
         self._arrange()
-        return iter(self._matrix)
+        return self._matrix.groups()
 
     def believe(self, claim: Claim, but: int) -> int:
         """Store what another replica with our roster says that members hold; return the bits of those members.
@@ -238,13 +245,15 @@ class Members:
         self._arrange()
         bits = int.from_bytes(claim.members, "little") & self._roster.everybody
         believed = bits & ~but & ~self._roster.bit(self._replica_id)
-        self._matrix.raise_to(believed, claim.vector)
-        self._former.forget(believed)
+        if believed:
+            self._matrix.raise_to(believed, claim.vector)
+            self._former.forget(believed)
         return bits
 
     def is_of_us(self, claim: Claim) -> bool:
         """Return whether a claim is about this replica, among others."""
-        return bool(int.from_bytes(claim.members, "little") & self.bits((self._replica_id,)))
+        self._arrange()
+        return bool(int.from_bytes(claim.members, "little") & self._roster.bit(self._replica_id))
 
     def named(self, members: int) -> list[str]:
         """Return the ids of the replicas that bits stand for."""
@@ -255,14 +264,17 @@ class Members:
         """Return the members that are known to hold an entry."""
         return {
             replica_id
-            for vector, members in self._matrix
+            for vector, members in self._matrix.groups()
             if vector[log_id] >= number
             for replica_id in self._roster.ids_of(members)
         }
 
     def numbers(self, log_id: str) -> list[int]:
         """Return the highest entry number of a log that each member is known to hold."""
-        return [number for vector, members in self._matrix for number in [vector[log_id]] * members.bit_count()]
+        numbers: list[int] = []
+        for vector, members in self._matrix.groups():
+            numbers += [vector[log_id]] * members.bit_count()
+        return numbers
 
     def stable(self, ours: VersionVector) -> VersionVector:
         """Return the stable version: every future operation will have seen it, as far as is known here.
@@ -277,7 +289,7 @@ class Members:
         self._settled.settle(self._matrix, ~unsettled)
         counted = self._roster.bit(self._replica_id)
         stable = NOTHING_SEEN if self._replica_id in lacking else ours
-        for vector, members in self._settled:
+        for vector, members in self._settled.groups():
             stable = stable.meet(vector)
             counted |= members
         # A member of which no vector counts yet may hold nothing.
@@ -290,34 +302,39 @@ class Members:
 
     def _writers_of_what_lacks(self, ours: VersionVector) -> set[str]:
         """Return the writers of entries that some member holds and we do not."""
-        return {
-            replica_of(log)
-            for vector, _ in (*self._matrix, *self._former)
-            if not ours.descends(vector)
-            for log, number in vector.items()
-            if number > ours[log]
+        held = ours.to_dict()
+        lacking = {
+            log
+            for vector, _ in (*self._matrix.groups(), *self._former.groups())
+            if (theirs := vector.to_dict()) != held
+            for log, number in theirs.items()
+            if number > held.get(log, 0)
         }
+        return set(map(replica_of, lacking))
 
     # Whether they are alive -----------------------------------------------------------------------------------
 
-    def hear(self, replica_id: str, heard_at: float) -> None:
-        """Note when a member was heard. It counts as having spoken only after it reports what it holds."""
-        if replica_id in self._addresses:
-            self._silence.admit(self._roster.bit(replica_id), heard_at)
+    def hear(self, replica_id: str, heard_at: float) -> bool:
+        """Note when a member was heard; return whether it already counts as alive.
+
+        It counts as having spoken only after it reports what it holds.
+        """
+        if replica_id not in self._addresses:
+            return False
+        bit = 1 << self._roster.numbers[replica_id]
+        self._silence.admit(bit, heard_at)
+        return bit & self._silence.alive != 0
 
     def hear_of(self, heard: Sequence[Heard], now: float) -> None:
         """Store how long ago another replica with our roster heard members."""
         if heard:
-            self._silence.hear_of(heard, now, self.others(()))
+            self._arrange()
+            self._silence.hear_of(heard, now, self._roster.everybody ^ self._roster.bit(self._replica_id))
 
     def unheard(self, now: float) -> list[str]:
         """Return the members that have been silent for so long that they are suspect."""
-        return self._roster.ids_of(self._silence.unheard(now))
-
-    @property
-    def moment_seconds(self) -> float:
-        """Members heard within this time are reported as heard at the same moment."""
-        return self._silence.moment_seconds
+        unheard = self._silence.unheard(now)
+        return self._roster.ids_of(unheard) if unheard else []
 
     def heard(self, now: float, among: int) -> tuple[Heard, ...]:
         """Return how many seconds ago the given members were heard."""
@@ -345,11 +362,20 @@ class Members:
         if known is not None:
             raised = raised.merge(known)
         self.fences[fence.replica_id] = raised
+        self._sorted_fences = None
+        self.are_we_removed = self._replica_id in self.fences
         if self._addresses.pop(fence.replica_id, None) is not None:
             del self._introduced[fence.replica_id]
             self.introductions += 1
             self._renumber(self._roster.remove(fence.replica_id))
         return known != raised
+
+    @property
+    def sorted_fences(self) -> tuple[Fence, ...]:
+        """All fences, as a digest reports them."""
+        if self._sorted_fences is None:
+            self._sorted_fences = tuple([Fence(*item) for item in sorted(self.fences.items())])
+        return self._sorted_fences
 
     def is_fenced(self, log_id: str, number: int) -> bool:
         """Return whether an entry lies above the fence of a removed replica, and so must not be taken."""
@@ -359,8 +385,7 @@ class Members:
     # Numbers --------------------------------------------------------------------------------------------------
 
     def _arrange(self) -> None:
-        renumber = self._roster.arrange()
-        if renumber is not None:
+        if not self._roster.is_sorted and (renumber := self._roster.arrange()) is not None:
             self._renumber(renumber)
 
     def _renumber(self, renumber: Renumber) -> None:

@@ -37,24 +37,23 @@ class Roster:
 
     Attributes:
         ids: all replicas, in the order of their numbers.
+        numbers: the number of each replica.
+        everybody: the bits of all replicas.
+        is_sorted: whether the numbers are in the order of the ids; see `arrange`.
         fingerprint: equal for rosters with the same members, and almost certainly different for others.
         incarnations: equal for rosters with the same members in the same incarnations.
     """
 
     def __init__(self, replica_id: str) -> None:
         self.ids = [replica_id]
-        self._numbers = {replica_id: 0}
+        self.numbers = {replica_id: 0}
+        self.everybody = 1
         self._incarnations = {replica_id: 0}
         self.fingerprint = self.incarnations = _fingerprint(replica_id, 0)
-        self._is_sorted = True
+        self.is_sorted = True
 
     def __contains__(self, replica_id: object) -> bool:
-        return replica_id in self._numbers
-
-    @property
-    def everybody(self) -> int:
-        """The bits of all replicas."""
-        return (1 << len(self.ids)) - 1
+        return replica_id in self.numbers
 
     def incarnation(self, replica_id: str) -> int:
         """Return the incarnation of a replica; 0 if it has not been heard."""
@@ -67,11 +66,11 @@ class Roster:
 
     def bit(self, replica_id: str) -> int:
         """Return the bit of a replica."""
-        return 1 << self._numbers[replica_id]
+        return 1 << self.numbers[replica_id]
 
     def bits(self, replica_ids: Iterable[str]) -> int:
         """Return the bits of the given replicas; unknown ones are skipped."""
-        numbers, bits = self._numbers, 0
+        numbers, bits = self.numbers, 0
         for replica_id in replica_ids:
             number = numbers.get(replica_id)
             if number is not None:
@@ -90,9 +89,10 @@ class Roster:
     def add(self, replica_id: str, incarnation: int = 0) -> None:
         """Give a new replica a number. `arrange` may change it."""
         if replica_id < self.ids[-1]:
-            self._is_sorted = False
-        self._numbers[replica_id] = len(self.ids)
+            self.is_sorted = False
+        self.numbers[replica_id] = len(self.ids)
         self.ids.append(replica_id)
+        self.everybody = self.everybody << 1 | 1
         self._incarnations[replica_id] = incarnation
         self.fingerprint = _sum(self.fingerprint, _fingerprint(replica_id, 0))
         self.incarnations = _sum(self.incarnations, _fingerprint(replica_id, incarnation))
@@ -114,17 +114,17 @@ class Roster:
 
     def arrange(self) -> Renumber | None:
         """Number all replicas in the order of their ids, as every equal roster does; return None if nothing changes."""
-        if self._is_sorted:
+        if self.is_sorted:
             return None
-        self._is_sorted = True
+        self.is_sorted = True
         return self._number(sorted(self.ids))
 
     def _number(self, ids: list[str]) -> Renumber:
-        size, before = len(self.ids), self._numbers
+        size, before = len(self.ids), self.numbers
         places = [size - 1 - before[replica_id] for replica_id in reversed(ids)]  # the highest digit comes first
         choose = itemgetter(*places) if len(places) > 1 else lambda digits: digits[places[0]]
-        self.ids = ids
-        self._numbers = {replica_id: number for number, replica_id in enumerate(ids)}
+        self.ids, self.everybody = ids, (1 << len(ids)) - 1
+        self.numbers = {replica_id: number for number, replica_id in enumerate(ids)}
         return lambda bits: int("".join(choose(format(bits, f"0{size}b"))), 2) if bits else 0
 
 

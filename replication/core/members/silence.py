@@ -10,6 +10,7 @@ Messages contain ages, not times: "heard 0.4 seconds ago" means the same on ever
 from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass
+from math import inf
 from operator import attrgetter
 
 from replication.core.members.member import MemberState
@@ -43,6 +44,7 @@ class Silence:
 
     Attributes:
         moment_seconds: members heard within this time share one moment.
+        alive: the members that were alive at the last judgement, or have revived since.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -50,7 +52,7 @@ class Silence:
         self.moment_seconds = settings.suspect_after_seconds / MOMENTS_A_SUSPICION
         self._moments: list[Moment] = []  # oldest first; of several with the same member, the last counts
         self._spoken = 0
-        self._alive = 0
+        self.alive = 0
         self._dead = 0
 
     # Hearing --------------------------------------------------------------------------------------------------
@@ -62,6 +64,9 @@ class Silence:
             moments.append(Moment(at, bits))
             self._tidy(at)
             return
+        if at >= moments[-1].at:
+            moments[-1].members |= bits
+            return
         place = bisect_right(moments, at, key=_at)
         if place and at - moments[place - 1].at < self.moment_seconds:
             moments[place - 1].members |= bits
@@ -70,19 +75,21 @@ class Silence:
 
     def hear(self, bits: int, at: float) -> None:
         """Note when members were heard."""
-        self._begin(bits)
+        if bits & ~self._spoken:
+            self._begin(bits)
         self.admit(bits, at)
 
     def hear_of(self, heard: Iterable[Heard], now: float, among: int) -> None:
         """Store how long ago other replicas heard members."""
         moments, later = self._moments, 0
-        place = len(moments)
+        place, unspoken = len(moments), among & ~self._spoken
         # From the latest report to the earliest. `later` has the members with a later moment: they keep it.
         for each in sorted(heard, key=_age):
             bits, at = int.from_bytes(each.members, "little") & among, now - each.age_seconds
-            first = bits & ~self._spoken
+            first = unspoken and bits & unspoken
             if first:
                 self._begin(first)
+                unspoken ^= first
                 later &= ~first
             while place and moments[place - 1].at >= at:
                 place -= 1
@@ -98,60 +105,68 @@ class Silence:
 
     def told(self, now: float, among: int) -> tuple[Heard, ...]:
         """Return how long ago the given members were heard; members silent long enough to be suspect are left out."""
-        told = []
         among &= self._spoken
+        if not among:
+            return ()
+        told, suspect_seconds = [], self._settings.suspect_after_seconds
         for moment in reversed(self._moments):
-            if now - moment.at >= self._settings.suspect_after_seconds:
+            age, members = now - moment.at, moment.members & among
+            if age >= suspect_seconds:
                 break
-            if moment.members & among:
-                told.append(Heard(max(0.0, now - moment.at), as_bytes(moment.members & among)))
+            if members:
+                told.append(Heard(age if age > 0.0 else 0.0, as_bytes(members)))
         return tuple(told[:HEARD_MAX])
 
     def unheard(self, now: float) -> int:
         """Return the members that were neither heard nor admitted for so long that they are suspect."""
-        heard = known = 0
+        suspect_seconds, heard, silent = self._settings.suspect_after_seconds, 0, 0
         for moment in self._moments:
-            known |= moment.members
-            if now - moment.at < self._settings.suspect_after_seconds:
+            if now - moment.at >= suspect_seconds:
+                silent |= moment.members
+            elif not silent:
+                break  # all later moments are recent too
+            else:
                 heard |= moment.members
-        return known & ~heard
+        return silent & ~heard
 
     # Judging --------------------------------------------------------------------------------------------------
 
     def judge(self, now: float) -> int:
         """Judge all members by how long they have been silent; return those whose state changed."""
-        heard = lately = known = 0
-        for moment in reversed(self._moments):
+        suspect_seconds, dead_seconds = self._settings.suspect_after_seconds, self._settings.dead_after_seconds
+        heard = lately = gone = 0
+        for moment in self._moments:
             silence = now - moment.at
-            known |= moment.members
-            if silence < self._settings.suspect_after_seconds:
+            if silence < suspect_seconds:
                 heard |= moment.members
-            if silence < self._settings.dead_after_seconds:
+            if silence >= dead_seconds:
+                gone |= moment.members
+            elif gone:  # the oldest moments come first
                 lately |= moment.members
-        alive, dead = heard & self._spoken, known & ~lately
-        changed = (alive ^ self._alive) | (dead ^ self._dead)
-        self._alive, self._dead = alive, dead
+        alive, dead = heard & self._spoken, gone & ~lately
+        changed = (alive ^ self.alive) | (dead ^ self._dead)
+        self.alive, self._dead = alive, dead
         return changed
 
     def revive(self, bit: int, now: float) -> bool:
         """Return whether a member that was not alive is alive again."""
-        if bit & self._alive or not bit & self._spoken:
+        if bit & self.alive or not bit & self._spoken:
             return False
         if now - self.heard_at(bit) >= self._settings.suspect_after_seconds:
             return False
-        self._alive |= bit
+        self.alive |= bit
         self._dead &= ~bit
         return True
 
     def state(self, bit: int) -> MemberState:
         """Return the state of a member at the last judgement."""
-        return "alive" if self._alive & bit else "dead" if self._dead & bit else "suspect"
+        return "alive" if self.alive & bit else "dead" if self._dead & bit else "suspect"
 
     # Keeping --------------------------------------------------------------------------------------------------
 
     def renumber(self, renumber: Renumber) -> None:
         """Change the numbers of all members, and forget members that get no new number."""
-        self._spoken, self._alive, self._dead = map(renumber, (self._spoken, self._alive, self._dead))
+        self._spoken, self.alive, self._dead = map(renumber, (self._spoken, self.alive, self._dead))
         for moment in self._moments:
             moment.members = renumber(moment.members)
 
@@ -165,15 +180,19 @@ class Silence:
 
     def _tidy(self, now: float) -> None:
         """Keep each member only in its latest moment, and merge old moments that are close together."""
-        later, kept = 0, list[Moment]()
+        later = 0
         for moment in reversed(self._moments):
             moment.members &= ~later
             later |= moment.members
+        kept: list[Moment] = []
+        last_at = merging_seconds = -inf
         for moment in self._moments:
-            if kept and moment.at - kept[-1].at < (now - kept[-1].at) / FADING:
+            if moment.at - last_at < merging_seconds:
                 kept[-1].members |= moment.members
             elif moment.members:
                 kept.append(moment)
+                last_at = moment.at
+                merging_seconds = (now - last_at) / FADING
         self._moments = kept
 
 

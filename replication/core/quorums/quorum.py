@@ -37,10 +37,9 @@ def required(replicas: Replicas, members: int) -> int:
     Raises:
         ValueError: `replicas` is not a positive number, "majority" or "all".
     """
-    checked = checked_replicas(replicas)
-    if checked == "majority":
-        return members // 2 + 1
-    return members if checked == "all" else checked
+    if type(replicas) is int and replicas >= 1:
+        return replicas
+    return members // 2 + 1 if checked_replicas(replicas) == "majority" else members
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,24 +75,26 @@ class Quorums:
     """Everything that callers wait for.
 
     Attributes:
+        waits: for each log, the waits for its entries, by their tokens.
         inquiries: each inquiry, by the numbers of its questions. An answer to any of them counts.
     """
 
     def __init__(self) -> None:
-        self._waits: dict[str, dict[Hashable, Wait]] = {}
+        self.waits: dict[str, dict[Hashable, Wait]] = {}
         self.inquiries: dict[int, Inquiry] = {}
 
     def wait_for(self, wait: Wait) -> None:
         """Add a wait."""
-        self._waits.setdefault(wait.log_id, {})[wait.token] = wait
+        self.waits.setdefault(wait.log_id, {})[wait.token] = wait
 
     def give_up(self, token: Hashable) -> None:
         """Forget the waits and inquiries of a caller that no longer waits."""
-        for log_id, waits in list(self._waits.items()):
+        for log_id, waits in list(self.waits.items()):
             waits.pop(token, None)
             if not waits:
-                del self._waits[log_id]
-        self.inquiries = {number: inquiry for number, inquiry in self.inquiries.items() if inquiry.token != token}
+                del self.waits[log_id]
+        if self.inquiries:
+            self.inquiries = {number: other for number, other in self.inquiries.items() if other.token != token}
 
     def reached(self, log_ids: Iterable[str], numbers: Callable[[str], Sequence[int]], members: int) -> list[Hashable]:
         """Return and forget the waits for entries of some logs that are now fulfilled.
@@ -105,16 +106,16 @@ class Quorums:
         """
         tokens: list[Hashable] = []
         for log_id in log_ids:
-            waits = self._waits.get(log_id)
+            waits = self.waits.get(log_id)
             if waits:
                 held = [0, *numbers(log_id)]  # held[n]: the highest number that at least n replicas hold
-                needed = {wait: required(wait.replicas, members) for wait in waits.values()}
-                over = [wait for wait, count in needed.items() if count < len(held) and held[count] >= wait.number]
-                for wait in over:
-                    del waits[wait.token]
-                    tokens.append(wait.token)
+                for wait in list(waits.values()):
+                    count = required(wait.replicas, members)
+                    if count < len(held) and held[count] >= wait.number:
+                        del waits[wait.token]
+                        tokens.append(wait.token)
                 if not waits:
-                    del self._waits[log_id]
+                    del self.waits[log_id]
         return tokens
 
     def answered(self, held: VersionVector, members: int) -> list[Hashable]:
@@ -143,8 +144,3 @@ class Quorums:
     def open_questions(self) -> list[int]:
         """The question that was asked last for each inquiry."""
         return list({id(inquiry): number for number, inquiry in self.inquiries.items()}.values())
-
-    @property
-    def logs(self) -> list[str]:
-        """The logs for whose entries a caller waits."""
-        return list(self._waits)

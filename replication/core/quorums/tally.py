@@ -73,7 +73,7 @@ class Tally:
 
     def short_inquiries(self) -> list[Inquiry]:
         """Return the inquiries that too few replicas have answered."""
-        return [inquiry for inquiry in self._quorums.inquiries.values() if self.is_short(inquiry)]
+        return list(filter(self.is_short, self._quorums.inquiries.values()))
 
     def is_short(self, inquiry: Inquiry) -> bool:
         """Return whether too few replicas have answered an inquiry."""
@@ -96,16 +96,16 @@ class Tally:
 
     def announce(self, log_ids: Iterable[str], effects: Effects) -> None:
         """Announce the fulfilled waits, after a replica has reported that it holds more of some logs."""
-        tokens = self._quorums.reached(log_ids, self._numbers, self.member_count)
-        effects.announce += [Agreed(token) for token in tokens]
-        self.announce_answered(effects)
+        if self._quorums.waits:
+            effects.announce += map(Agreed, self._quorums.reached(log_ids, self._numbers, self.member_count))
+        if self._quorums.inquiries:
+            self.announce_answered(effects)
 
     def announce_all(self, effects: Effects) -> None:
         """Announce all fulfilled waits and inquiries."""
-        self.announce(self._quorums.logs, effects)
+        self.announce(list(self._quorums.waits), effects)
 
     def announce_answered(self, effects: Effects) -> None:
         """Announce the fulfilled inquiries."""
         if self._quorums.inquiries:
-            tokens = self._quorums.answered(self._holdings.vector, self.member_count)
-            effects.announce += [Agreed(token) for token in tokens]
+            effects.announce += map(Agreed, self._quorums.answered(self._holdings.vector, self.member_count))

@@ -93,7 +93,7 @@ class SnapshotTarget:
             self._round_trips.lose()
             if not self._pieces.ask_again(now, bootstrap, effects):
                 self._bootstrap = None
-        if self._bootstrap is None:
+        if self._bootstrap is None and self._may_need_one():
             self._begin(now, effects, asked=bootstrap.asked if bootstrap is not None else set())
 
     def take(self, now: float, link: Link, chunk: SnapshotChunk, effects: Effects) -> None:
@@ -176,6 +176,10 @@ class SnapshotTarget:
             bootstrap.peer = ""
             if bootstrap.storing is None:
                 self._bootstrap = None
+
+    def _may_need_one(self) -> bool:
+        """Return whether a part of a snapshot is staged, or a peer's log no longer has operations that we lack."""
+        return self._staged is not None or any(map(self._is_behind, self._neighbours.links))
 
     def _begin(self, now: float, effects: Effects, asked: set[str]) -> None:
         """Ask a peer that can give what we need, if possible not the last one; drop parts that no peer can continue."""

@@ -353,3 +353,10 @@ def test_claims_that_name_many_logs_are_spread_over_several_digests(monkeypatch)
     for number, peer in enumerate(["carla", "dora", "emil"], 1):
         anna.meet(peer, vector(carla=number, dora=1))
     assert [len(message.claims) for message in agree(anna, "ben").wait(3.0).messages(Digest, "ben")] == [2, 1]
+
+
+def test_an_address_that_becomes_known_later_is_stored_in_the_next_round():
+    anna = Replica().meet("carla").wait(1.2)
+    told = digest("carla")
+    anna.hear("carla", replace(told, own=replace(told.own, address="127.0.0.1:7")))
+    assert b"127.0.0.1:7" in anna.wait(0.6).facts["members"]

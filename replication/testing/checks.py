@@ -86,7 +86,7 @@ class Checks:
         """A replica starts from its disk."""
         self._replicas[replica.replica_id] = replica
         known = self._known.setdefault(replica.replica_id, Known())
-        self._note("starts", replica.replica_id)
+        self._trace.note("starts", replica.replica_id)
         if not replica.disk.vector.descends(known.told):
             self.fail(
                 "durability", f"{replica.replica_id} had {known.told} durably and starts with {replica.disk.vector}"
@@ -95,28 +95,25 @@ class Checks:
     def went_back(self, replica: Checked) -> None:
         """A replica's disk was restored from a backup."""
         known = self._known[replica.replica_id]
-        known.told = replica.disk.vector
+        known.told, known.durable = replica.disk.vector, None
         known.stable = VersionVector()
         known.went_back = True
-        self._note("goes back", replica.replica_id)
+        self._trace.note("goes back", replica.replica_id)
 
     def stepped(self, replica: Checked) -> None:
         """Something happened at a replica."""
         core = replica.core
         if core is None:
             return
-        vector, durable = core.vector, replica.disk.vector
-        if vector is not durable and vector != durable:
-            self.fail("durability", f"{replica.replica_id} says that it holds {vector}, its disk {durable}")
-        known = self._known[replica.replica_id]
-        if vector is not known.told:
+        vector, durable, known = core.vector, replica.disk.vector, self._known[replica.replica_id]
+        if vector is not known.told or durable is not known.durable:  # vectors never change, so one check is enough
+            if vector != durable:
+                self.fail("durability", f"{replica.replica_id} says that it holds {vector}, its disk {durable}")
             if not vector.descends(known.told):
                 self.fail("durability", f"{replica.replica_id} held {known.told}, and now {vector}")
-            known.told = vector
-        queue_bytes = (
-            self._settings.incoming_bytes + 2 * self._largest_message
-        )  # one last message, and the chunk of a snapshot
-        if replica.receiving_bytes > queue_bytes:
+            known.told, known.durable = vector, durable
+        # The queue may exceed its limit by one last message and the chunk of a snapshot.
+        if replica.is_working and replica.receiving_bytes > self._settings.incoming_bytes + 2 * self._largest_message:
             self.fail("bounds", f"{replica.replica_id} queues {replica.receiving_bytes} bytes for its disk")
 
     # Writing ------------------------------------------------------------------------------------------------------
@@ -127,13 +124,13 @@ class Checks:
         """Entries became durable at a replica that held `before`."""
         known = self._known[replica.replica_id]
         snapshot = commit.snapshot if isinstance(commit, Receive) else None
-        held = dict(before.items())
+        held = before.to_dict().copy()
         for _, entry in entries:
-            log_id, number = entry.log_id, entry.number
+            log_id, number, last = entry.log_id, entry.number, held.get(entry.log_id, 0)
             written = self._written_by(replica, entry, held, is_own=not isinstance(commit, Receive))
-            allowed = held.get(log_id, 0) if snapshot is None else max(held.get(log_id, 0), snapshot[log_id])
-            if not held.get(log_id, 0) < number <= allowed + 1:
-                self.fail("exactly once", f"{replica.replica_id} takes {log_id}:{number} after {held.get(log_id, 0)}")
+            allowed = last if snapshot is None else max(last, snapshot[log_id])
+            if not last < number <= allowed + 1:
+                self.fail("exactly once", f"{replica.replica_id} takes {log_id}:{number} after {last}")
             held[log_id] = number
             has = VersionVector.wrap(held) if snapshot is None else VersionVector.wrap(held).merge(snapshot)
             if not has.descends(written.seen):
@@ -145,7 +142,7 @@ class Checks:
                 self.fail(
                     "stability", f"{log_id}:{number} comes to {replica.replica_id} and had not seen {known.stable}"
                 )
-            self._note("holds", f"{replica.replica_id} {log_id}:{number}")
+            self._trace.note("holds", f"{replica.replica_id} {log_id}:{number}")
         known.ever = known.ever.merge(replica.disk.vector)
 
     def installed(self, replica: Checked) -> None:
@@ -155,7 +152,7 @@ class Checks:
             self.fail("causal delivery", f"{replica.replica_id} has {beyond} in states, and says {replica.disk.vector}")
         known = self._known[replica.replica_id]
         known.ever = known.ever.merge(replica.disk.vector)
-        self._note("installed", replica.replica_id)
+        self._trace.note("installed", replica.replica_id)
 
     def _written_by(self, replica: Checked, entry: LogEntry, held: dict[str, int], *, is_own: bool) -> Written:
         name = entry.log_id, entry.number
@@ -168,7 +165,7 @@ class Checks:
                     "numbers", f"{replica.replica_id} writes {entry.log_id}:{entry.number} again, which {held_by} hold"
                 )
             self._written.pop(name, None)
-            self._written[name] = Written(entry, VersionVector(held))
+            self._written[name] = Written(entry, VersionVector.wrap(held.copy()))
         written = self._written.get(name)
         if written is None:
             self.fail("numbers", f"{replica.replica_id} receives {name}, which was never written")
@@ -184,16 +181,14 @@ class Checks:
     def sent(self, replica: Checked, peer: str, message: Message) -> None:
         """A replica sends a message."""
         durable = replica.disk.vector
-        if isinstance(message, Digest):
+        if type(message) is Digest:
             self._check_claims(replica, message)
-        elif isinstance(message, Acknowledgement) or (
-            isinstance(message, Answer) and message.replica_id == replica.replica_id
-        ):
+        elif type(message) is Acknowledgement or (type(message) is Answer and message.replica_id == replica.replica_id):
             if not durable.descends(message.vector):
                 self.fail(
                     "durability", f"{replica.replica_id} acknowledges {message.vector}, and has only {durable} durably"
                 )
-        elif isinstance(message, Entries):
+        elif type(message) is Entries:
             for entry in message.entries:
                 if entry.number > durable[entry.log_id]:
                     self.fail(
@@ -204,16 +199,19 @@ class Checks:
 
     def received(self, sender: str, receiver: str, message: Message) -> None:
         """A message arrives."""
-        if isinstance(message, (Entries, SnapshotChunk)):
-            self._largest_message = max(self._largest_message, sum([len(e.body) for e in message.entries]))
+        if type(message) is Entries or type(message) is SnapshotChunk:
+            byte_count = 0
+            for entry in message.entries:
+                byte_count += len(entry.body)
+            if byte_count > self._largest_message:
+                self._largest_message = byte_count
         self._trace.message("gets", receiver, sender, message)
 
     def taken(self, replica: Checked, entries: Sequence[LogEntry]) -> None:
         """A replica accepted entries from a peer and is going to store them."""
         if not self.removed:
             return
-        _, *others = replica.running.members(0.0)  # the first is itself, with what it holds, not with a fence
-        fences = {member.replica_id: member.vector for member in others if member.state == "removed"}
+        fences = replica.running.fences
         for entry in entries:
             fence = fences.get(replica_of(entry.log_id))
             if fence is not None and entry.number > fence[entry.log_id]:
@@ -223,7 +221,7 @@ class Checks:
 
     def refused(self, replica: Checked, peer: str, reason: str) -> None:
         """A replica ends a connection because of an error of its peer; only removed replicas may cause this here."""
-        self._note("refuses", f"{replica.replica_id} {peer}: {reason}")
+        self._trace.note("refuses", f"{replica.replica_id} {peer}: {reason}")
         if not {replica.replica_id, peer} & self.removed:
             self.fail("peace", f"{replica.replica_id} refuses {peer}, which {reason}")
 
@@ -260,7 +258,7 @@ class Checks:
         if waited is None:
             self.fail("quorums", f"{replica.replica_id} announces {token!r} twice, or without being asked")
         self.agreements += 1
-        self._note("agreed", f"{replica.replica_id} {token!r}")
+        self._trace.note("agreed", f"{replica.replica_id} {token!r}")
         if isinstance(waited, Wait):
             self._check_holders(replica, waited)
         elif waited is not None:
@@ -280,7 +278,7 @@ class Checks:
             self.fail(
                 "stability", f"{replica.replica_id} says that {vector} is stable, and holds only {replica.disk.vector}"
             )
-        self._note("stable", replica.replica_id)
+        self._trace.note("stable", replica.replica_id)
 
     def _check_holders(self, replica: Checked, wait: Wait) -> None:
         held = {name for name, known in self._known.items() if known.ever[wait.log_id] >= wait.number}
@@ -297,9 +295,6 @@ class Checks:
 
     def _count(self, replica: Checked, replicas: Replicas) -> int:
         return required(replicas, replica.running.member_count)
-
-    def _note(self, what: str, whom: str) -> None:
-        self._trace.note(what, whom)
 
 
 def _removed_by(replica: Checked) -> set[str]:

@@ -17,6 +17,7 @@ from calliope.stores.memory_log import MemoryLog
 from calliope.stores.replica_store import LogPage
 from calliope.stores.versioned import EntryKind, LogEntry, Versioned, log_entry
 from crdts import VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import (
     Install,
     MergeStates,
@@ -66,12 +67,19 @@ class Disk:
         make_values: creates the object that applies operations.
 
     Attributes:
+        log_id: the log that this replica writes.
+        vector: the number of the last entry held of each log.
         values: the states of all keys.
         events: for each entry of events, the number of times that it is held.
         facts: what the core stored with `Remember`.
         parts: the received parts of a snapshot.
         is_full: whether nothing more can be written.
     """
+
+    __slots__ = ("__dict__", "__weakref__", "log_id", "vector")  # the checks read these two after every step
+
+    log_id: str
+    vector: VersionVector
 
     def __init__(self, make_values: Callable[[], Values] = AppliedOperations) -> None:
         self._make_values = make_values
@@ -81,16 +89,6 @@ class Disk:
         self._clear()
 
     # Contents -----------------------------------------------------------------------------------------------------
-
-    @property
-    def log_id(self) -> str:
-        """The log that this replica writes."""
-        return self._log.state.log_id
-
-    @property
-    def vector(self) -> VersionVector:
-        """The number of the last entry held of each log."""
-        return self._log.state.vector
 
     @property
     def floor(self) -> VersionVector:
@@ -175,18 +173,19 @@ class Disk:
 
     def _clear(self) -> None:
         self._log = MemoryLog()
+        self.log_id, self.vector = "", NOTHING_SEEN
         self.values = self._make_values()
         self.events: Counter[tuple[str, int]] = Counter()
         self.facts: dict[str, bytes] = {}
         self.parts: dict[int, SnapshotChunk] = {}
 
     def _carry_out(self, commit: Commit) -> Entries:
+        if isinstance(commit, Receive):
+            return self._add(self._log.new_among(commit.entries, commit.snapshot or NOTHING_SEEN))
         if isinstance(commit, WriteOperations):
             return self._write("operations", commit.changes)
         if isinstance(commit, WriteEvents):
             return self._write("events", commit.changes)
-        if isinstance(commit, Receive):
-            return self._add(self._log.new_among(commit.entries, commit.snapshot or VersionVector()))
         if isinstance(commit, MergeStates):
             self.values.merge(commit.states)
         elif isinstance(commit, Stage):
@@ -195,10 +194,12 @@ class Disk:
             self.parts.clear()
         elif isinstance(commit, Install):
             self._log.install(commit.vector)
+            self.vector = self._log.state.vector
         elif isinstance(commit, Remember):
             self._remember(commit)
         elif isinstance(commit, UseLog):
             self._log.state = self._log.state.using(commit.log_id)
+            self.log_id = commit.log_id
         else:
             self._log.forget_operations(commit.through)
         return []
@@ -210,6 +211,7 @@ class Disk:
     def _add(self, entries: Sequence[LogEntry]) -> Entries:
         position = self.head
         self._log.add(entries)
+        self.vector = self._log.state.vector
         for entry in entries:
             self.take_effect(entry)
         return list(enumerate(entries, position + 1))

@@ -15,6 +15,7 @@ class Checked(Protocol):
     replica_id: str
     disk: Disk
     core: ReplicaCore | None
+    is_working: bool
 
     @property
     def running(self) -> ReplicaCore:
@@ -56,11 +57,13 @@ class Known:
     Attributes:
         ever: everything that was ever durable there.
         told: the version that it last reported to hold.
+        durable: the version of its disk at the last check.
         stable: the highest version that it reported as stable.
         went_back: whether its disk was restored from a backup, so that it may hold less than before.
     """
 
     ever: VersionVector = field(default_factory=VersionVector)
     told: VersionVector = field(default_factory=VersionVector)
+    durable: VersionVector | None = None
     stable: VersionVector = field(default_factory=VersionVector)
     went_back: bool = False

@@ -68,7 +68,7 @@ class Connection:
         closed_at: the sides that know that it has ended.
         last_arrival: for each side, the time at which its last message arrives.
         under_way: for each side, the number of bytes of entries that are on their way to it.
-        early: messages that arrived at a side before it knew the connection, with sender and receiver.
+        early: messages that arrived at a side before it knew the connection, with sender, receiver and size.
     """
 
     pair: Pair
@@ -77,7 +77,7 @@ class Connection:
     closed_at: set[str] = field(default_factory=set)
     last_arrival: dict[str, float] = field(default_factory=dict)
     under_way: dict[str, int] = field(default_factory=dict)
-    early: list[tuple[str, str, Message]] = field(default_factory=list)
+    early: list[tuple[str, str, Message, int]] = field(default_factory=list)
 
 
 class Network:
@@ -141,38 +141,42 @@ class Network:
 
     def send(self, sender: str, receiver: str, message: Message) -> None:
         """Send a message if there is a connection; it may never arrive."""
-        connection = self._connections.get(_pair(sender, receiver))
+        connection = self._connections.get((sender, receiver) if sender < receiver else (receiver, sender))
         if connection is None or not connection.is_alive:
             return
-        if self.faults.through_bytes:
+        faults, draw = self.faults, self._random.random
+        if faults.through_bytes:
             message = wire.decode(wire.encode(message))
-        if (sender, receiver) in self.blocked or self._happens(self.faults.loss):
-            if self.faults.ordered:
+        if (self.blocked and (sender, receiver) in self.blocked) or (faults.loss > 0 and draw() < faults.loss):
+            if faults.ordered:
                 self.disconnect(sender, receiver)
         else:
             self._post(connection, sender, receiver, message)
-            if not self.faults.ordered and self._happens(self.faults.duplication):
+            if not faults.ordered and faults.duplication > 0 and draw() < faults.duplication:
                 self._post(connection, sender, receiver, message)
 
     def _post(self, connection: Connection, sender: str, receiver: str, message: Message) -> None:
-        arrival = self._time.now + self._late()
+        arrival, byte_count = self._time.now + self._late(), 0
         if self.faults.ordered:
-            arrival = max(arrival, connection.last_arrival.get(receiver, 0.0))
-            connection.last_arrival[receiver] = arrival
+            last = connection.last_arrival.get(receiver, 0.0)
+            connection.last_arrival[receiver] = arrival = last if last > arrival else arrival
         if type(message) is Entries:
-            byte_count = sum([len(entry.body) for entry in message.entries])
-            connection.under_way[receiver] = connection.under_way.get(receiver, 0) + byte_count
-            self.most_under_way = max(self.most_under_way, connection.under_way[receiver])
-        self._time.at(arrival, self._arrive, connection, sender, receiver, message)  # `after` would round the time
+            for entry in message.entries:
+                byte_count += len(entry.body)
+            under_way = connection.under_way[receiver] = connection.under_way.get(receiver, 0) + byte_count
+            if under_way > self.most_under_way:
+                self.most_under_way = under_way
+        # `after` would round the time.
+        self._time.at(arrival, self._arrive, connection, sender, receiver, message, byte_count)
 
-    def _arrive(self, connection: Connection, sender: str, receiver: str, message: Message) -> None:
+    def _arrive(self, connection: Connection, sender: str, receiver: str, message: Message, byte_count: int) -> None:
         if not connection.is_alive:
             return
         if receiver not in connection.open_at:
-            connection.early.append((sender, receiver, message))
+            connection.early.append((sender, receiver, message, byte_count))
             return
-        if type(message) is Entries:
-            connection.under_way[receiver] -= sum([len(entry.body) for entry in message.entries])
+        if byte_count:
+            connection.under_way[receiver] -= byte_count
         self._receiver.received(sender, receiver, message)
 
     def _open(self, connection: Connection, sender: str, receiver: str) -> None:
@@ -197,14 +201,11 @@ class Network:
 
     def _sides(self, pair: Pair) -> tuple[Pair, Pair]:
         one, other = pair
-        return ((one, other), (other, one)) if self._happens(0.5) else ((other, one), (one, other))
+        return ((one, other), (other, one)) if self._random.random() < 0.5 else ((other, one), (one, other))
 
     def _late(self) -> float:
         least, most = self.faults.delay_seconds
         return least + (most - least) * self._random.random() if most > 0 else 0.0
-
-    def _happens(self, probability: float) -> bool:
-        return probability > 0 and self._random.random() < probability
 
 
 def _pair(one: str, other: str) -> Pair:

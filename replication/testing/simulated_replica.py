@@ -12,6 +12,7 @@ from random import Random
 from calliope.errors import ForkedLogError, LogGapError, StorageFullError
 from calliope.stores.versioned import Item, Versioned
 from crdts import MalformedOperationError
+from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Replicas
 from replication.core.effect_queue import RETRY_SECONDS, Action, EffectQueue
 from replication.core.effects import (
@@ -69,6 +70,7 @@ class SimulatedReplica:
     Attributes:
         core: the protocol; None while the replica is stopped.
         waiting: the tokens of everything that users still wait for here.
+        is_working: whether effects of the core wait for the disk.
     """
 
     def __init__(
@@ -89,10 +91,10 @@ class SimulatedReplica:
         self._around = surroundings
         self._expected = expected
         self._starts = 0
-        self._sent = ("", 0)
+        self._sent = ("", NOTHING_SEEN)  # the log and the version of the disk when the last message was sent
         self._queue: EffectQueue
         self._ticks_at = float("inf")
-        self._is_working = False
+        self.is_working = False
         self._lane: deque[Commit] = deque()
         self._lane_free_at = 0.0
 
@@ -101,7 +103,7 @@ class SimulatedReplica:
     @property
     def now(self) -> float:
         """The time by its own clock."""
-        return self.clock.read(self._around.time.now)
+        return self.clock.offset + self.clock.rate * self._around.time.now  # as `read`, which would cost a call
 
     @property
     def is_up(self) -> bool:
@@ -139,19 +141,19 @@ class SimulatedReplica:
             is_whole=self._is_whole(),
         )
         self._queue = EffectQueue(core, lambda: self.now, self._act)
-        self._is_working = False
+        self.is_working = False
         self._ticks_at = float("inf")
         for persist in core.start(self.now).persist:
             disk.commit(persist)
-        self._sent = disk.log_id, disk.vector[disk.log_id]
-        self._tick_later(core)
+        self._sent = disk.log_id, disk.vector
+        self._tick_later(core, core.next_tick)
 
     def _is_whole(self) -> bool:
         """Return whether the disk holds everything that was sent before, like `SentMark`; sometimes this is unknown."""
         if not self._around.marks_sent or self._around.random.random() < MARKS_LOST:
             return False
-        log_id, number = self._sent
-        return log_id == self.disk.log_id and self.disk.vector[log_id] >= number
+        log_id, vector = self._sent
+        return log_id == self.disk.log_id and self.disk.vector[log_id] >= vector[log_id]
 
     def crash(self) -> None:
         """Stop immediately. A commit that was under way becomes durable or not, at random."""
@@ -227,28 +229,29 @@ class SimulatedReplica:
     @property
     def is_idle(self) -> bool:
         """Whether nothing waits for the disk."""
-        return not self._is_working and not self._lane
+        return not self.is_working and not self._lane
 
     @property
     def receiving_bytes(self) -> int:
         """The number of bytes of received entries that are not stored yet."""
-        if self.core is None or not self._is_working:
+        if self.core is None or not self.is_working:
             return 0
-        receives = [persist for persist in self._queue if isinstance(persist, Receive)]
-        return sum([len(entry.body) for receive in receives for entry in receive.entries])
+        byte_count = 0
+        for persist in self._queue:
+            if isinstance(persist, Receive):
+                for entry in persist.entries:
+                    byte_count += len(entry.body)
+        return byte_count
 
-    def _tick_later(self, core: ReplicaCore) -> None:
-        next_tick = core.next_tick
-        if next_tick < self._ticks_at:
-            self._ticks_at = next_tick
-            seconds = self.clock.true_seconds(next_tick - self.now)
-            self._around.time.after(max(seconds, 1e-6), self._tick, core, next_tick)
+    def _tick_later(self, core: ReplicaCore, next_tick: float) -> None:
+        self._ticks_at = next_tick
+        seconds = self.clock.true_seconds(next_tick - self.now)
+        self._around.time.after(max(seconds, 1e-6), self._tick, core, next_tick)
 
     def _tick(self, core: ReplicaCore, next_tick: float) -> None:
         if core is self.core and next_tick == self._ticks_at:  # otherwise an earlier tick was scheduled since
             self._ticks_at = float("inf")
             self.do(core.tick(self.now))
-            self._tick_later(core)
             self._around.checks.stepped(self)
 
     # Effects ------------------------------------------------------------------------------------------------------
@@ -256,17 +259,19 @@ class SimulatedReplica:
     def do(self, effects: Effects) -> None:
         """Execute effects."""
         self._queue.add(effects)
-        self._work_on()
-        if self.core is not None:
-            self._tick_later(self.core)
+        if effects.persist:
+            self._work_on()
+        core = self.core
+        if core is not None and (next_tick := core.next_tick) < self._ticks_at:
+            self._tick_later(core, next_tick)
 
     def _work_on(self) -> None:
-        if self._is_working:
+        if self.is_working:
             return
-        self._is_working = True
+        self.is_working = True
         persist = self._queue.next()
         if persist is None:
-            self._is_working = False
+            self.is_working = False
         else:
             self._commit_later(persist, lambda error: self._persisted(persist, error))
 
@@ -278,12 +283,12 @@ class SimulatedReplica:
             if isinstance(persist, Install):
                 self._around.checks.installed(self)
             self._queue.stored()
-        self._is_working = False
+        self.is_working = False
         self._work_on()
 
     def _work_again(self, start: int) -> None:
         if start == self._starts and self.is_up:
-            self._is_working = False
+            self.is_working = False
             self._work_on()
 
     def _commit_later(self, commit: Commit, then: Then) -> None:
@@ -295,7 +300,7 @@ class SimulatedReplica:
         around.time.after(self._lane_free_at - around.time.now, self._commit, self._starts, commit, then)
 
     def _commit(self, start: int, commit: Commit, then: Then) -> None:
-        if start != self._starts or not self.is_up:
+        if start != self._starts or self.core is None:
             return
         self._lane.popleft()
         before = self.disk.vector
@@ -306,42 +311,41 @@ class SimulatedReplica:
         else:
             if entries:
                 self._around.checks.committed(self, commit, before, entries)
-                self.do(self.running.persisted(self.now, entries))
+                self.do(self.core.persisted(self.now, entries))
             then(None)
         self._around.checks.stepped(self)
 
     def _act(self, action: Action) -> None:
         around = self._around
-        match action:
-            case Send():
-                self._sent = self.disk.log_id, self.disk.vector[self.disk.log_id]
-                around.checks.sent(self, action.peer, action.message)
-                around.network.send(self.replica_id, action.peer, action.message)
-            case Read() | ReadStates() | ReadStaged():
-                if around.random.random() < 0.5:
-                    self._read(self._starts, action)
-                else:
-                    seconds = self.commit_seconds[1] * around.random.random()
-                    around.time.after(seconds, self._read, self._starts, action)
-            case Refuse():
-                around.checks.refused(self, action.peer, action.reason)
-                around.network.disconnect(self.replica_id, action.peer)
-            case Agreed():
-                self.waiting.discard(action.token)
-                around.checks.agreed(self, action.token)
-            case Stable():
-                around.checks.stable(self, action.vector)
+        if type(action) is Send:  # faster than `match`
+            self._sent = self.disk.log_id, self.disk.vector
+            around.checks.sent(self, action.peer, action.message)
+            around.network.send(self.replica_id, action.peer, action.message)
+        elif type(action) is Read or type(action) is ReadStates or type(action) is ReadStaged:
+            if around.random.random() < 0.5:
+                self._read(self._starts, action)
+            else:
+                seconds = self.commit_seconds[1] * around.random.random()
+                around.time.after(seconds, self._read, self._starts, action)
+        elif type(action) is Refuse:
+            around.checks.refused(self, action.peer, action.reason)
+            around.network.disconnect(self.replica_id, action.peer)
+        elif type(action) is Agreed:
+            self.waiting.discard(action.token)
+            around.checks.agreed(self, action.token)
+        elif type(action) is Stable:
+            around.checks.stable(self, action.vector)
 
     def _read(self, start: int, read: Read | ReadStates | ReadStaged) -> None:
-        if start != self._starts or not self.is_up:
+        if start != self._starts or self.core is None:
             return
         if isinstance(read, Read):
-            self.do(self.running.loaded(self.now, read, self.disk.page(read)))
+            self.do(self.core.loaded(self.now, read, self.disk.page(read)))
         elif isinstance(read, ReadStaged):
-            self.do(self.running.part_loaded(self.now, self.disk.parts.get(read.number)))
+            self.do(self.core.part_loaded(self.now, self.disk.parts.get(read.number)))
         else:
             page, held = self.disk.values.page(read.after_key), self.disk.vector
-            loaded = self.running.states_loaded
+            loaded = self.core.states_loaded
             self.do(loaded(self.now, read, page.states, page.after_key, held, complete=page.complete))
 
 

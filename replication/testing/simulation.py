@@ -201,7 +201,7 @@ class Simulation:
     def received(self, sender: str, receiver: str, message: Message) -> None:
         """A message arrives; see `network.Receiver`."""
         replica = self.replicas[receiver]
-        if replica.is_up:
+        if replica.core is not None:
             self.checks.received(sender, receiver, message)
             replica.received(sender, message)
             self.checks.stepped(replica)
@@ -213,7 +213,7 @@ class Simulation:
                 self._edges_of.setdefault(replica_id, []).append(edge)
 
     def _is_up(self, replica_id: str) -> bool:
-        return replica_id in self.replicas and self.replicas[replica_id].is_up
+        return replica_id in self.replicas and self.replicas[replica_id].core is not None
 
     # Running ------------------------------------------------------------------------------------------------------
 

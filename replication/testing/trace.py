@@ -1,6 +1,5 @@
 """Records what happens in a simulation: a hash of everything, and the last lines, which an error shows."""
 
-from collections import deque
 from collections.abc import Callable
 from hashlib import blake2b
 
@@ -40,7 +39,7 @@ class Trace:
         self._is_detailed = is_detailed
         self._show = show
         self._hash = blake2b(digest_size=16)
-        self._lines: deque[tuple[float, str, str]] = deque(maxlen=LINES_SHOWN)
+        self._hashed: list[tuple[float, str, str]] = []  # only the last lines
         self._unhashed: list[tuple[float, str, str]] = []
 
     @property
@@ -51,30 +50,32 @@ class Trace:
 
     def note(self, what: str, whom: str) -> None:
         """Record that something happened to a replica."""
-        line = self._time.now, what, whom
-        self._lines.append(line)
-        self._unhashed.append(line)
-        if len(self._unhashed) >= HASHED_AT_ONCE:
-            self._hash_rest()
+        lines = self._unhashed
+        lines.append((self._time.now, what, whom))
         if self._show is not None:
-            self._show(_shown(line))
+            self._show(_shown(lines[-1]))
+        if len(lines) >= HASHED_AT_ONCE:
+            self._hash_rest()
 
     def message(self, what: str, one: str, other: str, message: Message) -> None:
         """Record that a message was sent or received."""
-        name = type(message).__name__
+        whom = f"{one} {other} {type(message).__name__}"
         if type(message) is Entries:
-            name += "".join([f" {entry.log_id}:{entry.number}" for entry in message.entries])
-        self.note(what, f"{one} {other} {name}")
+            for entry in message.entries:
+                whom += f" {entry.log_id}:{entry.number}"
+        self.note(what, whom)
         if self._is_detailed:
             self._hash_rest()
             self._hash.update(wire.encode(message))
 
     def failed(self, problem: str) -> str:
         """Return the error message for a problem."""
-        return "\n".join([f"{self._title}: {problem}", *map(_shown, self._lines), f"{self._title}: {problem}"])
+        lines = (self._hashed + self._unhashed)[-LINES_SHOWN:]
+        return "\n".join([f"{self._title}: {problem}", *map(_shown, lines), f"{self._title}: {problem}"])
 
     def _hash_rest(self) -> None:
         self._hash.update(msgspec.msgpack.encode(self._unhashed))
+        self._hashed = (self._hashed + self._unhashed)[-LINES_SHOWN:]
         self._unhashed.clear()
 
 

@@ -1,6 +1,7 @@
 """The things that can happen in a random schedule: to users, to the network, to machines and to disks."""
 
 from collections.abc import Callable
+from itertools import accumulate
 from random import Random
 from typing import ClassVar, Literal
 
@@ -30,12 +31,12 @@ class Troubles:
         self._marks: dict[str, int] = {}
         self._unsettled: set[str] = set()
         self._names = list(plan.weights)
-        self._weights = list(plan.weights.values())
+        self._summed_weights = list(accumulate(plan.weights.values()))
 
     def happen(self) -> None:
         """Let some time pass, and then let one thing happen."""
         self.simulation.run_for(self._random.expovariate(1 / self.plan.pause_seconds))
-        self._actions[self._random.choices(self._names, self._weights)[0]](self)
+        self._actions[self._random.choices(self._names, cum_weights=self._summed_weights)[0]](self)
 
     # Choosing a replica -------------------------------------------------------------------------------------------
 
@@ -44,10 +45,10 @@ class Troubles:
         return self._random.choice(meant) if meant else None
 
     def _one_up(self) -> SimulatedReplica | None:
-        return self._one_that(lambda replica: replica.is_up)
+        return self._one_that(lambda replica: replica.core is not None)
 
     def _writer(self) -> SimulatedReplica | None:
-        replica = self._one_that(lambda replica: replica.is_up and replica.is_idle)
+        replica = self._one_that(lambda replica: replica.core is not None and replica.is_idle)
         return replica if replica is not None and self._may_write(replica) else None
 
     def _may_write(self, replica: SimulatedReplica) -> bool:

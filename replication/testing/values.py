@@ -5,6 +5,7 @@ each key, so that the values themselves can be compared.
 """
 
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
 import msgspec
@@ -100,7 +101,7 @@ class AppliedOperations:
         for change in entry.changes:
             applied = self._applied.setdefault(change.stream_id, {})
             dot = (entry.log_id, entry.number)
-            if (change.stream_id, *dot) in self._merged:
+            if self._merged and (change.stream_id, *dot) in self._merged:
                 self._merged.discard((change.stream_id, *dot))
                 continue
             applied[dot] = applied.get(dot, 0) + 1
@@ -166,11 +167,7 @@ class CrdtValues:
 
     def apply(self, entry: LogEntry) -> None:
         """Apply the operations of an entry."""
-        for change in entry.changes:
-            for counter, item in enumerate(change.items, change.counter):
-                version = VersionVector({**change.observed, change.writer: counter})
-                operation = Operation.from_payload(item.payload, Dot(change.writer, counter), version)
-                self._set_aside.append((change.stream_id, operation))
+        self._set_aside += _operations(entry)
         self._apply_what_can_be()
 
     def merge(self, states: Sequence[StoredState]) -> None:
@@ -214,6 +211,18 @@ class CrdtValues:
         if value is None:
             value = self._values[key] = _TYPES[type_name](_READER)
         return value
+
+
+@lru_cache(maxsize=256)  # every replica applies the same entries
+def _operations(entry: LogEntry) -> tuple[tuple[str, Operation], ...]:
+    """Return the operations of an entry, each with its key."""
+    operations = []
+    for change in entry.changes:
+        for counter, item in enumerate(change.items, change.counter):
+            version = VersionVector({**change.observed, change.writer: counter})
+            operation = Operation.from_payload(item.payload, Dot(change.writer, counter), version)
+            operations.append((change.stream_id, operation))
+    return tuple(operations)
 
 
 def _erase(text: Any, share: float) -> Operation | None:

@@ -24,27 +24,22 @@ class VirtualTime:
 
     def after(self, seconds: float, action: Action, *arguments: Any) -> None:
         """Run an action after some seconds."""
-        self.at(self.now + seconds, action, *arguments)
+        self._asked += 1
+        heappush(self._actions, (self.now + seconds if seconds > 0 else self.now, self._asked, action, arguments))
 
     def at(self, moment: float, action: Action, *arguments: Any) -> None:
         """Run an action at a certain time, or immediately if that time has passed."""
         self._asked += 1
-        heappush(self._actions, (max(self.now, moment), self._asked, action, arguments))
-
-    def run_next(self, until: float) -> bool:
-        """Run the next action that is due until a certain time; return whether there was one."""
-        if not self._actions or self._actions[0][0] > until:
-            self.now = max(self.now, until)
-            return False
-        self.now, _, action, arguments = heappop(self._actions)
-        self.steps += 1
-        action(*arguments)
-        return True
+        heappush(self._actions, (moment if moment > self.now else self.now, self._asked, action, arguments))
 
     def run_until(self, until: float) -> None:
         """Run all actions that are due until a certain time, and set the time to it."""
-        while self.run_next(until):
-            pass
+        actions = self._actions
+        while actions and actions[0][0] <= until:
+            self.now, _, action, arguments = heappop(actions)
+            self.steps += 1
+            action(*arguments)
+        self.now = max(self.now, until)
 
 
 @dataclass(frozen=True, slots=True)

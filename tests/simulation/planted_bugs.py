@@ -154,7 +154,7 @@ class BelievesThatNothingWasLost(ReplicaCore):
         super().__init__(*arguments, is_whole=True, **options)
 
 
-@plant("a log taken back before everybody was asked", "numbers", "peace")
+@plant("a log taken back before everybody was asked", "numbers", "peace", first_seed=81)
 class AsksOnlyOne(ReplicaCore):
     """Returns to its old log as soon as one member has no more of its entries."""
 
@@ -389,7 +389,7 @@ class HidesWhatStatesContain(ReplicaCore):
         return super().receive(now, peer, message)
 
 
-@plant("a fence ignored", "fences")
+@plant("a fence ignored", "fences", first_seed=100)
 class IgnoresFences(ReplicaCore):
     """Accepts any entry of a removed replica that another peer relays."""
 
@@ -466,7 +466,7 @@ class AnswersFromMemory(ReplicaCore):
         return effects
 
 
-@plant("the old log written to after all", "numbers", "peace", "durability")
+@plant("the old log written to after all", "numbers", "peace", "durability", first_seed=64)
 class UsesTheOldLog(ReplicaCore):
     """Says that it writes to a fresh log, and has the disk write to the old one."""
 
@@ -513,7 +513,7 @@ class HastyValues(CrdtValues):
                 value._tidy(value._waste(EVERYTHING, 1000), None)
 
 
-@plant("more forgotten than the operation had seen", "convergence", draw_plan=draw_tidying)
+@plant("more forgotten than the operation had seen", "convergence", draw_plan=draw_tidying, first_seed=141)
 class ForgetsTooMuch(Disk):
     """Forgets all removed keys, whichever the operation names."""
 

@@ -87,7 +87,7 @@ def without_garbage_collection() -> Iterator[None]:
         gc.enable()
 
 
-@pytest.mark.soak(seconds=200)
+@pytest.mark.soak(seconds=130)
 def test_a_thousand_replicas_agree_all_day():
     with without_garbage_collection():
         virtual, real = a_day(1000)

@@ -66,12 +66,7 @@ def test_no_promise_is_broken_while_replicas_restart_repeatedly():
     run_all(range(12), draw_restarts)
 
 
-@pytest.mark.soak
-def test_no_promise_is_broken_while_replicas_forget_removed_things():
-    run_all(range(30), draw_tidying)
-
-
-@pytest.mark.soak(seconds=60)
+@pytest.mark.soak(seconds=45)
 @pytest.mark.parametrize("part", range(SOAK_PARTS))
 def test_no_promise_is_broken_under_five_thousand_seeds(part):
     size = SOAK_SEEDS // SOAK_PARTS

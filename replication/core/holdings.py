@@ -70,10 +70,14 @@ class Holdings:
         """Return the highest entry number of a log that is durable or being stored."""
         return self._promised.get(log_id, 0)
 
-    def wait(self, entry: LogEntry) -> None:
-        """Note that an entry from a peer waits to be stored."""
+    def promise(self, entry: LogEntry) -> None:
+        """Note that an entry is durable or being stored."""
         if entry.number > self._promised.get(entry.log_id, 0):
             self._promised[entry.log_id] = entry.number
+
+    def wait(self, entry: LogEntry) -> None:
+        """Note that an entry from a peer waits to be stored."""
+        self.promise(entry)
         self.waiting_bytes += len(entry.body)
 
     def waited(self, entries: Sequence[LogEntry]) -> None:

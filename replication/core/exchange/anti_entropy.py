@@ -83,11 +83,13 @@ class AntiEntropy:
             effects.send.append(Send(link.peer, Entries(tuple(chosen), link.delivery.beginning)))
         self.feed(link, effects)
 
-    def pass_over(self, link: Link, lacking: Sequence[LogEntry], before: int) -> None:
-        """Leave the entries that a peer lacks after a log position to other peers, if that is possible for all."""
+    def pass_over(self, link: Link, entries: Sequence[tuple[int, LogEntry]], before: int) -> None:
+        """Leave new entries after a log position to other peers, if that is possible for all of them."""
         delivery = link.delivery
         if delivery.looked != before:
             return
+        expected = delivery.expected.to_dict()
+        lacking = [entry for _, entry in entries if entry.number > expected.get(entry.log_id, 0)]
         for entry in lacking:
             if not self._is_left(link, entry):
                 return

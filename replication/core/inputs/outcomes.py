@@ -33,11 +33,12 @@ class Outcomes:
             parts.membership.raise_fences(logs, effects)
         for link in parts.neighbours.links:
             expected = link.delivery.expected.to_dict()
-            lacking = [entry for _, entry in entries if entry.number > expected.get(entry.log_id, 0)]
             # A peer that has one of the entries may wait for our acknowledgement. Other peers get the entry itself.
-            if len(lacking) < len(entries):
-                parts.gossip.acknowledge(link, effects)
-            parts.anti_entropy.pass_over(link, lacking, before)
+            for _, entry in entries:
+                if entry.number <= expected.get(entry.log_id, 0):
+                    parts.gossip.acknowledge(link, effects)
+                    break
+            parts.anti_entropy.pass_over(link, entries, before)
             parts.anti_entropy.feed(link, effects)
         parts.tally.announce(logs, effects)
 

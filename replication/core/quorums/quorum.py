@@ -144,3 +144,8 @@ class Quorums:
     def open_questions(self) -> list[int]:
         """The question that was asked last for each inquiry."""
         return list({id(inquiry): number for number, inquiry in self.inquiries.items()}.values())
+
+    @property
+    def logs(self) -> list[str]:
+        """The logs for whose entries a caller waits."""
+        return list(self.waits)

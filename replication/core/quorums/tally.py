@@ -103,7 +103,7 @@ class Tally:
 
     def announce_all(self, effects: Effects) -> None:
         """Announce all fulfilled waits and inquiries."""
-        self.announce(list(self._quorums.waits), effects)
+        self.announce(self._quorums.logs, effects)
 
     def announce_answered(self, effects: Effects) -> None:
         """Announce the fulfilled inquiries."""

@@ -18,6 +18,7 @@ inlet from other code) goes through `foreign`:
 
 import asyncio
 import logging
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from contextvars import copy_context
@@ -27,18 +28,6 @@ from typing import Any
 import anyio
 
 from calliope.flow.inlet import Inlet
-
-try:
-    import trio
-    from trio.lowlevel import current_trio_token, in_trio_run, in_trio_task, spawn_system_task
-except ImportError:  # trio is an extra; without it every loop is asyncio's
-
-    def in_trio_run() -> bool:  # noqa: D103 - documented by trio
-        return False
-
-    def in_trio_task() -> bool:  # noqa: D103 - documented by trio
-        return False
-
 
 _logger = logging.getLogger(__name__)
 _tasks: set[asyncio.Task[None]] = set()  # asyncio itself keeps only weak references to tasks
@@ -51,9 +40,25 @@ class _Hand(local):
 _hand = _Hand()
 
 
+def loaded_trio() -> Any:
+    """Return the module `trio`, or None if the program has not imported it and therefore cannot run on it.
+
+    Calliope never imports trio itself: that would add a quarter to the start of every program that uses asyncio.
+    """
+    trio = sys.modules.get("trio")
+    # Another library may have imported a trio that is too old for Calliope, or another thread may be importing it now.
+    return trio if hasattr(getattr(trio, "lowlevel", None), "in_trio_task") else None
+
+
 def in_trio() -> bool:
     """Return whether the caller runs in a trio task."""
-    return in_trio_task()
+    trio = loaded_trio()
+    return trio is not None and trio.lowlevel.in_trio_task()
+
+
+def _in_trio_run() -> bool:
+    trio = loaded_trio()
+    return trio is not None and trio.lowlevel.in_trio_run()
 
 
 def is_by_hand() -> bool:
@@ -64,7 +69,7 @@ def is_by_hand() -> bool:
 def dropper() -> Callable[[Inlet[Any]], None]:
     """Return a function that closes an inlet of the current event loop without waiting, from any thread."""
     if in_trio():
-        token = current_trio_token()
+        token = loaded_trio().lowlevel.current_trio_token()
         return lambda inlet: _drop_on_trio(token, inlet)
     loop = asyncio.get_running_loop()
     return lambda inlet: _drop_on_asyncio(loop, inlet)
@@ -78,13 +83,13 @@ def _drop_on_asyncio(loop: asyncio.AbstractEventLoop, inlet: Inlet[Any]) -> None
         loop.call_soon_threadsafe(_close_by_hand, inlet)
 
 
-def _drop_on_trio(token: "trio.lowlevel.TrioToken", inlet: Inlet[Any]) -> None:
-    if in_trio_run() and current_trio_token() is token:
+def _drop_on_trio(token: Any, inlet: Inlet[Any]) -> None:
+    if _in_trio_run() and loaded_trio().lowlevel.current_trio_token() is token:
         _close_by_hand(inlet)
         return
     try:
         token.run_sync_soon(_close_by_hand, inlet)
-    except trio.RunFinishedError:
+    except loaded_trio().RunFinishedError:
         _close_by_hand(inlet)
 
 
@@ -115,8 +120,8 @@ async def foreign(close: Callable[[], Awaitable[None]]) -> None:
 
 
 def _start_closing(close: Callable[[], Awaitable[None]]) -> None:
-    if in_trio_run():
-        spawn_system_task(_shielded, close, context=copy_context())
+    if _in_trio_run():
+        loaded_trio().lowlevel.spawn_system_task(_shielded, close, context=copy_context())
     elif (loop := _running_loop()) is not None:
         _start_eagerly(loop, close)
     else:

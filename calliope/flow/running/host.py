@@ -15,13 +15,7 @@ from typing import Any, Protocol
 
 import anyio
 
-from calliope.flow.running.by_hand import in_trio, is_by_hand
-
-try:
-    import trio
-    from trio.lowlevel import spawn_system_task
-except ImportError:  # trio is an extra
-    pass
+from calliope.flow.running.by_hand import in_trio, is_by_hand, loaded_trio
 
 
 class WakeUp(Protocol):
@@ -62,9 +56,10 @@ class _AsyncioTask:
 
 class _TrioTask:
     def __init__(self, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        trio = loaded_trio()
         self._scope = trio.CancelScope()
         self._ended = trio.Event()
-        spawn_system_task(self._run, function, context=copy_context())
+        trio.lowlevel.spawn_system_task(self._run, function, context=copy_context())
 
     async def _run(self, function: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -94,7 +89,7 @@ class _AsyncioWakeUp:
 
 def wake_up() -> WakeUp:
     """Return an event that one task can wait for once; it costs a fifth of an `anyio.Event`."""
-    return trio.Event() if in_trio() else _AsyncioWakeUp()
+    return loaded_trio().Event() if in_trio() else _AsyncioWakeUp()
 
 
 def start(function: Callable[[], Coroutine[Any, Any, None]]) -> Background:

@@ -10,8 +10,10 @@ Every replica of the cluster receives the events in the replicated streams of `n
 import os
 import secrets
 import ssl
+import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AsyncExitStack, ExitStack
+from importlib import import_module
 from pathlib import Path
 from random import SystemRandom
 from time import monotonic
@@ -26,7 +28,6 @@ from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite import Durability
 from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX, parsed
-from replication.connections.discovery import Discovery
 from replication.connections.links import Links
 from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
@@ -40,12 +41,15 @@ from replication.node_lock import file_of, held, held_by_server
 from replication.personal.exchange import KeyExchange
 from replication.restarts.log_keeper import LogKeeper
 from replication.transports.protocol import Connection, Transport
-from replication.transports.websocket import WebSocketTransport
 
 DEFAULT_CLUSTER = "calliope"
 
 INCARNATION_BYTES = 4
 """Random bytes in a log id. They distinguish the logs of one replica."""
+
+# A node imports these modules when it needs them: aiohttp and zeroconf take as long to import as all the rest.
+_WEBSOCKET = "replication.transports.websocket"
+_DISCOVERY = "replication.connections.discovery"
 
 
 class Node:
@@ -170,7 +174,7 @@ class Node:
         if transport is None:
             for peer in peers:
                 parsed(peer)
-            connects: Transport = WebSocketTransport(
+            connects: Transport = import_module(_WEBSOCKET).WebSocketTransport(
                 checked_replica_id(replica_id),
                 cluster=cluster,
                 listen=listen,
@@ -251,7 +255,9 @@ class Node:
         await tasks.start(links.run)
         self._engine.listens_at(self.address)
         if self._discovers is not None:
-            discovery = Discovery(self._discovers, self.replica_id, self.address, links.add, links.discard)
+            discovery = import_module(_DISCOVERY).Discovery(
+                self._discovers, self.replica_id, self.address, links.add, links.discard
+            )
             await tasks.start(discovery.run)
 
     async def _serve(self, connection: Connection) -> None:
@@ -331,7 +337,7 @@ class Node:
         self._engine.expect(1 + len(self._links.configured))
 
     def _checked_address(self, address: str) -> str:
-        if isinstance(self._transport, WebSocketTransport):
+        if _WEBSOCKET in sys.modules and isinstance(self._transport, import_module(_WEBSOCKET).WebSocketTransport):
             parsed(address)
         return checked_text("address", address, ADDRESS_BYTES_MAX)
 

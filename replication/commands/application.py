@@ -2,27 +2,48 @@
 
 import os
 import sys
+from collections import UserDict
+from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import Any
 
 import click
 
 from calliope.errors import CalliopeError, JournalFormatError
-from replication.commands.archive import archive, delete_stream
-from replication.commands.copy import copy
-from replication.commands.export_log import export_log
-from replication.commands.import_log import import_log
-from replication.commands.jobs import show_jobs
-from replication.commands.lag import show_lag
-from replication.commands.node import run_node
-from replication.commands.parked import retry, show_parked, skip
-from replication.commands.rebuild import rebuild
-from replication.commands.show import show_events, show_streams
-from replication.commands.status import show_status
-from replication.commands.ui import serve_page
-from replication.commands.verify import verify
 
 FAILED, MISUSED, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141
+
+_PLACES = {
+    "import": "import_log.import_log",
+    "export": "export_log.export_log",
+    "copy": "copy.copy",
+    "archive": "archive.archive",
+    "delete-stream": "archive.delete_stream",
+    "events": "show.show_events",
+    "streams": "show.show_streams",
+    "parked": "parked.show_parked",
+    "retry": "parked.retry",
+    "skip": "parked.skip",
+    "rebuild": "rebuild.rebuild",
+    "lag": "lag.show_lag",
+    "jobs": "jobs.show_jobs",
+    "verify": "verify.verify",
+    "ui": "ui.serve_page",
+    "node": "node.run_node",
+    "status": "status.show_status",
+}
+"""The module and the function of each command."""
+
+
+class _Commands(UserDict[str, Any]):
+    """Imports a command when it is needed. Importing all of them takes longer than most commands run."""
+
+    def __getitem__(self, name: str) -> Any:
+        command = self.data[name]
+        if not isinstance(command, str):
+            return command
+        module, _, function = command.partition(".")
+        return getattr(import_module(f"replication.commands.{module}"), function)
 
 
 class Application(click.Group):
@@ -64,6 +85,7 @@ def _print_version(ctx: click.Context, _: click.Parameter, asked: bool) -> None:
 
 @click.group(
     cls=Application,
+    commands=_Commands(_PLACES),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
     epilog="Exit codes: 0 success; 1 failure, such as an invalid row, damage or a full disk; 2 a wrong argument, or a"
     " file that is not a journal; 130 interrupted; 141 the reader of the output has gone.",
@@ -75,25 +97,10 @@ def application() -> None:
     """Import, show, verify, copy and replicate event streams in journals."""
 
 
-COMMANDS = (
-    import_log,
-    export_log,
-    copy,
-    archive,
-    delete_stream,
-    show_events,
-    show_streams,
-    show_parked,
-    retry,
-    skip,
-    rebuild,
-    show_lag,
-    show_jobs,
-    verify,
-    serve_page,
-    run_node,
-    show_status,
-)
-
-for command in COMMANDS:
-    application.add_command(command)
+def __getattr__(name: str) -> Any:
+    """Return the released names `COMMANDS` and `command`, which import all commands."""
+    if name == "COMMANDS":
+        return tuple(application.commands.values())
+    if name == "command":
+        return application.commands["status"]
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -439,10 +439,11 @@ class TestMisuse:
         assert "Traceback" not in refused.stderr
         assert sorted(filled_once.folder.iterdir()) == before
 
-    def test_a_missing_extra_is_named(self, tmp_path: Path) -> None:
-        program = "import sys; sys.modules['click'] = None; from replication.cli import main; main()"
+    @pytest.mark.parametrize("missing", ["click", "rich"])
+    def test_a_missing_extra_is_named(self, tmp_path: Path, missing: str) -> None:
+        program = f"import sys; sys.modules['{missing}'] = None; from replication.cli import main; main()"
         completed = subprocess.run(
-            [sys.executable, "-c", program],
+            [sys.executable, "-c", program, "import"],
             env=environment(tmp_path),
             capture_output=True,
             text=True,
@@ -451,7 +452,7 @@ class TestMisuse:
         )
         assert completed.returncode == 1
         assert completed.stderr == (
-            "calliope: the command line needs click; install it with: pip install 'calliope-streams[cli]'\n"
+            f"calliope: the command line needs {missing}; install it with: pip install 'calliope-streams[cli]'\n"
         )
 
     def test_help_explains_the_exit_codes(self, filled_once: Shell) -> None:

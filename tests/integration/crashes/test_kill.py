@@ -1,7 +1,5 @@
 """A process that persists is killed at random moments. All acknowledged events are there, and none only in part."""
 
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterable
@@ -12,14 +10,15 @@ import pytest
 
 from calliope import Journal
 from calliope.verification import verify_journal
+from tests.forking import ForkServer
 from tests.integration.journals.journal_workload import Acknowledgement, check
 
+WORKLOAD = "tests.integration.journals.journal_workload"
 
-def killed_run(path: Path, run: int, seconds: float) -> list[Acknowledgement]:
+
+def killed_run(workload: ForkServer, path: Path, run: int, seconds: float) -> list[Acknowledgement]:
     """Let a process persist, kill it some time after its first acknowledgement, and return the acknowledgements."""
-    command = [sys.executable, "-m", "tests.integration.journals.journal_workload", str(path), "--run", str(run)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
+    with workload.start(path, "--run", run) as process:
         lines = [process.stdout.readline()]
         time.sleep(seconds)
         process.kill()
@@ -36,15 +35,15 @@ def one_of_two_killed_repeatedly(path: Path, kills: int) -> list[Acknowledgement
     """Let a process persist while others do the same and are killed; return its acknowledgements."""
     chance = Random(kills)
     acknowledged: list[Acknowledgement] = []
-    command = [sys.executable, "-m", "tests.integration.journals.journal_workload", str(path), "--run", str(kills)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as survivor:
-        lines: list[str] = []
-        reader = threading.Thread(target=lambda: lines.extend(survivor.stdout or []))
+    with ForkServer(WORKLOAD) as workload, workload.start(path, "--run", kills) as survivor:
+        lines = [survivor.stdout.readline()]
+        reader = threading.Thread(target=lambda: lines.extend(survivor.stdout))
         reader.start()  # otherwise it would block on a full pipe
         for run in range(kills):
-            acknowledged += killed_run(path, run, chance.uniform(0, 0.2))
+            acknowledged += killed_run(workload, path, run, chance.uniform(0, 0.2))
         survivor.kill()
         reader.join()
+    assert survivor.returncode == -9
     return acknowledged + acknowledgements_in(lines)
 
 
@@ -60,11 +59,12 @@ async def survived(path: Path, kills: int) -> None:
 async def killed_repeatedly(path: Path, kills: int) -> None:
     chance = Random(kills)
     acknowledged: list[Acknowledgement] = []
-    for run in range(kills):
-        acknowledged += killed_run(path, run, chance.uniform(0, 0.1))
-        assert verify_journal(path).damages == []
-        async with Journal.open(path) as journal:
-            assert await check(journal, acknowledged) >= len(acknowledged)
+    with ForkServer(WORKLOAD) as workload:
+        for run in range(kills):
+            acknowledged += killed_run(workload, path, run, chance.uniform(0, 0.1))
+            assert verify_journal(path).damages == []
+            async with Journal.open(path) as journal:
+                assert await check(journal, acknowledged) >= len(acknowledged)
     assert verify_journal(path).damages == []
     print(f"{kills} kills, {len(acknowledged)} acknowledged requests, none lost")
 

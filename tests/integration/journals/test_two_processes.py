@@ -6,7 +6,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from statistics import median
 
@@ -15,17 +15,19 @@ import pytest
 
 from calliope import Journal, RecordedEvent, Source
 from calliope.errors import JournalClosedError
+from tests.forking import ForkServer
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check, persist, work
 from tests.integration.journals.second_process import CONTENDED, PINGS, Ping, contend
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
+WORKLOAD = "tests.integration.journals.journal_workload"
 CALLERS = 8
 
 
-def workload(path: Path, run: int, requests: int, *more: str) -> list[str]:
-    command = [sys.executable, "-m", "tests.integration.journals.journal_workload", str(path), "--run", str(run)]
-    return [*command, "--callers", str(CALLERS), "--requests", str(requests), *more]
+def workload(path: Path, run: int, requests: int) -> list[str]:
+    command = [sys.executable, "-m", WORKLOAD, str(path), "--run", str(run)]
+    return [*command, "--callers", str(CALLERS), "--requests", str(requests)]
 
 
 def acknowledged_in(output: str) -> list[Acknowledgement]:
@@ -122,21 +124,17 @@ async def test_a_live_query_soon_sees_events_of_another_process(tmp_path: Path) 
     print(f"from persist to the other process: median {median(milliseconds):.1f} ms, worst {max(milliseconds):.1f} ms")
 
 
-async def open_together(path: Path, processes: int, requests: int) -> None:
+async def open_together(program: ForkServer, path: Path, processes: int, requests: int) -> None:
     """Let processes open one new file at the same time."""
-    async with AsyncExitStack() as stack:
-        children = [
-            await stack.enter_async_context(running(workload(path, run, requests, "--wait")))
-            for run in range(processes)
-        ]
+    arguments = [path, "--callers", CALLERS, "--requests", requests, "--wait"]
+    with ExitStack() as stack:
+        children = [stack.enter_context(program.start(*arguments, "--run", run)) for run in range(processes)]
         for child in children:
-            assert child.stdout is not None
-            assert await child.stdout.readline() == b"ready\n"
+            assert child.stdout.readline() == "ready\n"
         for child in children:
-            assert child.stdin is not None
-            child.stdin.write(b"\n")
             child.stdin.close()
-        outputs = [await output_of(child) for child in children]
+        outputs = [child.stdout.read() for child in children]
+        assert [child.wait() for child in children] == [0] * processes
     acknowledged = [done for output in outputs for done in acknowledged_in(output)]
     assert len(acknowledged) == processes * requests * CALLERS
     async with Journal.open(path) as journal:
@@ -144,13 +142,15 @@ async def open_together(path: Path, processes: int, requests: int) -> None:
 
 
 async def test_processes_that_make_one_new_journal_at_the_same_time_share_it(tmp_path: Path) -> None:
-    await open_together(tmp_path / "journal.db", 3, 2)
+    with ForkServer(WORKLOAD) as program:
+        await open_together(program, tmp_path / "journal.db", 3, 2)
 
 
-@pytest.mark.soak(seconds=40)
+@pytest.mark.soak
 async def test_many_processes_make_many_new_journals_at_the_same_time(tmp_path: Path) -> None:
-    for number in range(15):
-        await open_together(tmp_path / f"{number}.db", 6, 2)
+    with ForkServer(WORKLOAD) as program:
+        for number in range(15):
+            await open_together(program, tmp_path / f"{number}.db", 6, 2)
 
 
 async def test_a_journal_can_be_opened_and_closed_while_another_process_writes(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
@@ -15,45 +16,57 @@ from calliope.domain.jobs.events import JobEvent, JobStarted, JobSucceeded
 from calliope.domain.jobs.timer_events import TimerEvent, TimerFired
 from calliope.domain.processes.events import DeadlineReached, ProcessEvent
 from calliope.verification import verify_journal
+from tests.forking import Fork, ForkServer
 from tests.integration.domain.timers_workload import Counted, Done, Ran
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
+Program = subprocess.Popen[str] | Fork
+Start = Callable[..., Program]
+
+WORKLOAD = "tests.integration.domain.timers_workload"
 FINISH_SECONDS = 60
 LAST = (Counted, TimerFired, JobSucceeded)
 
 
-def started(path: Path, seed: int, orders: int) -> subprocess.Popen[str]:
+def start_python(*arguments: object) -> subprocess.Popen[str]:
+    return subprocess.Popen([sys.executable, "-m", WORKLOAD, *map(str, arguments)], stdout=subprocess.PIPE, text=True)
+
+
+def started(start: Start, path: Path, seed: int, orders: int) -> Program:
     """Start a program and wait until everything in it runs."""
-    command = [sys.executable, "-m", "tests.integration.domain.timers_workload", str(path), str(seed), str(orders)]
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+    process = start(path, seed, orders)
     assert process.stdout is not None
     assert process.stdout.readline() == "running\n"
     return process
 
 
-def ended(process: subprocess.Popen[str]) -> None:
+def ended(process: Program) -> None:
     """Kill a program, which must have run until then."""
-    process.kill()
-    process.communicate()
+    with process:
+        process.kill()
     assert process.returncode == -9
 
 
-def killed_at_random(path: Path, orders: int, kills: int) -> None:
-    """Keep two programs running, and kill and restart one of them after the other."""
+def killed_at_random(start: Start, path: Path, orders: int, kills: int) -> None:
+    """Keep two programs running, and kill and restart one of them after the other.
+
+    Each program adds some orders, so that the last kills interrupt new work too.
+    """
     chance = Random(kills)
-    running = [started(path, 0, orders), started(path, 1, orders)]
-    for kill in range(kills):
+    first, *later = [orders * number // (kills + 1) for number in range(1, kills + 2)]
+    running = [started(start, path, 0, first), started(start, path, 1, first)]
+    for kill, so_far in enumerate(later):
         time.sleep(chance.uniform(0, 0.6))
         ended(running.pop(0))
-        running.append(started(path, kill, orders))
+        running.append(started(start, path, kill, so_far))
     for process in running:
         ended(process)
 
 
-async def finish(path: Path, orders: int) -> None:
+async def finish(start: Start, path: Path, orders: int) -> None:
     """Let one program finish all work."""
-    process = started(path, 99, orders)
+    process = started(start, path, 99, orders)
     try:
         async with Journal.open(path) as journal:
             with anyio.fail_after(FINISH_SECONDS):
@@ -88,18 +101,19 @@ async def check(path: Path, orders: int) -> None:
     assert verify_journal(path).damages == []
 
 
-async def survives(path: Path, orders: int, kills: int) -> None:
-    killed_at_random(path, orders, kills)
-    await finish(path, orders)
+async def survives(start: Start, path: Path, orders: int, kills: int) -> None:
+    killed_at_random(start, path, orders, kills)
+    await finish(start, path, orders)
     await check(path, orders)
     print(f"{kills} kills, {orders} timers, jobs and processes, each once and none early")
 
 
 @pytest.mark.soak
 async def test_timers_jobs_and_processes_survive_kills(tmp_path: Path) -> None:
-    await survives(tmp_path / "journal.db", orders=40, kills=4)
+    await survives(start_python, tmp_path / "journal.db", orders=40, kills=4)
 
 
 @pytest.mark.soak(seconds=60)
 async def test_timers_jobs_and_processes_survive_forty_kills(tmp_path: Path) -> None:
-    await survives(tmp_path / "journal.db", orders=300, kills=40)
+    with ForkServer(WORKLOAD) as program:
+        await survives(program.start, tmp_path / "journal.db", orders=300, kills=40)

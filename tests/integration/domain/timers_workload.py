@@ -112,8 +112,8 @@ def count(record: RecordedEvent[Shipped]) -> Send:
 
 
 async def begin(journal: Journal, timers: Timers, scheduler: Scheduler, count: int) -> None:
-    """Create what is missing; every step can safely be repeated."""
-    for order in range(count):
+    """Create what is missing, the newest orders first; every step can safely be repeated."""
+    for order in reversed(range(count)):
         at = datetime.fromtimestamp(time.time() + order * 7919 % 1000 / 1000 * LONGEST_DELAY_SECONDS, UTC)
         began = journal.event_stream(f"began-{order}", Began)
         await began.persist(Began(order), event_id="began")

@@ -3,58 +3,40 @@
 import ast
 from collections import defaultdict
 from collections.abc import Iterator
-from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-
-PACKAGES = ("calliope", "crdts", "replication")
+from tests.architecture.imports import MODULES, ROOT, outline_of
 
 ENTRIES_MAX = 24
 """Files and folders in one folder."""
 
-MODULES = {
-    ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): file
-    for package in PACKAGES
-    for file in (ROOT / package).rglob("*.py")
-}
-
 FOLDERS = sorted({file.parent for file in MODULES.values()})
 
 
-@cache
-def imported_by(file: Path) -> set[str]:
-    return set(_imports_in(file))
+def imported_by(module: str) -> Iterator[str]:
+    for each in outline_of(module).imports:
+        full = f"{each.module}.{each.name}"
+        yield full if full in MODULES else each.module
 
 
-def _imports_in(file: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(file.read_text())):
-        if isinstance(node, ast.ImportFrom) and node.module:
-            for alias in node.names:
-                full = f"{node.module}.{alias.name}"
-                yield full if full in MODULES else node.module
-        elif isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-
-
-def entry_in(folder: Path, module: str) -> str | None:
-    """Return the entry of a folder that a module belongs to; None if it is elsewhere."""
-    file = MODULES[module]
-    return file.relative_to(folder).parts[0] if file.is_relative_to(folder) else None
+def entries_in(folder: Path) -> dict[str, str]:
+    """Return the modules in a folder, each with the entry that it belongs to."""
+    depth = len(folder.parts)
+    return {module: file.parts[depth] for module, file in MODULES.items() if file.parts[:depth] == folder.parts}
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: str(folder.relative_to(ROOT)))
 def test_entries_of_a_folder_do_not_import_each_other_in_a_circle(folder: Path):
     arrows = defaultdict[str, set[str]](set)
-    for module, file in MODULES.items():
-        origin = entry_in(folder, module)
-        if origin is None or origin == "__init__.py":  # the folder's front door imports what it offers
+    entries = entries_in(folder)
+    for module, origin in entries.items():
+        if origin == "__init__.py":  # the folder's front door imports what it offers
             continue
-        for target in imported_by(file):
-            entry = entry_in(folder, target) if target in MODULES else None
+        for target in imported_by(module):
+            entry = entries.get(target)
             if entry not in (None, origin, "__init__.py"):
                 arrows[origin].add(entry)
     try:

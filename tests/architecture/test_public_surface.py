@@ -1,21 +1,13 @@
 """The packages export exactly the names they declare, and their files follow the architecture's layout."""
 
-import ast
 import importlib
 import sys
-from pathlib import Path
 from types import ModuleType
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-PACKAGES = ["calliope", "crdts", "replication"]
-TREES = [
-    (str(path.relative_to(ROOT)), ast.parse(path.read_text()))
-    for package in PACKAGES
-    for path in sorted((ROOT / package).rglob("*.py"))
-]
-FUNCTION = ast.FunctionDef | ast.AsyncFunctionDef
+from tests.architecture.imports import MODULES, PACKAGES, ROOT, Import, outline_of
+
 THIRD_PARTY = {
     "aiohttp", "anyio", "apsw", "click", "cronsim", "cryptography", "hypothesis", "ifaddr", "msgpack", "msgspec",
     "nats", "opentelemetry", "psycopg", "pytest", "rich", "sqlalchemy", "trio", "typing_extensions", "zeroconf",
@@ -23,19 +15,8 @@ THIRD_PARTY = {
 VAGUE = {"base", "common", "helper", "helpers", "impl", "misc", "shared", "types", "util", "utils"}
 
 
-def _imported_by(tree: ast.AST, *, names: bool = False) -> list[str]:
-    """Return the modules that are imported somewhere in a tree, or the names that are imported from modules."""
-    found = []
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Import) or (names and isinstance(node, ast.ImportFrom)):
-            found += [alias.name for alias in node.names]
-        elif isinstance(node, ast.ImportFrom):
-            found.append("." * node.level + (node.module or ""))
-    return found
-
-
-def _roots(tree: ast.AST) -> set[str]:
-    return {module.split(".")[0] for module in _imported_by(tree)}
+def _imports() -> list[tuple[str, Import]]:
+    return [(module, each) for module in MODULES for each in outline_of(module).imports]
 
 
 @pytest.mark.parametrize(
@@ -72,21 +53,20 @@ def test_every_package_says_that_it_is_typed(package):
 
 
 def test_a_module_has_a_docstring_and_a_descriptive_name():
-    assert [name for name, _ in TREES if VAGUE & set(Path(name).with_suffix("").parts)] == []
-    assert [name for name, tree in TREES if not ast.get_docstring(tree)] == []
+    assert [module for module in MODULES if VAGUE & set(module.split("."))] == []
+    assert [module for module in MODULES if not outline_of(module).docstring] == []
 
 
 def test_nothing_is_imported_inside_a_function():
-    functions = [(name, node) for name, tree in TREES for node in ast.walk(tree) if isinstance(node, FUNCTION)]
-    assert [(name, function.name) for name, function in functions if _imported_by(function)] == []
+    assert [(module, each) for module, each in _imports() if each.function] == []
 
 
 def test_imports_are_absolute_and_of_declared_packages():
     known = set(sys.stdlib_module_names) | set(PACKAGES) | THIRD_PARTY
-    assert [(name, roots) for name, tree in TREES if (roots := _roots(tree) - known)] == []
-    assert [name for name, tree in TREES if "TYPE_CHECKING" in _imported_by(tree, names=True)] == []
+    assert [(module, each) for module, each in _imports() if each.module.split(".")[0] not in known] == []
+    assert [module for module, each in _imports() if each.name == "TYPE_CHECKING"] == []
 
 
 def test_pytest_and_hypothesis_are_needed_by_the_test_kits_only():
-    kits = {name for name, tree in TREES if _roots(tree) & {"pytest", "hypothesis"}}
-    assert [name for name in kits if "testing" not in Path(name).parts] == []
+    kits = {module for module, each in _imports() if each.module.split(".")[0] in ("pytest", "hypothesis")}
+    assert [module for module in kits if "testing" not in MODULES[module].relative_to(ROOT).parts] == []

@@ -9,6 +9,7 @@ import inspect
 import subprocess
 import sys
 import warnings
+from collections.abc import Iterator
 from enum import EnumType
 from pathlib import Path
 
@@ -29,9 +30,6 @@ def modules_of(release: str) -> dict[str, list[str]]:
         else:
             members.append(line[2:])
     return found
-
-
-MODULES = {(release, name): members for release in RELEASES for name, members in modules_of(release).items()}
 
 
 def parameters(listed: str) -> list[str]:
@@ -62,24 +60,30 @@ def _before_star(names: list[str]) -> list[str]:
     return names[:star]
 
 
-@pytest.mark.parametrize(("release", "name"), MODULES)
-def test_a_released_module_still_offers_its_names(release: str, name: str):
+def faults_of(name: str, members: list[str]) -> Iterator[str]:
+    """Yield the names and arguments that a module offered, and offers no longer."""
+    module, owner = importlib.import_module(name), None
+    for listed in members:
+        word = listed.strip().partition("(")[0]
+        place = owner if listed.startswith(" ") else module
+        if not hasattr(place, word):
+            yield f"{name}: {word} is gone"
+            continue
+        found = getattr(place, word)
+        if not listed.startswith(" "):
+            owner = found
+        if "(" in listed and callable(found) and not isinstance(found, EnumType):  # Python defines its arguments
+            yield from (f"{name}: {word}: {argument}" for argument in lacking(found, listed))
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_released_modules_still_offer_their_names(release: str):
+    modules = modules_of(release)
+    assert modules
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
-        module = importlib.import_module(name)
-        faults, owner = [], None
-        for listed in MODULES[release, name]:
-            word = listed.strip().partition("(")[0]
-            place = owner if listed.startswith(" ") else module
-            if not hasattr(place, word):
-                faults.append(f"{word} is gone")
-                continue
-            found = getattr(place, word)
-            if not listed.startswith(" "):
-                owner = found
-            if "(" in listed and callable(found) and not isinstance(found, EnumType):  # Python defines its arguments
-                faults += [f"{word}: {argument}" for argument in lacking(found, listed)]
-    assert not faults
+        faults = [fault for name, members in modules.items() for fault in faults_of(name, members)]
+    assert not faults, "\n".join(faults)
 
 
 def test_an_old_path_names_the_new_one_and_is_the_same_module():

@@ -105,15 +105,18 @@ class Bank:
 
     async def settle(self) -> int:
         """Wait until all transfers that are under way now are settled. Return their number."""
-        underway: dict[TransferId, AccountId] = {}
+        underway: set[TransferId] = set()
+        position = 0
         async for record in self._journal.records(prefix="account-", event_type=AccountEvent):
+            position = record.position
             match record.data:
-                case MoneySent(transfer, sender):
-                    underway[transfer] = sender
+                case MoneySent(transfer):
+                    underway.add(transfer)
                 case TransferCompleted(transfer) | MoneyReturned(transfer):
-                    del underway[transfer]
-        for transfer, sender in underway.items():
-            await self.settlement(sender, transfer)
+                    underway.remove(transfer)
+        later = self._journal.live_records(position, prefix="account-", event_type=AccountEvent)
+        settled = later.filter(lambda record: isinstance(record.data, Settlement) and record.data.transfer in underway)
+        await settled.take(len(underway)).run_drain()
         return len(underway)
 
     async def account(self, account_id: AccountId) -> Account:

@@ -8,7 +8,7 @@ A start of Python with Calliope takes longer than most programs live before a te
 program, opens nothing, and forks for each start. Each fork is a real process with its own files, locks and threads.
 
 All forks of a server have the same hash seed, and their modules are already imported. A mistake that depends on either
-needs a real start, so each program also has a test that uses `subprocess`.
+shows only in another process, so some tests must still run the same code after a real start.
 """
 
 import gc
@@ -26,6 +26,9 @@ from typing import IO, Any, Self
 ROOT = Path(__file__).parents[1]
 
 MESSAGE_BYTES_MAX = 65_536
+
+HUNG_SECONDS = 300
+"""Ends a fork that hangs. It never decides the result of a test that works."""
 
 LATE_IMPORTS = ("anyio._backends._asyncio", "anyio.to_thread", "concurrent.futures.thread")
 """Modules that nearly every program imports while it runs."""
@@ -121,6 +124,7 @@ def _serve(requests: socket.socket) -> list[str] | None:
                     os.close(descriptor)
                 if answer == 0:
                     os.chdir(folder)
+                    signal.alarm(HUNG_SECONDS)
                     return arguments
                 running.add(answer)
             case ["wait", pid, options]:

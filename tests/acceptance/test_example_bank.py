@@ -42,29 +42,13 @@ from examples.bank.bank import Bank
 from examples.bank.identities import AccountId, TransferId
 from examples.bank.revenue import Revenue, revenue_of
 from examples.bank.transfer import TRANSFER
+from tests.forking import ForkServer
 
 ROOT = Path(__file__).parents[2]
 LIMIT_SECONDS = 120
 ADA, GRACE, NOBODY = (AccountId.from_name(name) for name in ("ada", "grace", "nobody"))
 RENT = TransferId.from_name("rent")
 TEN, FEE = Decimal("10.00"), Decimal("0.25")
-
-KILLED_BY_ITSELF = """
-import os, signal, sys
-import anyio
-from calliope import Journal
-from examples.bank.account import MoneyReceived
-from examples.bank.bank import Bank
-
-async def main(path, after):
-    async with Journal.open(path) as journal, Bank(journal).running():
-        received = journal.live_records(after, types=MoneyReceived, event_type=MoneyReceived)
-        await received.take(3).run_drain()
-        os.kill(os.getpid(), signal.SIGKILL)
-
-anyio.run(main, sys.argv[1], int(sys.argv[2]))
-"""
-"""Settles transfers and kills itself after three of them, so the speed of the machine does not matter."""
 
 TOLD = """\
 open ada 509.23: opened with 509.23
@@ -187,13 +171,11 @@ async def kill_in_the_middle(path: Path, transfers: int, kills: int) -> None:
     async with Journal.open(path) as journal:
         await open_accounts(journal, transfers)
     position = 0
-    for _ in range(kills):
-        with anyio.fail_after(LIMIT_SECONDS):
-            killed = await anyio.run_process(
-                [sys.executable, "-c", KILLED_BY_ITSELF, str(path), str(position)], cwd=ROOT, check=False
-            )
-        assert (killed.returncode, killed.stderr) == (-signal.SIGKILL, b"")
-        position = await last_received(path, transfers)
+    with ForkServer("tests.acceptance.bank_killing_itself") as program:
+        for _ in range(kills):
+            with program.start(path, position) as killed:
+                assert killed.wait() == -signal.SIGKILL
+            position = await last_received(path, transfers)
     with anyio.fail_after(LIMIT_SECONDS):
         settled = await anyio.run_process(command("--journal", path, "settle"), cwd=ROOT)
     assert settled.stderr == b""
@@ -201,13 +183,19 @@ async def kill_in_the_middle(path: Path, transfers: int, kills: int) -> None:
         await check_settled(journal, transfers)
 
 
-def test_killed_in_the_middle_of_transfers_money_is_neither_lost_nor_doubled(tmp_path: Path) -> None:
+def test_killed_in_the_middle_of_transfers_money_is_neither_lost_nor_doubled(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     anyio.run(kill_in_the_middle, tmp_path / "bank.db", 30, 1)
+    assert capfd.readouterr().err == ""
 
 
-@pytest.mark.soak(seconds=70)
-def test_killed_a_dozen_times_in_the_middle_of_transfers_money_is_neither_lost_nor_doubled(tmp_path: Path) -> None:
+@pytest.mark.soak
+def test_killed_a_dozen_times_in_the_middle_of_transfers_money_is_neither_lost_nor_doubled(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     anyio.run(kill_in_the_middle, tmp_path / "bank.db", 400, 12)
+    assert capfd.readouterr().err == ""
 
 
 async def stopped_at(position: int) -> bool:

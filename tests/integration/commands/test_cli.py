@@ -20,6 +20,7 @@ from click.testing import CliRunner
 
 from calliope import Journal, UntypedEvent
 from replication.commands.application import application
+from tests.forking import ForkServer
 
 ROOT = Path(__file__).parents[3]
 COMMAND = [sys.executable, "-m", "replication.cli"]
@@ -192,7 +193,7 @@ class TestImport:
     def test_killed_in_the_middle_and_run_again_nothing_is_lost_doubled_or_moved(self, shell: Shell) -> None:
         self.killed_and_run_again(shell, kills=2)
 
-    @pytest.mark.soak(seconds=90)
+    @pytest.mark.soak(seconds=30)
     def test_killed_fifteen_times_nothing_is_lost_doubled_or_moved(self, shell: Shell) -> None:
         self.killed_and_run_again(shell, kills=15)
 
@@ -201,18 +202,23 @@ class TestImport:
         arguments = ["import", shell.write("log.csv", text), "--into", "j.db", *COLUMNS]
         chance = random.Random(kills)
         unfinished = 0
-        for _ in range(kills):
-            before = size_of_log(shell)
-            with shell.start(*arguments) as process:
-                while process.poll() is None and size_of_log(shell) == before:
-                    time.sleep(0.005)  # until it writes
-                time.sleep(chance.uniform(0, 0.2))
-                process.kill()
-            assert shell.run("verify", "j.db").returncode == 0
-            found = shell.events()
-            assert found == events[: len(found)]
-            unfinished += len(found) < len(events)
+        with ForkServer("replication.cli", "replication.commands.import_log") as program:
+            for _ in range(kills):
+                before = size_of_log(shell)
+                with program.start(*arguments, folder=shell.folder) as process:
+                    while process.poll() is None and size_of_log(shell) == before:
+                        time.sleep(0.005)  # until it writes
+                    time.sleep(chance.uniform(0, 0.1))
+                    process.kill()
+                assert shell.run("verify", "j.db").returncode == 0
+                found = shell.events()
+                assert found == events[: len(found)]
+                unfinished += len(found) < len(events)
+                if found == events:  # start again: a kill of an import that has nothing to write proves nothing
+                    for file in shell.folder.glob("j.db*"):
+                        file.unlink()
 
+        print(f"{unfinished} of {kills} kills interrupted the import")
         assert unfinished > 0
         shell.succeed(*arguments)
         assert shell.events() == events

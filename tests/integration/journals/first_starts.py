@@ -1,7 +1,6 @@
 """What a worker does when a service is deployed for the first time. Several processes run each function together."""
 
 import asyncio
-import multiprocessing
 import traceback
 from concurrent.futures import ProcessPoolExecutor, wait
 from contextlib import contextmanager
@@ -12,6 +11,7 @@ from calliope import Journal
 from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
+from tests.integration.forkserver import FORKING
 
 WORKERS = 4
 PATIENCE_SECONDS = 120
@@ -69,8 +69,7 @@ async def project(worker, url, path):
 @contextmanager
 def workers():
     """Provide a function that runs one of the functions above in all processes at once, and returns their results."""
-    context = multiprocessing.get_context("spawn")
-    with context.Manager() as manager, ProcessPoolExecutor(WORKERS, context) as pool:
+    with FORKING.Manager() as manager, ProcessPoolExecutor(WORKERS, FORKING) as pool:
         barrier = manager.Barrier(WORKERS, timeout=PATIENCE_SECONDS)
 
         def together(work, *arguments):

@@ -14,9 +14,10 @@ import pytest
 from calliope.stores.nats import NatsStore
 from calliope.testing.everything import everything
 from calliope.testing.replica_contract import whole_log
+from tests.integration.forkserver import FORKING
 from tests.integration.nats.replica_scribe import STREAMS, main
 from tests.integration.nodes.journal_clerks import clerks
-from tests.integration.nodes.node_processes import FORKING, converged, replica_processes
+from tests.integration.nodes.node_processes import converged, replica_processes
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, heard, written_while_killed
 from tests.integration.nodes.test_killed import check_nothing_lost_nothing_twice
 from tests.nats import new_journal, own_cluster, own_server, url_of_journal
@@ -80,7 +81,6 @@ class Scribes:
 @contextmanager
 def scribes(url: str) -> Iterator[Scribes]:
     """Processes that write to a replica's log. They are killed at the end, whatever happens."""
-    FORKING.set_forkserver_preload(["tests.integration.nats.replica_scribe"])
     running = Scribes(url)
     try:
         yield running

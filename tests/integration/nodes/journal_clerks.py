@@ -8,8 +8,8 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 
 from calliope import Journal, StorageError
+from tests.integration.forkserver import FORKING
 from tests.integration.nodes.node_process import SECONDS, Written
-from tests.integration.nodes.node_processes import FORKING
 
 STREAM = "events"
 
@@ -44,7 +44,6 @@ def main(connection: Connection, url: str, name: str) -> None:
 @contextmanager
 def clerks(url: str, names: Sequence[str]) -> Iterator[list[Connection]]:
     """Processes that write to a journal. Each reports on its pipe what was acknowledged, until it is told to end."""
-    FORKING.set_forkserver_preload(["tests.integration.nodes.journal_clerks"])
     processes: list[ForkServerProcess] = []
     pipes: list[Connection] = []
     try:

@@ -1,9 +1,5 @@
-"""The test's side of `tests.integration.nodes.node_process`: it starts, commands, kills and restarts replicas.
+"""The test's side of `tests.integration.nodes.node_process`: it starts, commands, kills and restarts replicas."""
 
-They are forked from a process that has only imported everything, because starting Python takes half a second.
-"""
-
-import multiprocessing
 import queue
 import threading
 from collections import Counter
@@ -14,9 +10,8 @@ from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 from typing import Any, Self
 
+from tests.integration.forkserver import FORKING
 from tests.integration.nodes.node_process import SECONDS, main
-
-FORKING = multiprocessing.get_context("forkserver")
 
 
 class ReplicaProcess:
@@ -46,7 +41,6 @@ class ReplicaProcess:
         self.runs.append(f"{self.replica_id} {len(self.runs)}")
         self._pipe, far = FORKING.Pipe()
         addresses = [peer.address for peer in peers]
-        FORKING.set_forkserver_preload(["tests.integration.nodes.node_process"])
         self._process = FORKING.Process(
             target=main, args=(far, self._journal, self.replica_id, self.runs[-1], addresses)
         )

@@ -66,16 +66,29 @@ class PersistentCallers:
         raise AssertionError(f"{ATTEMPTS_MAX} attempts failed: {self.errors}")
 
 
-async def failed_run(folder: Path, requests: int, fault: Fault) -> tuple[FaultyFileLayer, PersistentCallers]:
-    os.mkdir(folder)
-    path = folder / "journal.db"
-    layer = FaultyFileLayer()
-    async with layer.journal(path):
-        pass  # another test covers creation
-    layer.fault = fault
-    callers = PersistentCallers(layer, path)
-    await callers.work(requests)
-    return layer, callers
+class FailedRuns:
+    """Runs the callers again and again, each time on a copy of one empty journal; another test covers its creation.
+
+    All runs share a layer, because apsw never frees a layer that another one is stacked on, nor its recorded calls.
+    """
+
+    def __init__(self, empty: Path) -> None:
+        self.layer = FaultyFileLayer()
+        self._empty = empty
+        self._creation: list[FileCall] = []
+
+    async def create(self) -> None:
+        os.mkdir(self._empty)
+        async with self.layer.journal(self._empty / "journal.db"):
+            pass
+        self._creation = self.layer.calls
+
+    async def run(self, folder: Path, requests: int, fault: Fault) -> PersistentCallers:
+        shutil.copytree(self._empty, folder, copy_function=shutil.copyfile)
+        self.layer.calls, self.layer.fault = list(self._creation), fault
+        callers = PersistentCallers(self.layer, folder / "journal.db")
+        await callers.work(requests)
+        return callers
 
 
 async def cut_power_behind_the_fault(
@@ -100,13 +113,15 @@ async def cut_power_behind_the_fault(
 async def fail_everywhere(folder: Path, requests: int, step: int, strike: Strike, times: int, cuts: int) -> None:
     """Run again and again. In each run the next `step`-th call fails, together with further ones as `times` says."""
     told = 0
+    runs = FailedRuns(folder / "empty")
+    await runs.create()
     for at in count(1, step):
         fault = Fault(at, strike, times, concerns=lambda call: strike is fail_io or call.kind == "write")
-        layer, callers = await failed_run(folder / str(at), requests, fault)
+        callers = await runs.run(folder / str(at), requests, fault)
         told += bool(callers.errors)
         if not fault.struck:
             break
-        await cut_power_behind_the_fault(folder / str(at), layer.calls, callers.acknowledged, cuts)
+        await cut_power_behind_the_fault(folder / str(at), runs.layer.calls, callers.acknowledged, cuts)
         shutil.rmtree(folder / str(at))
     print(f"{at // step} of {at} calls failed, callers were told of {told}")
     assert told
@@ -118,7 +133,7 @@ async def test_a_failed_call_loses_and_doubles_nothing(folder_in_memory: Path, s
     await fail_everywhere(folder_in_memory, requests=6, step=7, strike=strike, times=times, cuts=2)
 
 
-@pytest.mark.soak(seconds=200)
+@pytest.mark.soak(seconds=70)
 @pytest.mark.parametrize("times", [1, 4])
 @pytest.mark.parametrize("strike", [fail_io, fill_disk])
 async def test_each_call_of_a_long_run_may_fail(folder_in_memory: Path, strike: Strike, times: int) -> None:

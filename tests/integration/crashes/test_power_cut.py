@@ -1,16 +1,24 @@
 """Cut the power at every call that changes a file: acknowledged writes survive, and no write is partial."""
 
+import os
 import shutil
 from pathlib import Path
 from random import Random
 
 import pytest
 
-from calliope import Journal
+from calliope import Journal, RecordedEvent
 from calliope.verification import verify_journal
 from tests.integration.crashes.faulty_file_layer import FaultyFileLayer, FileCall
 from tests.integration.crashes.power_cut import Disk, write_files
-from tests.integration.journals.journal_workload import Acknowledgement, check, persist, work
+from tests.integration.journals.journal_workload import (
+    Acknowledgement,
+    Step,
+    check_acknowledged,
+    checked_log,
+    persist,
+    work,
+)
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
@@ -31,6 +39,17 @@ async def recorded_run(folder: Path, requests: int) -> tuple[list[FileCall], lis
     return layer.calls, acknowledged
 
 
+async def recovered(folder: Path, contents: dict[str, bytes]) -> list[RecordedEvent[Step]]:
+    """Open the files that a power cut left, check the journal, and return its events."""
+    os.mkdir(folder)
+    write_files(folder, contents)
+    async with Journal.open(folder / "journal.db") as journal:
+        log = await checked_log(journal, [])
+    assert verify_journal(folder / "journal.db").damages == []
+    shutil.rmtree(folder)
+    return log
+
+
 async def cut_everywhere(folder: Path, requests: int, step: int, cuts: int) -> None:
     """Cut the power before every `step`-th call, each time in several ways, and check the journal."""
     source = folder / "source"
@@ -38,27 +57,29 @@ async def cut_everywhere(folder: Path, requests: int, step: int, cuts: int) -> N
     calls, acknowledged = await recorded_run(source, requests)
     chance = Random(requests)
     disk = Disk()
-    acknowledgements = checked = 0
+    acknowledgements = checked = opened = 0
+    logs: dict[frozenset[tuple[str, bytes]], list[RecordedEvent[Step]]] = {}  # many cuts leave exactly the same files
     for number, call in enumerate(calls):
         if number % step == 0 or call.kind == "sync":
             for way in range(cuts):
-                left = folder / f"{number}-{way}"
-                left.mkdir()
-                write_files(left, disk.after_power_cut(chance if way else None))
-                async with Journal.open(left / "journal.db") as journal:
-                    await check(journal, acknowledged[:acknowledgements])
-                assert verify_journal(left / "journal.db").damages == []
-                shutil.rmtree(left)
+                contents = disk.after_power_cut(chance if way else None)
+                files = frozenset(contents.items())
+                if files not in logs:
+                    logs[files] = await recovered(folder / f"{number}-{way}", contents)
+                    opened += 1
+                check_acknowledged(logs[files], acknowledged[:acknowledgements])
                 checked += 1
         disk.carry_out(call)
         acknowledgements += call.kind == "acknowledge"
-    print(f"{len(calls)} calls, {len(acknowledged)} acknowledgements, {checked} power cuts")
+        if call.kind == "sync":
+            logs.clear()
+    print(f"{len(calls)} calls, {len(acknowledged)} acknowledgements, {checked} power cuts, {opened} different ones")
 
 
 async def test_acknowledged_events_survive_a_power_cut(folder_in_memory: Path) -> None:
     await cut_everywhere(folder_in_memory, requests=4, step=10, cuts=3)
 
 
-@pytest.mark.soak(seconds=120)
+@pytest.mark.soak
 async def test_acknowledged_events_survive_a_power_cut_at_every_call(folder_in_memory: Path) -> None:
     await cut_everywhere(folder_in_memory, requests=12, step=1, cuts=3)

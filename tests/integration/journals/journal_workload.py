@@ -89,6 +89,13 @@ async def check(
         doubles: whether a request without an event id may be there twice, because it was sent again.
         dense: whether the store promises positions without gaps.
     """
+    return len(await checked_log(journal, acknowledged, doubles=doubles, dense=dense))
+
+
+async def checked_log(
+    journal: Journal, acknowledged: Collection[Acknowledgement], *, doubles: bool = False, dense: bool = True
+) -> list[RecordedEvent[Step]]:
+    """Do the same as `check`, and return the events."""
     log = await journal.records(event_type=Step).run_collect()
     positions = [record.position for record in log]
     if dense:
@@ -97,14 +104,19 @@ async def check(
     await _check_streams(journal, log)
     await _check_tags(journal, log)
     _check_requests(log, doubles=doubles)
-    by_position = dict(zip(positions, log, strict=True))
+    check_acknowledged(log, acknowledged)
+    return log
+
+
+def check_acknowledged(log: list[RecordedEvent[Step]], acknowledged: Collection[Acknowledgement]) -> None:
+    """Check that each acknowledged request is at its place among all events of a journal."""
+    by_position = {record.position: record for record in log}
     for run, caller, request, position, sequence_number in acknowledged:
-        assert position in by_position, f"position {position} was acknowledged, the journal ends at {positions[-1:]}"
+        assert position in by_position, f"position {position} was acknowledged, the journal ends with {log[-1:]}"
         record = by_position[position]
         assert (record.data.run, record.data.caller, record.data.request) == (run, caller, request)
         assert record.sequence_number == sequence_number
         assert record.data.index == record.data.size - 1
-    return len(log)
 
 
 async def _check_streams(journal: Journal, log: list[RecordedEvent[Step]]) -> None:
@@ -119,9 +131,12 @@ async def _check_streams(journal: Journal, log: list[RecordedEvent[Step]]) -> No
 
 
 async def _check_tags(journal: Journal, log: list[RecordedEvent[Step]]) -> None:
-    for tag in {tag for record in log for tag in record.tags}:
-        tagged = await journal.records(tags=tag, event_type=Step).run_collect()
-        assert tagged == [record for record in log if tag in record.tags]
+    tagged: defaultdict[str, list[RecordedEvent[Step]]] = defaultdict(list)
+    for record in log:
+        for tag in record.tags:
+            tagged[tag].append(record)
+    for tag, expected in tagged.items():
+        assert await journal.records(tags=tag, event_type=Step).run_collect() == expected
 
 
 def _check_requests(log: list[RecordedEvent[Step]], *, doubles: bool) -> None:

@@ -8,6 +8,7 @@ that broke a promise, then a summary.
 
 import argparse
 import asyncio
+import gc
 import os
 import shutil
 import sys
@@ -17,22 +18,33 @@ from pathlib import Path
 from calliope import Journal
 from calliope.stores.sqlite import connection as sqlite_connection
 from calliope.verification import verify_journal
-from tests.integration.crashes.faulty_file_layer import KILLED_STATUS, Fault, FaultyFileLayer, kill, tear_and_kill
+from tests.integration.crashes.faulty_file_layer import (
+    KILLED_STATUS,
+    Fault,
+    FaultyFileLayer,
+    can_tear,
+    kill,
+    tear_and_kill,
+)
 from tests.integration.journals.journal_workload import Acknowledgement, check, persist, work
 
 CALLERS = 5
 
 
 def main(folder: Path, requests: int, step: int, *, tear: bool) -> int:
-    """Kill at every `step`-th call until a run survives; return the number of runs that broke a promise."""
+    """Kill at every `step`-th call until a run survives; return the number of runs that broke a promise.
+
+    With `tear`, only writes of several sectors count. At all other calls, the sweep without `tear` does the same.
+    """
     sqlite_connection.CHECKPOINT_PAGES = 30
+    gc.freeze()  # otherwise a collection in a child would write to all pages, and the system would copy them
     broken = acknowledged = 0
     for at in count(1, step):
         run = folder / str(at)
         run.mkdir()
         child = os.fork()
         if child == 0:
-            _run_and_die(run, requests, Fault(at, tear_and_kill if tear else kill))
+            _run_and_die(run, requests, Fault(at, tear_and_kill, concerns=can_tear) if tear else Fault(at, kill))
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         done = _acknowledgements(run)
         acknowledged += len(done)

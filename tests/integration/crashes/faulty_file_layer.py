@@ -91,6 +91,11 @@ def _torn_at(length: int) -> int:
     return length // 2 // SECTOR_BYTES * SECTOR_BYTES
 
 
+def can_tear(call: FileCall) -> bool:
+    """Return whether half of a call changes the file. Otherwise `tear_and_kill` does the same as `kill`."""
+    return _torn_at(len(call.data)) > 0
+
+
 def tear_and_kill(carry_out_half: Callable[[], None]) -> None:
     """End the process after half of the call."""
     carry_out_half()
@@ -135,7 +140,7 @@ class FaultyFileLayer(apsw.VFS):
 
     def acknowledge(self, path: Path) -> None:
         """Record an acknowledgement to a caller, and the contents of the high-water mark at that time."""
-        with suppress(FileNotFoundError), open(f"{path}-mark", "rb") as mark:
+        with suppress(FileNotFoundError), open(f"{path}-mark", "rb", buffering=0) as mark:
             self.calls.append(FileCall("write", f"{path.name}-mark", 0, mark.read()))
         self.calls.append(FileCall("acknowledge", path.name))
 

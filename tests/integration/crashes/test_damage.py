@@ -37,14 +37,17 @@ async def damage(folder: Path, times: int) -> None:
     journals = await sources(folder)
     chance = Random(times)
     classes: Counter[str] = Counter()
+    outcomes: dict[tuple[str, str], str] = {}
     silent = []
     for number in range(times):
         source = journals[number % len(journals)]
         copy = folder / str(number)
         done = damaged_copy(source, copy, chance)
-        with warnings.catch_warnings():
-            warnings.simplefilter("error")
-            shown = await outcome(source, copy / "journal.db")
+        if (source.name, done) not in outcomes:  # some damages, such as an empty file, are drawn again and again
+            with warnings.catch_warnings():
+                warnings.simplefilter("error")
+                outcomes[source.name, done] = await outcome(source, copy / "journal.db")
+        shown = outcomes[source.name, done]
         shutil.rmtree(copy)
         classes[f"{done.split()[0]:9} {done.split()[1]:5} {shown.split(' [')[0]}"] += 1
         if shown.startswith("SILENT"):
@@ -58,6 +61,6 @@ async def test_damage_is_reported_or_harmless(folder_in_memory: Path) -> None:
     await damage(folder_in_memory, 100)
 
 
-@pytest.mark.soak
+@pytest.mark.soak(seconds=60)
 async def test_two_thousand_damages_are_reported_or_harmless(folder_in_memory: Path) -> None:
     await damage(folder_in_memory, 2_000)

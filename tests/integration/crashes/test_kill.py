@@ -81,14 +81,14 @@ async def test_a_process_continues_when_another_one_with_the_same_journal_is_kil
     await survived(tmp_path / "journal.db", 2)
 
 
-@pytest.mark.soak(seconds=50)
+@pytest.mark.soak
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 @pytest.mark.anyio
 async def test_a_process_continues_when_thirty_others_with_the_same_journal_are_killed(tmp_path: Path) -> None:
     await survived(tmp_path / "journal.db", 30)
 
 
-@pytest.mark.soak(seconds=100)
+@pytest.mark.soak(seconds=35)
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 @pytest.mark.anyio
 async def test_acknowledged_events_survive_fifty_sigkills_of_one_journal(tmp_path: Path) -> None:

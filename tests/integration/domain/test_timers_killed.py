@@ -113,7 +113,7 @@ async def test_timers_jobs_and_processes_survive_kills(tmp_path: Path) -> None:
     await survives(start_python, tmp_path / "journal.db", orders=40, kills=4)
 
 
-@pytest.mark.soak(seconds=60)
+@pytest.mark.soak(seconds=35)
 async def test_timers_jobs_and_processes_survive_forty_kills(tmp_path: Path) -> None:
     with ForkServer(WORKLOAD) as program:
         await survives(program.start, tmp_path / "journal.db", orders=300, kills=40)

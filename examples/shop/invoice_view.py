@@ -27,8 +27,10 @@ TABLES = (
     "CREATE INDEX IF NOT EXISTS invoice_created ON invoice (created)",
 )
 
-RECEIVE = "UPDATE invoice SET received = received + :amount WHERE id = :id"
-REFUND = "UPDATE invoice SET refunded = refunded + :amount WHERE id = :id"
+CHANGE = """UPDATE invoice
+    SET status = COALESCE(:status, status), received = received + :received, refunded = refunded + :refunded
+    WHERE id = :id"""
+"""All changes use one statement, because consecutive writes with the same statement are sent together."""
 
 
 @dataclass(frozen=True)
@@ -59,22 +61,27 @@ def invoice_projection(journal: Journal, view: SqlView) -> Projection[SqlTransac
 
     @projection.on(InvoicePaid)
     def paid(record: RecordedEvent[InvoicePaid], rows: SqlTransaction) -> None:
-        rows.write("UPDATE invoice SET status = 'paid' WHERE id = :id", id=record.stream_id)
-        rows.write(RECEIVE, id=record.stream_id, amount=cents_of(record.data.amount))
+        _change(rows, record.stream_id, status="paid", received=cents_of(record.data.amount))
 
     @projection.on(InvoiceCancelled)
     def cancelled(record: RecordedEvent[InvoiceCancelled], rows: SqlTransaction) -> None:
-        rows.write("UPDATE invoice SET status = 'cancelled' WHERE id = :id", id=record.stream_id)
+        _change(rows, record.stream_id, status="cancelled")
 
     @projection.on(LatePaymentReceived)
     def received_late(record: RecordedEvent[LatePaymentReceived], rows: SqlTransaction) -> None:
-        rows.write(RECEIVE, id=record.stream_id, amount=cents_of(record.data.amount))
+        _change(rows, record.stream_id, received=cents_of(record.data.amount))
 
     @projection.on(PaymentRefunded)
     def refunded(record: RecordedEvent[PaymentRefunded], rows: SqlTransaction) -> None:
-        rows.write(REFUND, id=record.stream_id, amount=cents_of(record.data.amount))
+        _change(rows, record.stream_id, refunded=cents_of(record.data.amount))
 
     return projection
+
+
+def _change(
+    rows: SqlTransaction, invoice: str, *, status: str | None = None, received: int = 0, refunded: int = 0
+) -> None:
+    rows.write(CHANGE, id=invoice, status=status, received=received, refunded=refunded)
 
 
 class Invoices:

@@ -1,5 +1,6 @@
 """Many customers who use the shop at the same time, each with a habit. They execute commands without HTTP."""
 
+import itertools
 from collections import Counter
 from datetime import timedelta
 from decimal import Decimal
@@ -70,6 +71,7 @@ class Customers:
         self._habits = {uuid5(run, str(n)): HABITS[n % len(HABITS)] for n in range(count)}
         self.expected = Counter(self._habits.values())
         self.position = 0
+        self._command_ids = (f"{run}-{number}" for number in itertools.count())
         self._happened = Counter[type]()
         self._execute = {
             endpoint.identifier: endpoint.execute
@@ -138,7 +140,7 @@ class Customers:
 
     async def _do(self, kind: type[Any], order: UUID, command: Any) -> None:
         identifier = kind(f"{kind.prefix}-{order}")
-        await self._execute[kind](identifier, command, command_id=str(uuid4()), expected_version=None)
+        await self._execute[kind](identifier, command, command_id=next(self._command_ids), expected_version=None)
 
 
 def _order_of(record: RecordedEvent[Any]) -> UUID:

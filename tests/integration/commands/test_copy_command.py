@@ -17,6 +17,7 @@ from calliope.copying.place import Place, note
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from replication.commands.application import application
+from tests.forking import ForkServer
 from tests.postgres import new_schema, server, url_of_schema
 
 ROOT = Path(__file__).parents[3]
@@ -41,6 +42,15 @@ def start(source: Path, target: Path | str) -> subprocess.Popen[str]:
         text=True,
         preexec_fn=heeds_ctrl_c,
     )
+
+
+def is_killed_after(seconds: float, program: ForkServer, source: Path, target: Path | str) -> bool:
+    """Start a copy and kill it after some time. Return False if it ended before."""
+    with program.start("copy", source, target) as copying:
+        deadline = time.monotonic() + seconds
+        while copying.poll() is None and time.monotonic() < deadline:
+            time.sleep(0.01)
+    return copying.returncode == -signal.SIGKILL
 
 
 def fill(path: Path, events: int) -> None:
@@ -137,25 +147,20 @@ def test_the_next_copy_resumes_after_ctrl_c(tmp_path: Path) -> None:
     assert said(target) == said(source)
 
 
-@pytest.mark.soak(seconds=90)
+@pytest.mark.soak
 def test_a_copy_killed_at_any_moment_resumes_without_gaps_or_duplicates(tmp_path: Path) -> None:
     source, target = tmp_path / "a.db", tmp_path / "b.db"
     fill(source, 60_000)
     random, whole = Random(11), said(source)
     interrupted = 0
-    for _ in range(40):
-        copying = start(source, target)
-        try:
-            copying.wait(timeout=random.uniform(0.6, 2.5))
-        except subprocess.TimeoutExpired:
-            interrupted += 1
-        finally:
-            copying.kill()
-            copying.communicate()
-        held = said(target) if target.exists() else []
-        assert held == whole[: len(held)]
-        if len(held) == len(whole):
-            break
+    with ForkServer("replication.cli", "replication.commands.copy") as program:
+        for _ in range(40):
+            interrupted += is_killed_after(random.uniform(0, 1.0), program, source, target)
+            held = said(target) if target.exists() else []
+            assert held == whole[: len(held)]
+            if len(held) == len(whole):
+                break
+    print(f"{interrupted} kills")
     assert interrupted > 0
     assert copy(source, target).exit_code == 0
     assert said(target) == whole
@@ -166,17 +171,11 @@ def test_a_killed_copy_to_a_server_resumes_without_gaps_or_duplicates(tmp_path: 
     source, random = tmp_path / "a.db", Random(12)
     fill(source, 20_000)
     whole = said(source)
-    with server(waits_for_disk=False) as url:
+    late_imports = ("replication.commands.copy", "calliope.stores.postgres.adapter")
+    with server(waits_for_disk=False) as url, ForkServer("replication.cli", *late_imports) as program:
         target = url_of_schema(url, new_schema())
         for _ in range(8):
-            copying = start(source, target)
-            try:
-                copying.wait(timeout=random.uniform(0.8, 2.5))
-            except subprocess.TimeoutExpired:
-                pass
-            finally:
-                copying.kill()
-                copying.communicate()
+            is_killed_after(random.uniform(0, 1.0), program, source, target)
             held = said(target)
             assert held == whole[: len(held)]
         assert copy(source, target).exit_code == 0

@@ -1,19 +1,15 @@
 """A process dies between a handler and the offset; each event is still handled exactly once."""
 
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
 from calliope import Journal
+from tests.forking import ForkServer
 from tests.integration.domain.projecting import CRASHED, Counted
 
 pytestmark = pytest.mark.anyio
-
-ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture
@@ -21,13 +17,20 @@ def anyio_backend():
     return "asyncio"
 
 
-def project(journal, view, crash_at):
-    command = [sys.executable, "-m", "tests.integration.domain.projecting", str(journal), str(view), str(crash_at)]
-    return subprocess.run(command, cwd=ROOT, timeout=60, check=False).returncode
+@pytest.fixture
+def project():
+    """A function that runs the program and returns its exit status."""
+
+    def run(journal, view, crash_at):
+        with program.start(journal, view, crash_at) as process:
+            return process.wait()
+
+    with ForkServer("tests.integration.domain.projecting") as program:
+        yield run
 
 
 @pytest.mark.soak
-async def test_a_process_that_dies_in_a_batch_leaves_view_and_offset_together(tmp_path):
+async def test_a_process_that_dies_in_a_batch_leaves_view_and_offset_together(tmp_path, project):
     journal_path, view_path = tmp_path / "journal.db", tmp_path / "view.db"
     async with Journal.open(journal_path) as journal:
         await journal.event_stream("a", Counted).persist([Counted(n) for n in range(40)])

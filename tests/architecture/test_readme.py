@@ -1,9 +1,12 @@
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from tests.forking import ForkServer
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -15,22 +18,21 @@ def examples_in(page: Path) -> list[str]:
 
 BLOCKS = [block for page in PAGES for block in examples_in(page)]
 
-LONG = [pytest.mark.soak]
-"""Each example is a program, so those of all pages take a minute. The short tests run those of the README."""
 
-EXAMPLES = [
-    pytest.param(block, id=f"{page.name}-{number}", marks=[] if page == PAGES[0] else LONG)
-    for page in PAGES
-    for number, block in enumerate(examples_in(page), 1)
-]
+def parameters_of(pages: list[Path]) -> list[object]:
+    return [
+        pytest.param(block, id=f"{page.name}-{number}")
+        for page in pages
+        for number, block in enumerate(examples_in(page), 1)
+    ]
 
 
 def test_the_readme_has_examples() -> None:
     assert examples_in(PAGES[0])
 
 
-@pytest.mark.parametrize("block", EXAMPLES)
-def test_every_example_of_the_readme_and_of_the_docs_runs_as_written(block: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("block", parameters_of(PAGES[:1]))
+def test_every_example_of_the_readme_runs_as_written(block: str, tmp_path: Path) -> None:
     example = tmp_path / "example.py"
     example.write_text(block)
 
@@ -46,3 +48,22 @@ def test_every_example_of_the_readme_and_of_the_docs_runs_as_written(block: str,
 
     assert result.returncode == 0, result.stderr
     assert result.stdout or "check_convergence" in block
+
+
+@pytest.fixture(scope="module")
+def runner() -> Iterator[ForkServer]:
+    with ForkServer("tests.architecture.example_runner") as server:
+        yield server
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("block", parameters_of(PAGES[1:]))
+def test_every_example_of_the_docs_runs_as_written(block: str, runner: ForkServer, tmp_path: Path) -> None:
+    example = tmp_path / "example.py"
+    example.write_text(block)
+
+    with runner.start(example, folder=tmp_path) as process:
+        printed = process.stdout.read()
+        assert process.wait() == 0
+
+    assert printed or "check_convergence" in block

@@ -140,10 +140,12 @@ def _serve(requests: socket.socket) -> list[str] | None:
 
 
 def _main(descriptor: int, module: str, *late_imports: str) -> None:
+    gc.disable()  # importing makes hardly any garbage
     for name in (module, *late_imports, *LATE_IMPORTS):
         importlib.import_module(name)
     del sys.modules[module]  # each fork runs it again, as `__main__`
     gc.freeze()  # otherwise a collection in a fork would write to all pages, and the system would copy them
+    gc.enable()
     with socket.socket(fileno=descriptor) as requests:
         arguments = _serve(requests)
     if arguments is not None:

@@ -8,6 +8,7 @@ started it.
 
 import argparse
 import asyncio
+import gc
 import json
 import os
 import sys
@@ -110,4 +111,5 @@ def _leaves(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]
 
 
 if __name__ == "__main__":
+    gc.freeze()  # the modules stay to the end, so the garbage collector need not search them
     sys.exit(main())

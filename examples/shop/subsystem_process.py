@@ -5,6 +5,7 @@ It ends when its standard input closes, so it never outlives the process that st
 
 import argparse
 import asyncio
+import gc
 import signal
 import socket
 import sys
@@ -113,6 +114,7 @@ def options_in(arguments: list[str] | None = None) -> argparse.Namespace:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # the modules stay to the end, so the garbage collector need not search them
     wanted = options_in()
     try:
         with alone(wanted.directory, wanted.name):

@@ -215,17 +215,18 @@ class Crdt(CrdtType):
         if type(other) is not type(self):
             raise TypeError(f"a {type(self).__name__} merges only with its own type, not with a {type(other).__name__}")
         mine, theirs = self._root, other._root
-        if mine.version.descends(theirs.version):
+        here, there = mine.version, theirs.version
+        if here.descends(there):
             return
-        if theirs.version.descends(mine.version):
+        if there.descends(here):
             self._take_over(other)
             return
         stable = _common_stable(mine, theirs)
         if mine.stable != stable:
             self._fold(Stable(mine.table, stable))
             mine.rely_on(stable)
-        self._join(other._folded(stable), Join(mine.table, mine.version, theirs.table, theirs.version))
-        mine.absorb(theirs.version)
+        self._join(other._folded(stable), Join(mine.table, here, theirs.table, there))
+        mine.absorb(there)
 
     def clear(self) -> Operation:
         """Undo every operation that this object has seen, and no concurrent one (an observed reset)."""
@@ -376,10 +377,11 @@ class Crdt(CrdtType):
         mine, theirs = self._clock, other._clock
         if not isinstance(mine, Clock) or not isinstance(theirs, Clock):
             return bool(self.value == other.value)
-        if mine.version != theirs.version:
+        version = mine.version
+        if version != theirs.version:
             return False
         stable = mine.stable.merge(theirs.stable)
-        return bool(self._folded(stable)._plain() == other._folded(stable)._plain())
+        return bool(self._plain(version, stable) == other._plain(version, stable))
 
     __hash__ = None  # type: ignore[assignment] # it changes
 
@@ -408,16 +410,18 @@ class Crdt(CrdtType):
         """Replace the state by that of another object, which has seen everything that this one has seen."""
         mine, theirs = self._root, other._root
         self._bottom()
-        self._join(other, Join(mine.table, NOTHING_SEEN, theirs.table, theirs.version))
-        mine.absorb(theirs.version)
+        version = theirs.version
+        self._join(other, Join(mine.table, NOTHING_SEEN, theirs.table, version))
+        mine.absorb(version)
         mine.rely_on(theirs.stable)
 
-    def _plain(self) -> Any:
-        clock = self._root
-        return self._dump(Encoder(clock.table, clock.version))
+    def _plain(self, version: VersionVector, stable: VersionVector) -> Any:
+        """Return the state as plain values, folded by `stable`; `version` is the version of this object."""
+        folded = self._folded(stable)
+        return folded._dump(Encoder(folded._clock.table, version))  # noqa: SLF001 - this object or its copy
 
     def _folded(self, stable: VersionVector) -> Self:
-        if self._root.stable == stable:
+        if self._root.stable is stable or self._root.stable == stable:
             return self
         twin: Self = self.copy()
         twin._fold(Stable(twin._clock.table, stable))

@@ -23,6 +23,7 @@ from crdts.shortening import shortened
 
 INT_MIN, INT_MAX = -(2**63), 2**64 - 1
 _ATOMS = frozenset({type(None), bool, int, str, bytes})
+_TEXT = frozenset({str})
 
 
 def identify(value: Any) -> Any:
@@ -68,7 +69,7 @@ def thaw(value: Any) -> Any:
 
 def in_order(keys: Collection[Any]) -> list[Any]:
     """Return elements in an order that every replica agrees on."""
-    if all(type(key) is str for key in keys):
+    if len(keys) < 2 or _TEXT.issuperset(map(type, keys)):
         return sorted(keys)
     return sorted(keys, key=encode)
 

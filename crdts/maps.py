@@ -74,7 +74,8 @@ class ORMap(Crdt, Generic[K]):
     @property
     def value(self) -> dict[K, Any]:
         """The keys and the values of their CRDTs, in the order of the keys."""
-        return {key: self[key] for key in in_order(self._entries)}
+        entries = self._entries
+        return {key: entries[key][min(entries[key])].value.value for key in in_order(entries)}
 
     def __getitem__(self, key: K) -> Any:
         """Return the value of the CRDT under a key; KeyError if there is none."""
@@ -184,7 +185,7 @@ class ORMap(Crdt, Generic[K]):
 
     def _join_entry(self, mine: dict[str, _Entry], theirs: dict[str, _Entry], type_name: str, join: Join) -> None:
         form = crdt_type(type_name)
-        entry = mine.setdefault(type_name, _Entry((), form._inside(self._dormant)))
+        entry = mine[type_name] = mine.get(type_name) or _Entry((), form._inside(self._dormant))
         other = theirs.get(type_name) or _Entry((), form._inside(self._dormant))
         entry.dots = join.survivors(entry.dots, join.translate(other.dots)) or ()
         if entry.dots:

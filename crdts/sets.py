@@ -34,7 +34,7 @@ class _Additions(Crdt, Generic[E]):
     @property
     def value(self) -> frozenset[E]:
         """The elements."""
-        return frozenset(self._adds)
+        return frozenset(self._adds.dots)
 
     def add(self, element: E) -> Operation:
         """Add an element.

@@ -207,7 +207,7 @@ class Encoder:
     __slots__ = ("_rank", "_width", "replica_ids")
 
     def __init__(self, table: ReplicaTable, version: VersionVector) -> None:
-        self.replica_ids = sorted(version)
+        self.replica_ids = sorted(version.to_dict())
         rank = {replica_id: place for place, replica_id in enumerate(self.replica_ids)}
         self._width = len(rank)
         self._rank = [rank.get(replica_id, 0) for replica_id in table.replica_ids]

@@ -9,7 +9,7 @@ Distributed Systems" (1983); for dots, Almeida et al., "Scalable and Accurate Ca
 Eventually Consistent Stores" (2014).
 """
 
-from collections.abc import ItemsView, Iterable, Iterator, Mapping
+from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from dataclasses import dataclass
 from enum import Enum
 from typing import Self
@@ -97,6 +97,10 @@ class VersionVector(Mapping[str, int]):
 
     def __reduce__(self) -> tuple[type[Self], tuple[dict[str, int]]]:
         return type(self), (self._counters,)
+
+    def values(self) -> ValuesView[int]:
+        """The counters, without zeros."""
+        return self._counters.values()
 
     def items(self) -> ItemsView[str, int]:
         """The pairs of replica id and counter, without zeros."""

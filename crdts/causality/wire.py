@@ -93,9 +93,9 @@ def plain(decoded: Any, depth: int = 0) -> Any:
     if depth == DEPTH_MAX:
         raise MalformedOperationError(f"malformed: nested more than {DEPTH_MAX} containers deep")
     if type(decoded) is list:
-        return tuple([plain(item, depth + 1) for item in decoded])
+        return tuple([item if type(item) in _ATOMS else plain(item, depth + 1) for item in decoded])
     if type(decoded) is dict:
-        if _ATOMS.issuperset(map(type, decoded.values())):
+        if not decoded or _ATOMS.issuperset(map(type, decoded.values())):
             return decoded
         for key, item in decoded.items():
             if type(item) not in _ATOMS:

@@ -29,10 +29,11 @@ def merge_runs(mine: RunSequence, other: RunSequence, join: Join, covers: Covers
         join: knows which dots each side has seen.
         covers: returns whether either side knows a packed dot to be stable.
     """
-    theirs = RunSequence(mine.replica_ids, (_translated(run, join) for run in other.runs()))
-    if mine.is_empty and all(join.unseen_here(dot_of(run.start)) for run in theirs.runs()):
-        mine.rebuild(list(theirs.runs()))
+    runs = [_translated(run, join) for run in other.runs()]
+    if mine.is_empty and all(join.unseen_here(dot_of(run.start)) for run in runs):
+        mine.rebuild(runs)
         return
+    theirs = RunSequence(mine.replica_ids, runs)
     _take_over_resets(mine, theirs, join, covers)
     fresh = _take_over_deletions(mine, theirs, join)
     for run in fresh:
@@ -113,7 +114,8 @@ def _translated(run: Run, join: Join) -> Run:
     copy.start = _translate(run.start, join)
     copy.left_origin = _translate(run.left_origin, join)
     copy.right_origin = _translate(run.right_origin, join)
-    copy.deletions = tuple(sorted([(join.dot(first), growth) for first, growth in run.deletions], key=by_replica))
+    if run.deletions:
+        copy.deletions = tuple(sorted([(join.dot(first), growth) for first, growth in run.deletions], key=by_replica))
     return copy
 
 

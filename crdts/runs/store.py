@@ -42,11 +42,11 @@ class RunStore:
 
     def __init__(self, replica_ids: list[str], runs: Iterable[Run] = ()) -> None:
         self.replica_ids = replica_ids
-        self._tree = RunTree()
         self._cursor: Run | None = None
         self._cursor_start = 0
-        self._directories: dict[int, RunDirectory] = {}
-        self.rebuild(runs)
+        ordered = list(runs)
+        self._tree = RunTree(ordered)
+        self._directories = _directories_of(ordered)
 
     def __len__(self) -> int:
         return len(self._tree)
@@ -62,7 +62,11 @@ class RunStore:
 
     def contents(self) -> Iterator[Any]:
         """Yield the content of the visible runs in document order."""
-        return (run.content for run in self._tree if run.visible)
+        run = self._tree.first.next
+        while run is not None:
+            if run.visible:
+                yield run.content
+            run = run.next
 
     def content_at(self, index: int) -> Any:
         """Return the content of the visible element at an index, as a str or tuple of length 1."""
@@ -121,10 +125,7 @@ class RunStore:
         self._cursor = None
         ordered = list(runs)
         self._tree.rebuild(ordered)
-        groups: dict[int, list[Run]] = {}
-        for run in ordered:
-            groups.setdefault(_directory_key(run), []).append(run)
-        self._directories = {key: RunDirectory(sorted(group, key=_start)) for key, group in groups.items()}
+        self._directories = _directories_of(ordered)
 
     def _locate(self, index: int) -> tuple[Run, int]:
         """Return the run with the visible element at an index, and the index of the run's first element.
@@ -196,6 +197,13 @@ def in_pieces(run: Run) -> list[Run]:
     """Return a long visible run as runs of at most RUN_LENGTH_MAX elements."""
     cuts = range(0, run.length, RUN_LENGTH_MAX)
     return [run.part(cut, min(cut + RUN_LENGTH_MAX, run.length)) for cut in cuts]
+
+
+def _directories_of(runs: list[Run]) -> dict[int, RunDirectory]:
+    groups: dict[int, list[Run]] = {}
+    for run in runs:
+        groups.setdefault(_directory_key(run), []).append(run)
+    return {key: RunDirectory(sorted(group, key=_start)) for key, group in groups.items()}
 
 
 def _directory_key(run: Run) -> int:

@@ -78,13 +78,13 @@ class RunTree:
             before.next, after.previous = after, before
         items[-1].next = None
         holds_runs = True
-        while holds_runs or len(items) > 1:
+        while len(items) > NODE_SIZE_PACKED:
             items = [
                 Node(items[start : start + NODE_SIZE_PACKED], holds_runs=holds_runs)
                 for start in range(0, len(items), NODE_SIZE_PACKED)
             ]
             holds_runs = False
-        self._root: Node = items[0]
+        self._root: Node = Node(items, holds_runs=holds_runs)
 
     def find(self, index: int) -> tuple[Run, int]:
         """Return the run with the visible element at an index, and the index of its first element.

@@ -6,8 +6,7 @@ replica must show the same value as before, because replicas, operations and sta
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import reduce
 from string import ascii_lowercase
 from typing import Any
@@ -60,18 +59,17 @@ class Cluster:
 
     def deliverable(self, member: Member) -> list[Issued]:
         """Return the operations that the member has not seen, but whose past it has seen."""
-        return [each for each in self._unseen(member) if not each.past & ~member.seen]
+        unseen = ~member.seen
+        return [each for each in self.issued if unseen >> each.index & 1 and not each.past & unseen]
 
     def premature(self, member: Member) -> list[Issued]:
         """Return the operations whose past the member has not seen."""
-        return [each for each in self._unseen(member) if each.past & ~member.seen]
+        unseen = ~member.seen
+        return [each for each in self.issued if unseen >> each.index & 1 and each.past & unseen]
 
     def seen(self, member: Member) -> list[Issued]:
         """Return the operations that the member has seen, its own included."""
         return [each for each in self.issued if member.seen >> each.index & 1]
-
-    def _unseen(self, member: Member) -> list[Issued]:
-        return [each for each in self.issued if not member.seen >> each.index & 1]
 
     def history(self, member: Member) -> History:
         """Return the member's visible history, as a specification gets it."""
@@ -82,7 +80,7 @@ class Cluster:
     def issue(self, member: Member, command: Command) -> None:
         """Run a command on a replica; its operation is then under way to all other replicas."""
         before = member.kept()
-        with self._step(f"{member}: {command}", member):
+        with self.story.tell(f"{member.name}: {command}"):
             try:
                 operation = command(member.replica)
             except self._refusals as refusal:
@@ -92,12 +90,13 @@ class Cluster:
                 self._observer.expect_as_before(before, member)
             else:
                 self._record(member, command, operation, before)
+            self._check(member)
 
     def _record(self, member: Member, command: Command, operation: Any, before: Member) -> None:
         counter = member.replica.version[member.name]
         if counter <= before.replica.version[member.name]:
             self.story.fail(
-                f"the operation to be counted: {member}.version is still {rendered(before.replica.version)}"
+                f"the operation to be counted: {member.name}.version is still {rendered(before.replica.version)}"
             )
         issued = Issued(
             index=len(self.issued),
@@ -116,39 +115,43 @@ class Cluster:
 
     def deliver(self, member: Member, issued: Issued, *, as_bytes: bool = False) -> None:
         """Apply a new operation whose past the member has seen."""
-        with self._step(self._delivery(member, issued, " as bytes" if as_bytes else ""), member):
+        with self.story.tell(self._delivery(member, issued, " as bytes" if as_bytes else "")):
             operation = _through_bytes(issued.operation) if as_bytes else issued.operation
             if operation != issued.operation:
                 self.story.fail(f"the operation from its bytes: {operation!r} != {issued.operation!r}")
             if member.replica.apply(operation) is not True:
                 self.story.fail("apply to return True: the operation is new")
             member.seen |= 1 << issued.index
+            self._check(member)
 
     def deliver_again(self, member: Member, issued: Issued) -> None:
         """Apply an operation again. `apply` must return False and change nothing."""
         before = member.kept()
-        with self._step(self._delivery(member, issued, " again"), member):
+        with self.story.tell(self._delivery(member, issued, " again")):
             if member.replica.apply(issued.operation) is not False:
                 self.story.fail("apply to return False: the operation is a duplicate")
             self._observer.expect_as_before(before, member)
+            self._check(member)
 
     def deliver_early(self, member: Member, issued: Issued) -> None:
         """Apply an operation before its past. `apply` must raise `CausalityError` and change nothing."""
         before = member.kept()
-        with self._step(self._delivery(member, issued, " before its past"), member):
+        with self.story.tell(self._delivery(member, issued, " before its past")):
             try:
                 member.replica.apply(issued.operation)
             except CausalityError:
                 self._observer.expect_as_before(before, member)
             else:
                 self.story.fail("a CausalityError: the operation's past is missing")
+            self._check(member)
 
     def merge(self, member: Member, other: Member) -> None:
         """Join the present or a former state of another replica into this one."""
         former = "" if other in self.members else "former "
-        with self._step(f"merge {member}←{former}{other}", member):
+        with self.story.tell(f"merge {member.name}←{former}{other}"):
             member.replica.merge(other.replica)
             member.seen |= other.seen
+            self._check(member)
 
     def tidy(self, member: Member) -> None:
         """Let a replica forget removed things, if every replica has seen its version; the value must not change."""
@@ -160,23 +163,26 @@ class Cluster:
         stable_version = self.stable_version(member.seen)
         if version is not None:
             stable_version = stable_version.meet(version)
-        with self._step(f"stabilize {member} at {rendered(stable_version)}", member):
+        with self.story.tell(f"stabilize {member.name} at {rendered(stable_version)}"):
             member.replica.stabilize(stable_version)
+            self._check(member)
 
     def read_back(self, member: Member) -> None:
         """Replace a replica by one read from its bytes."""
-        with self._step(f"{member} from its bytes", member):
+        with self.story.tell(f"{member.name} from its bytes"):
             before = member.kept()
             member.replica = self._type.from_bytes(member.replica.to_bytes(), member.name)
             self._observer.expect_as_before(before, member)
+            self._check(member)
 
     def leave_behind(self, member: Member) -> None:
         """Replace a replica by its copy. The original must not change any more, and may be merged later."""
-        with self._step(f"{member} becomes its copy", member):
+        with self.story.tell(f"{member.name} becomes its copy"):
             before = Member(member.name, member.replica, member.seen, member.shown)
             member.replica = before.replica.copy(member.name)
             self._observer.expect_as_before(before, member)
             self.left_behind.append(before)
+            self._check(member)
 
     def catch_up(self, member: Member, choose: Callable[[int], int]) -> None:
         """Deliver everything that is under way to a member, in a causal order that `choose` picks."""
@@ -198,21 +204,19 @@ class Cluster:
     def join(self, one: Member, other: Member) -> Member:
         """Merge copies of two replicas, and return the result. It must equal any replica that has seen the same."""
         joined = Member(f"{one}|{other}", one.replica.copy("joined"), one.seen | other.seen, "")
-        with self._step(f"merge copies: {joined}", joined):
+        with self.story.tell(f"merge copies: {joined}"):
             joined.replica.merge(other.replica)
+            self._check(joined)
         self.story.forget()
         return joined
 
     def _delivery(self, member: Member, issued: Issued, how: str) -> str:
-        return f"deliver {issued.replica_id}→{member} {self._names[issued.index]}{how}"
+        return f"deliver {issued.replica_id}→{member.name} {self._names[issued.index]}{how}"
 
-    @contextmanager
-    def _step(self, line: str, member: Member) -> Iterator[None]:
-        with self.story.tell(line):
-            yield
-            self._observer.observe(member, lambda: self.stable_version(member.seen))
-            bystanders = self.members + self.left_behind
-            self._observer.expect_bystanders(each for each in bystanders if each is not member)
+    def _check(self, member: Member) -> None:
+        """Check all replicas after a step of one member."""
+        self._observer.observe(member, lambda: self.stable_version(member.seen))
+        self._observer.expect_bystanders([each for each in self.members + self.left_behind if each is not member])
 
 
 def _through_bytes(operation: Any) -> Any:

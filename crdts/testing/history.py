@@ -49,7 +49,17 @@ class Issued:
 
     def saying(self, command: Command, **changes: Any) -> Issued:
         """Return a copy with another command at the same place in history, and with other attributes changed."""
-        return replace(self, command=command, **changes)
+        said = Issued(  # `replace` takes three times as long
+            self.index,
+            self.replica_id,
+            self.counter,
+            command,
+            self.operation,
+            self.past,
+            self.past_version,
+            changes.pop("past_value", self.past_value),
+        )
+        return replace(said, **changes) if changes else said
 
 
 class History:
@@ -78,7 +88,8 @@ class History:
 
         Arguments must also have the same type: `of("add", 1)` finds neither `add(True)` nor `add(1.0)`.
         """
-        return [each for each in self._issued if each.method == method and _starts_with(each.args, args)]
+        found = [each for each in self._issued if each.command.method == method]
+        return [each for each in found if _starts_with(each.command.args, args)] if args else found
 
     def before(self, earlier: Issued, later: Issued) -> bool:
         """Return whether `later` was issued by a replica that had seen `earlier`."""
@@ -102,7 +113,10 @@ class History:
 
     def uncleared(self) -> History:
         """Return the commands that no `clear` had seen, without the clears: a clear undoes exactly what it has seen."""
-        return History(each for each in self._issued if each.method != "clear" and not self.after(each, "clear"))
+        cleared = 0
+        for clear in self.of("clear"):
+            cleared |= clear.past | 1 << clear.index
+        return History([each for each in self._issued if not cleared >> each.index & 1])
 
     def translated(self, translate: Callable[[Issued], Issued | None]) -> History:
         """Return this history with each command translated; a command whose translation is None is left out.

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, NoReturn
 
 from crdts.causality.version_vector import VersionVector
 from crdts.testing.history import TIDY, History, Issued
@@ -37,10 +37,10 @@ class Observer:
 
     def history(self, seen: int) -> History:
         """Return the visible history of a replica that has seen `seen`."""
-        return History(each for each in self._seen(seen) if each.command is not TIDY)
+        return History([each for each in self._seen(seen) if each.command is not TIDY])
 
-    def _seen(self, seen: int) -> Iterator[Issued]:
-        return (each for each in self._issued if seen >> each.index & 1)
+    def _seen(self, seen: int) -> list[Issued]:
+        return [each for each in self._issued if seen >> each.index & 1]
 
     def version(self, seen: int) -> VersionVector:
         """Return the version of a replica that has seen `seen`."""
@@ -57,49 +57,38 @@ class Observer:
         If two states differ, this stabilizes copies of both and compares them again. Only then it calls
         `stable_version`.
         """
-        self._expect_version(f"{member}.version", member.replica.version, self.version(member.seen))
-        member.shown = rendered(member.replica.value)
+        replica, version = member.replica, self.version(member.seen)
+        if replica.version != version:
+            self._fail(f"{member}.version", rendered(replica.version), rendered(version))
+        member.shown = rendered(replica.value)
         self._expect_specified(member)
         witness = self._witnesses.get(member.seen)
         if witness is None:
             self._witnesses[member.seen] = member.kept()
-        elif witness.name == member.name:
-            self._expect_shown(f"{member}.value unchanged", member.shown, witness.shown)
-            self._expect_state(f"{member} unchanged", member.replica, witness.replica, stable_version)
-        else:
-            self._expect_shown(f"{member}.value == {witness}.value", member.shown, witness.shown)
-            self._expect_state(f"{member} == {witness}", member.replica, witness.replica, stable_version)
+        elif member.shown != witness.shown:
+            self._fail(_sameness(member, witness, ".value"), member.shown, witness.shown)
+        elif not _have_one_state(replica, witness.replica, stable_version):
+            self._fail(f"{_sameness(member, witness)} (state)", repr(replica), repr(witness.replica))
 
     def expect_as_before(self, before: Member, member: Member) -> None:
         """Check that a step changed nothing."""
-        self._expect_version(f"{member}.version unchanged", member.replica.version, before.replica.version)
-        self._expect_shown(f"{member}.value unchanged", rendered(member.replica.value), before.shown)
-        if member.replica != before.replica:
-            self._story.fail(f"{member} unchanged: {member.replica!r} != {before.replica!r}")
+        now, then = member.replica, before.replica
+        if now.version != then.version:
+            self._fail(f"{member}.version unchanged", rendered(now.version), rendered(then.version))
+        if (shown := rendered(now.value)) != before.shown:
+            self._fail(f"{member}.value unchanged", shown, before.shown)
+        if now != then:
+            self._fail(f"{member} unchanged", repr(now), repr(then))
 
     def expect_bystanders(self, members: Iterable[Member]) -> None:
         """Check that the step did not change the other members."""
         for member in members:
             shown = rendered(member.replica.value)
             if shown != member.shown:
-                self._story.fail(f"{member}.value untouched: {shown} != {member.shown}")
+                self._fail(f"{member}.value untouched", shown, member.shown)
 
-    def _expect_version(self, expectation: str, found: VersionVector, expected: VersionVector) -> None:
-        if found != expected:
-            self._story.fail(f"{expectation}: {rendered(found)} != {rendered(expected)}")
-
-    def _expect_shown(self, expectation: str, found: str, expected: str) -> None:
-        if found != expected:
-            self._story.fail(f"{expectation}: {found} != {expected}")
-
-    def _expect_state(
-        self, expectation: str, one: Any, other: Any, stable_version: Callable[[], VersionVector]
-    ) -> None:
-        if one == other:
-            return
-        stable = stable_version()
-        if _stabilized(one, stable) != _stabilized(other, stable):
-            self._story.fail(f"{expectation} (state): {one!r} != {other!r}")
+    def _fail(self, expectation: str, found: str, expected: str) -> NoReturn:
+        self._story.fail(f"{expectation}: {found} != {expected}")
 
     def _expect_specified(self, member: Member) -> None:
         if self._specification is None:
@@ -109,9 +98,21 @@ class Observer:
             self._specified[member.seen] = specified if callable(specified) else rendered(specified)
         expected = self._specified[member.seen]
         if isinstance(expected, str):
-            self._expect_shown(f"{member}.value == specification", member.shown, expected)
+            if member.shown != expected:
+                self._fail(f"{member}.value == specification", member.shown, expected)
         elif not expected(member.replica.value):
             self._story.fail(f"{member}.value as specified, not {member.shown}")
+
+
+def _sameness(member: Member, witness: Member, part: str = "") -> str:
+    return f"{member}{part} unchanged" if witness.name == member.name else f"{member}{part} == {witness}{part}"
+
+
+def _have_one_state(one: Any, other: Any, stable_version: Callable[[], VersionVector]) -> bool:
+    if one == other:
+        return True
+    stable = stable_version()
+    return bool(_stabilized(one, stable) == _stabilized(other, stable))
 
 
 def _stabilized(replica: Any, stable_version: VersionVector) -> Any:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from typing import Any
 
 _PRINTED_AS_THEY_ARE = (str, int, float, bytes, type(None))
+_ATOMS = frozenset({*_PRINTED_AS_THEY_ARE, bool})
 
 
 def rendered(value: Any) -> str:
@@ -16,6 +17,17 @@ def rendered(value: Any) -> str:
     different values, and `nan != nan` would report a difference that no user sees. The order of a set or mapping does
     not count, nor whether a set is frozen.
     """
+    kind = type(value)  # the usual classes come first: `isinstance` is slow for abstract ones
+    if kind in _ATOMS or (kind is list and _ATOMS.issuperset(map(type, value))):
+        return repr(value)
+    if kind is dict:
+        return _mapping(value)
+    if kind is frozenset or kind is set:
+        return _set(value)
+    return _any_other(value)
+
+
+def _any_other(value: Any) -> str:
     if isinstance(value, _PRINTED_AS_THEY_ARE):
         return repr(value)
     if isinstance(value, list):
@@ -23,9 +35,9 @@ def rendered(value: Any) -> str:
     if isinstance(value, tuple):
         return _tuple(value)
     if isinstance(value, AbstractSet):
-        return _braces(map(rendered, value)) if value else "set()"
+        return _set(value)
     if isinstance(value, Mapping):
-        return _braces(f"{rendered(key)}: {rendered(item)}" for key, item in value.items())
+        return _mapping(value)
     return value.__name__ if isinstance(value, type) else repr(value)
 
 
@@ -35,5 +47,10 @@ def _tuple(value: tuple[Any, ...]) -> str:
     return f"({''.join(f'{rendered(item)}, ' for item in value).rstrip()})"
 
 
-def _braces(items: Iterable[str]) -> str:
+def _set(value: AbstractSet[Any]) -> str:
+    return f"{{{', '.join(sorted(map(rendered, value)))}}}" if value else "set()"
+
+
+def _mapping(value: Mapping[Any, Any]) -> str:
+    items = [f"{rendered(key)}: {rendered(item)}" for key, item in value.items()]
     return f"{{{', '.join(sorted(items))}}}"

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import NoReturn
 
 from crdts.testing.command import Command
@@ -36,15 +35,16 @@ class Story:
         number = self._told[replica_id, text]
         return text if number == 1 else f"{text} (no. {number})"
 
-    @contextmanager
-    def tell(self, line: str) -> Iterator[None]:
+    def tell(self, line: str) -> AbstractContextManager[None]:
         """Add a line, and run a block. An error in the block becomes a `Discrepancy` with the story as its text."""
         self._lines.append(line)
-        try:
-            yield
-        except AssertionError:
-            raise
-        except Exception as error:
+        return self
+
+    def __enter__(self) -> None:
+        """Begin the block of `tell`. A generator with `contextmanager` would take longer than many steps."""
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if isinstance(error, Exception) and not isinstance(error, AssertionError):
             self.ended = True
             self._lines[-1] += f" raised {type(error).__name__}: {error}"
             raise Discrepancy(str(self)) from error

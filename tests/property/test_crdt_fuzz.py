@@ -6,7 +6,7 @@ import tracemalloc
 
 import msgpack
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
 from crdts.causality.operation import Operation
@@ -14,11 +14,14 @@ from crdts.causality.version_vector import VersionVector
 from crdts.errors import CausalityError, MalformedOperationError
 from crdts.testing import Cluster
 from crdts.testing.rendering import rendered
-from crdts.testing.steps import Steps
 from crdts.text import Text
+from tests.property.choices import plans
 from tests.property.crdt_subjects import SUBJECTS
+from tests.property.crdt_walks import ChosenSteps
 
 subjects = pytest.mark.parametrize("subject", SUBJECTS.values(), ids=SUBJECTS.keys())
+TYPES = {subject.crdt_type.__name__: subject.crdt_type for subject in SUBJECTS.values()}
+types = pytest.mark.parametrize("crdt_type", TYPES.values(), ids=TYPES.keys())
 patiently = settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
 sparingly = settings(patiently, max_examples=12)
 for_long = settings(patiently, max_examples=700)
@@ -38,42 +41,41 @@ def deep(value, depth):
     return value
 
 
-nasty = st.sampled_from([*NASTY, deep("x", 31), deep("x", 33), deep("x", 400)])
+NASTY += [deep("x", 31), deep("x", 33), deep("x", 400)]
 
 
-@st.composite
-def damaged(draw, data):
+def damaged(choices, data):
     """Return the bytes with a few changes, mostly small, to the bytes themselves or to the decoded values."""
-    change = draw(st.sampled_from([damaged_message, damaged_message, damaged_message, damaged_bytes]))
-    for _ in range(draw(st.sampled_from([1, 1, 2, 3]))):
-        data = change(draw, data)
+    change = choices.pick([damaged_message, damaged_message, damaged_message, damaged_bytes])
+    for _ in range(choices.pick([1, 1, 2, 3])):
+        data = change(choices, data)
+    note(f"damaged: {data!r}")
     return data
 
 
-def damaged_bytes(draw, data):
-    at = draw(st.integers(0, len(data)))
-    until = min(len(data), at + draw(st.integers(0, 4)))
-    return data[:at] + draw(st.binary(max_size=4)) + data[until:]
+def damaged_bytes(choices, data):
+    at = choices.between(0, len(data))
+    return data[:at] + choices.data(choices.between(0, 4)) + data[at + choices.between(0, 4) :]
 
 
-def damaged_message(draw, data):
+def damaged_message(choices, data):
     try:
         plain = msgpack.unpackb(data, strict_map_key=False, use_list=False)
-        return msgpack.packb(changed(draw, plain))
+        return msgpack.packb(changed(choices, plain))
     except (ValueError, TypeError, OverflowError):  # it was damaged too much already
-        return damaged_bytes(draw, data)
+        return damaged_bytes(choices, data)
 
 
-def changed(draw, plain):
+def changed(choices, plain):
     """Return a plain value with one part replaced, dropped, doubled or swapped with another part."""
     items = list(plain.items()) if isinstance(plain, dict) else plain
     if not isinstance(items, list | tuple) or not items:
-        return draw(st.one_of(similar(plain), similar(plain), nasty))
+        return choices.pick(choices.pick([similar(plain), similar(plain), NASTY]))
     items = list(items)
-    other, at = sorted(draw(st.integers(0, len(items) - 1)) for _ in "12")  # what matters comes last in a message
-    how = draw(st.sampled_from(["inside"] * 7 + ["drop", "double", "swap", "replace"]))
+    other, at = sorted(choices.below(len(items)) for _ in "12")  # what matters comes last in a message
+    how = choices.pick(["inside"] * 7 + ["drop", "double", "swap", "replace"])
     if how == "inside":
-        items[at] = changed(draw, items[at])
+        items[at] = changed(choices, items[at])
     elif how == "drop":
         del items[at]
     elif how == "double":
@@ -81,28 +83,28 @@ def changed(draw, plain):
     elif how == "swap":
         items[at], items[other] = items[other], items[at]
     else:
-        items[at] = draw(nasty)
+        items[at] = choices.pick(NASTY)
     return dict(items) if isinstance(plain, dict) else tuple(items)
 
 
 def similar(plain):
-    """Return a value of the same type that could be accepted."""
+    """Return values of the same type that could be accepted."""
     if isinstance(plain, int):
         nearby = [plain + 1, plain - 1, plain + 2, -plain, 0, 1, 2, 3, plain << 20, plain << 32, 2**62, 2**63 - 1]
-        return st.sampled_from([each for each in nearby if each < 2**64])
+        return [each for each in nearby if each < 2**64]
     if isinstance(plain, str):
-        return st.sampled_from(["a", "b", "c", "z", "x", "y", "add", "remove", "clear", "insert", "ORSet", "Text", ""])
-    return nasty
+        return ["a", "b", "c", "z", "x", "y", "add", "remove", "clear", "insert", "ORSet", "Text", ""]
+    return NASTY
 
 
-@st.composite
-def honest(draw, subject):
+def honest(subject, plan):
     """Return a cluster of three replicas after a few valid commands, some of which were delivered."""
     cluster = Cluster(subject.crdt_type, refusals=subject.refusals)
-    steps = Steps(cluster, subject.commands, draw)
-    for _ in range(draw(st.integers(1, 8))):
+    for choices in plan.steps:
+        steps = ChosenSteps(cluster, subject.commands, choices)
         steps.issue()
-        draw(st.sampled_from([steps.catch_up, steps.merge, steps.stabilize]))()
+        choices.pick([steps.catch_up, steps.merge, steps.stabilize])()
+    note(str(cluster.story))
     return cluster
 
 
@@ -118,17 +120,16 @@ def expect_usable(replica):
     assert rendered(kept.value) == rendered(replica.value)
 
 
-def check_damaged_operation(subject, data):
-    cluster = data.draw(honest(subject))
+def check_damaged_operation(cluster, choices):
     if not cluster.issued:
         return
-    sent = data.draw(st.sampled_from(cluster.issued)).operation.to_bytes()
+    sent = choices.pick(cluster.issued).operation.to_bytes()
     try:
-        operation = Operation.from_bytes(data.draw(damaged(sent)))
+        operation = Operation.from_bytes(damaged(choices, sent))
     except MalformedOperationError:
         return
     assert Operation.from_bytes(operation.to_bytes()) == operation
-    replica = data.draw(st.sampled_from(cluster.members)).replica
+    replica = choices.pick(cluster.members).replica
     before = replica.copy()
     try:
         assert replica.apply(operation) in (True, False)
@@ -138,11 +139,10 @@ def check_damaged_operation(subject, data):
     expect_usable(replica)
 
 
-def check_damaged_state(subject, data):
-    cluster = data.draw(honest(subject))
-    honest_replica = data.draw(st.sampled_from(cluster.members)).replica
+def check_damaged_state(cluster, choices):
+    honest_replica = choices.pick(cluster.members).replica
     try:
-        replica = subject.crdt_type.from_bytes(data.draw(damaged(honest_replica.to_bytes())), "z")
+        replica = type(honest_replica).from_bytes(damaged(choices, honest_replica.to_bytes()), "z")
     except MalformedOperationError:
         return
     expect_usable(replica)
@@ -157,32 +157,33 @@ def check_damaged_state(subject, data):
 
 @subjects
 @patiently
-@given(data=st.data())
-def test_damaged_operations_are_rejected_and_change_nothing(subject, data):
-    check_damaged_operation(subject, data)
+@given(plan=plans(1, 8))
+def test_damaged_operations_are_rejected_and_change_nothing(subject, plan):
+    check_damaged_operation(honest(subject, plan), plan.rest)
 
 
 @subjects
 @patiently
-@given(data=st.data())
-def test_damaged_states_are_rejected_or_usable(subject, data):
-    check_damaged_state(subject, data)
+@given(plan=plans(1, 8))
+def test_damaged_states_are_rejected_or_usable(subject, plan):
+    check_damaged_state(honest(subject, plan), plan.rest)
 
 
 @subjects
 @pytest.mark.soak
 @for_long
-@given(data=st.data())
-def test_thousands_of_damaged_operations_and_states_are_rejected_or_usable(subject, data):
-    check_damaged_operation(subject, data)
-    check_damaged_state(subject, data)
+@given(plan=plans(1, 8))
+def test_thousands_of_damaged_operations_and_states_are_rejected_or_usable(subject, plan):
+    cluster = honest(subject, plan)
+    check_damaged_state(cluster, plan.rest)
+    check_damaged_operation(cluster, plan.rest)  # the last check, because it changes a replica
 
 
-@subjects
+@types
 @patiently
 @given(data=st.binary(max_size=60))
-def test_random_bytes_are_rejected(subject, data):
-    for decode in (Operation.from_bytes, lambda each: subject.crdt_type.from_bytes(each, "z")):
+def test_random_bytes_are_rejected(crdt_type, data):
+    for decode in (Operation.from_bytes, lambda each: crdt_type.from_bytes(each, "z")):
         with pytest.raises(MalformedOperationError):
             decode(data)
 
@@ -258,27 +259,27 @@ def expect_cheap(decode, data):
 
 @subjects
 @sparingly
-@given(data=st.data())
-def test_damage_costs_no_more_than_a_small_multiple_of_its_length(subject, data):
-    cluster = data.draw(honest(subject))
-    replica = data.draw(st.sampled_from(cluster.members)).replica
-    expect_cheap(lambda state: subject.crdt_type.from_bytes(state, "z").value, data.draw(damaged(replica.to_bytes())))
+@given(plan=plans(1, 8))
+def test_damage_costs_no_more_than_a_small_multiple_of_its_length(subject, plan):
+    cluster, choices = honest(subject, plan), plan.rest
+    replica = choices.pick(cluster.members).replica
+    expect_cheap(lambda state: subject.crdt_type.from_bytes(state, "z").value, damaged(choices, replica.to_bytes()))
     for issued in cluster.issued[:3]:
-        operation = data.draw(damaged(issued.operation.to_bytes()))
+        operation = damaged(choices, issued.operation.to_bytes())
         expect_cheap(lambda each: replica.copy("z").apply(Operation.from_bytes(each)), operation)
 
 
-@subjects
+@types
 @pytest.mark.parametrize("bomb", BOMBS.values(), ids=BOMBS.keys())
-def test_bombs_cost_no_more_than_a_small_multiple_of_their_length(subject, bomb):
-    replica = subject.crdt_type("a")
+def test_bombs_cost_no_more_than_a_small_multiple_of_their_length(crdt_type, bomb):
+    replica = crdt_type("a")
     operation, state = replica.clear().to_bytes(), replica.to_bytes()
 
     def apply(data):
-        subject.crdt_type("b").apply(Operation.from_bytes(data))
+        crdt_type("b").apply(Operation.from_bytes(data))
 
     def load(data):
-        subject.crdt_type.from_bytes(data, "b")
+        crdt_type.from_bytes(data, "b")
 
     for data in (bomb, operation[:-1] + bomb, state[:-1] + bomb):
         expect_cheap(apply, data)

@@ -1,5 +1,6 @@
 """`check_convergence` finds a planted bug in each type, and reports it in a few lines."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import Discrepancy
 from crdts.text import Text
 from tests.property.crdt_subjects import SUBJECTS
+from tests.property.crdt_walks import check_as_a_user, check_plans
 
 
 class AddingGCounter(GCounter):
@@ -278,12 +280,29 @@ def _hunted(mutant):
     return pytest.param(mutant, id=mutant.__name__, marks=[pytest.mark.soak] if mutant in LONG_HUNTS else [])
 
 
+def subject_of(mutant):
+    subject = SUBJECTS["RGA whose elements move" if mutant is DoublingRGA else mutant.__base__.__name__]
+    return replace(subject, crdt_type=mutant)
+
+
 @pytest.mark.parametrize("mutant", [_hunted(mutant) for mutant in MUTANTS])
 def test_a_planted_bug_is_found_and_reported_in_a_few_lines(mutant):
-    subject = SUBJECTS["RGA whose elements move" if mutant is DoublingRGA else mutant.__base__.__name__]
     with pytest.raises(Discrepancy) as failure:
-        subject.check(crdt_type=mutant, max_examples=3000, seed=1)
+        check_as_a_user(subject_of(mutant), max_examples=3000, seed=1)
     assert len(str(failure.value).splitlines()) <= STORY_LINES_MAX, str(failure.value)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("mutant", MUTANTS)
+def test_stories_that_are_drawn_as_a_whole_find_a_planted_bug_too(mutant):
+    with pytest.raises(Discrepancy):
+        check_plans(subject_of(mutant), examples=3000, shrinks=False, seed=1)
+
+
+def test_a_story_that_was_drawn_as_a_whole_shrinks_too():
+    with pytest.raises(Discrepancy) as failure:
+        check_plans(subject_of(GreedyEWFlag), examples=3000, seed=1)
+    assert len(str(failure.value).splitlines()) <= 8, str(failure.value)
 
 
 def test_every_type_has_a_mutant():

@@ -1,25 +1,15 @@
 """Compare a journal in memory, and one in a file or on a server, with a model that is a list."""
 
-from collections.abc import Callable, Coroutine, Iterator, Sequence
-from concurrent.futures import Future
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from pathlib import Path
 from typing import Any
 
 import anyio
 import pytest
-from anyio.from_thread import BlockingPortal, start_blocking_portal
-from hypothesis import settings
-from hypothesis import strategies as st
-from hypothesis.stateful import (
-    RuleBasedStateMachine,
-    initialize,
-    invariant,
-    precondition,
-    rule,
-    run_state_machine_as_test,
-)
+from anyio.abc import TaskGroup, TaskStatus
+from hypothesis import note
 
 from calliope import (
     ExpectedVersionError,
@@ -33,6 +23,8 @@ from calliope import (
 )
 from tests import nats, postgres
 from tests.folders import folder_in_memory
+from tests.property.choices import Choices, or_none
+from tests.property.machines import Machine, rule, run_machine
 
 PATIENCE_SECONDS = 20.0
 
@@ -75,17 +67,33 @@ class Request:
     event_id: str | None
 
 
-places = st.integers(0, 20)
-tags = st.frozensets(st.sampled_from(["red", "big"]))
-requests = st.builds(
-    Request,
-    stream_id=st.sampled_from(STREAM_IDS),
-    events=st.lists(st.builds(Added, places) | st.builds(Removed, places), min_size=1, max_size=4),
-    tags=tags,
-    metadata=st.dictionaries(st.just("tenant"), places),
-    version_error=st.sampled_from([None, None, None, 0, 0, 1, -1, 5]),
-    event_id=st.none() | st.sampled_from(EVENT_IDS),
-)
+PLACES = range(21)
+TAGS = [frozenset(), frozenset({"red"}), frozenset({"big"}), frozenset({"red", "big"})]
+
+
+def any_span(choices: Choices) -> tuple[int, int | None]:
+    """Return `after` and `until`. Most spans begin early, because a read after the last record proves little."""
+    after = choices.below(1 + choices.pick(PLACES))
+    return after, choices.pick([None, None, choices.pick(PLACES), after + choices.between(1, 4)])
+
+
+def any_event(choices: Choices) -> Added | Removed:
+    return choices.pick([Added, Removed])(choices.pick(PLACES))
+
+
+def any_request(choices: Choices) -> Request:
+    return Request(
+        stream_id=choices.pick(STREAM_IDS),
+        events=choices.several(any_event, 1, 4),
+        tags=choices.pick(TAGS),
+        metadata={"tenant": choices.pick(PLACES)} if choices.flip() else {},
+        version_error=choices.pick([None, None, None, 0, 0, 1, -1, 5]),
+        event_id=choices.maybe(EVENT_IDS),
+    )
+
+
+def some_requests(choices: Choices) -> list[Request]:
+    return choices.several(any_request, 1, 4)
 
 
 @dataclass(frozen=True)
@@ -157,78 +165,107 @@ class LiveReader:
     after: int
     begin: int
     seen: list[RecordedEvent[Added | Removed]] = field(default_factory=list)
-    task: "Future[None] | None" = None
+    progressed: anyio.Event = field(init=False)
+    error: Exception | None = None
 
-    async def follow(self, journal: Journal) -> None:
+    def start(self, tasks: TaskGroup, journal: Journal) -> None:
+        self.progressed, self.error = anyio.Event(), None
+        tasks.start_soon(self._follow, journal)
+
+    async def _follow(self, journal: Journal) -> None:
         after = self.place_of(self.seen[-1]) if self.seen else self.begin
-        await self.make(journal, after).run_for_each(self.seen.append)
+        try:
+            await self.make(journal, after).run_for_each(self._see)
+            self.error = AssertionError("a live query has ended")
+        except Exception as error:
+            self.error = error
+        self.progressed.set()
+
+    def _see(self, record: RecordedEvent[Added | Removed]) -> None:
+        self.seen.append(record)
+        self.progressed.set()
+
+    async def wait_for(self, count: float) -> None:
+        """Wait until the reader has seen `count` events, or has ended."""
+        with anyio.fail_after(PATIENCE_SECONDS):
+            while len(self.seen) < count and self.error is None:
+                self.progressed = anyio.Event()
+                await self.progressed.wait()
 
 
-class JournalMachine(RuleBasedStateMachine):
+class JournalMachine(Machine):
     """Applies the same steps to both journals and compares them with the model.
 
     Attributes:
-        backend: the event loop that the journals are on.
         dense: whether the journal that is not in memory gives positions without holes.
     """
 
-    backend = "asyncio"
     dense = True
 
     def __init__(self) -> None:
-        super().__init__()
         self.log: list[Entry] = []
         self.snapshots: dict[str, dict[int, Added | Removed]] = {}
         self.named: dict[tuple[str, str], tuple[int, int]] = {}
         self.readers: list[tuple[str, LiveReader]] = []
-        self.open = ExitStack()
-        folder = self.open.enter_context(folder_in_memory())
-        self.url = self.new_url(Path(folder))
-        self.portal: BlockingPortal = self.open.enter_context(start_blocking_portal(self.backend))
-        self.stacks = {"memory": ExitStack(), "file": ExitStack(), "elsewhere": ExitStack()}
+        self.folder = folder_in_memory()
+        self.url = self.new_url(Path(self.folder.name))
+        self.closing: dict[str, tuple[anyio.Event, anyio.Event]] = {}
         self.journals: dict[str, Journal] = {}
         kept = Places(dense=self.dense)
         self.places = {"memory": Places(dense=True), "file": kept, "elsewhere": kept}
-        self._enter("memory", "memory://")
-        self._enter("file", self.url)
 
     def new_url(self, folder: Path) -> str | Path:
         """Return the URL for a new journal."""
         return folder / "journal.db"
 
-    def teardown(self) -> None:
-        self.live_readers_have_seen_everything_once()
-        for stack in self.stacks.values():
-            stack.close()
-        self._readers_ended(self.readers)
-        self.open.close()
+    async def end(self) -> None:
+        await self.live_readers_have_seen_everything_once()
+        for name in list(self.journals):
+            await self._leave(name)
+        await self._readers_ended(self.readers)
 
-    def _enter(self, name: str, url: str | Path) -> None:
-        manager = self.portal.wrap_async_context_manager(Journal.open(url))
-        self.journals[name] = self.stacks[name].enter_context(manager)
+    async def close(self) -> None:
+        for name in list(self.journals):
+            await self._leave(name)
+        self.folder.cleanup()
 
-    def _do(self, function: Callable[..., Coroutine[Any, Any, Any]], *arguments: Any) -> Any:
-        return self.portal.call(function, *arguments)
+    async def _enter(self, name: str, url: str | Path) -> None:
+        """Open a journal in a task of its own, because the journals close in any order."""
+        must_close, is_closed = self.closing[name] = anyio.Event(), anyio.Event()
 
-    def _collect(self, make: Callable[[Journal], Source[Any]]) -> dict[str, list[Any]]:
-        return {name: self._do(make(journal).run_collect) for name, journal in self.journals.items()}
+        async def keep_open(*, task_status: TaskStatus[Journal]) -> None:
+            async with Journal.open(url) as journal:
+                task_status.started(journal)
+                await must_close.wait()
+            is_closed.set()
+
+        self.journals[name] = await self.tasks.start(keep_open)
+
+    async def _leave(self, name: str) -> None:
+        del self.journals[name]
+        must_close, is_closed = self.closing.pop(name)
+        must_close.set()
+        await is_closed.wait()
+
+    async def _collect(self, make: Callable[[Journal], Source[Any]]) -> list[list[Any]]:
+        return [await make(journal).run_collect() for journal in self.journals.values()]
 
     def _of_stream(self, stream_id: str) -> list[Entry]:
         return [entry for entry in self.log if entry.stream_id == stream_id]
 
     # Writing.
 
-    @rule(requests=st.lists(requests, min_size=1, max_size=4))
-    def persist(self, requests):
+    @rule(requests=some_requests)
+    async def persist(self, requests):
         for request in requests:
-            self._persist(request, "file")
+            await self._persist(request, "file")
 
-    @rule(requests=st.lists(requests, min_size=1, max_size=4))
-    def persist_elsewhere(self, requests):
+    @rule(requests=some_requests)
+    async def persist_elsewhere(self, requests):
         for request in requests:
-            self._persist(request, "elsewhere" if "elsewhere" in self.journals else "file")
+            await self._persist(request, "elsewhere" if "elsewhere" in self.journals else "file")
 
-    def _persist(self, request: Request, writer: str) -> None:
+    async def _persist(self, request: Request, writer: str) -> None:
         version = len(self._of_stream(request.stream_id))
         expected = None if request.version_error is None else max(version + request.version_error, 0)
 
@@ -245,7 +282,7 @@ class JournalMachine(RuleBasedStateMachine):
             except ExpectedVersionError as error:
                 return error
 
-        replies = [self._do(attempt, self.journals[name]) for name in ("memory", writer)]
+        replies = [await attempt(self.journals[name]) for name in ("memory", writer)]
         first = None if request.event_id is None else self.named.get((request.stream_id, request.event_id))
         if first is None and expected not in (None, version):
             for error in replies:
@@ -280,10 +317,9 @@ class JournalMachine(RuleBasedStateMachine):
             place = (len(self.log) + 1, request.stream_id, version + number)
             self.log.append(Entry(*place, event_, request.tags, request.metadata, name))
 
-    @precondition(lambda self: self.log)
-    @rule(data=st.data())
-    def persist_a_minted_id_again(self, data):
-        entry = data.draw(st.sampled_from(self.log))
+    @rule(only_if=lambda self: self.log, place=range(256))
+    async def persist_a_minted_id_again(self, place):
+        entry = self.log[place % len(self.log)]
 
         async def again(journal: Journal) -> PersistReply[Added | Removed]:
             stream = journal.event_stream(entry.stream_id, Event)
@@ -291,58 +327,60 @@ class JournalMachine(RuleBasedStateMachine):
             return await stream.persist(Added(99), event_id=record.id)
 
         for name, journal in self.journals.items():
-            assert self._entries_of(name, self._do(again, journal).records[:1], [entry]) == [entry]
+            assert self._entries_of(name, (await again(journal)).records[:1], [entry]) == [entry]
 
     # Opening.
 
-    @initialize(requests=st.lists(requests, max_size=4), elsewhere=st.booleans(), following=st.booleans())
-    def begin(self, requests, elsewhere, following):
-        self.persist(requests)
+    async def begin(self, choices):
+        requests, elsewhere, following = choices.several(any_request, 0, 4), choices.flip(), choices.flip()
+        note(f"begin({requests=}, {elsewhere=}, {following=})")
+        await self._enter("memory", "memory://")
+        await self._enter("file", self.url)
+        await self.persist(requests)
         if elsewhere:
-            self.open_or_close_elsewhere()
+            await self.open_or_close_elsewhere()
         if following:
-            self.begin_to_read_live("file", None, None, 0)
+            await self.begin_to_read_live("file", None, None, 0)
 
     @rule()
-    def reopen(self):
+    async def reopen(self):
         own = [(name, reader) for name, reader in self.readers if name == "file"]
-        self.stacks["file"].close()
-        self._readers_ended(own)
-        self._enter("file", self.url)
+        await self._leave("file")
+        await self._readers_ended(own)
+        await self._enter("file", self.url)
         for _, reader in own:
-            self._start("file", reader)
+            reader.start(self.tasks, self.journals["file"])
 
     @rule()
-    def open_or_close_elsewhere(self):
+    async def open_or_close_elsewhere(self):
         """Open the journal a second time, as another process would, or close it there."""
         if "elsewhere" in self.journals:
-            del self.journals["elsewhere"]
-            self.stacks["elsewhere"].close()
+            await self._leave("elsewhere")
         else:
-            self._enter("elsewhere", self.url)
+            await self._enter("elsewhere", self.url)
 
     # Reading.
 
-    @rule(stream_id=st.sampled_from(STREAM_IDS), after=places, until=st.none() | places)
-    def query(self, stream_id, after, until):
+    @rule(stream_id=STREAM_IDS, span=any_span)
+    async def query(self, stream_id, span):
+        after, until = span
         expected = [
             entry.event
             for entry in self._of_stream(stream_id)
             if after < entry.sequence_number and (until is None or entry.sequence_number <= until)
         ]
-        for found in self._collect(lambda journal: journal.event_stream(stream_id, Event).query(after, until)).values():
+        for found in await self._collect(lambda journal: journal.event_stream(stream_id, Event).query(after, until)):
             assert found == expected
 
     @rule(
-        after=places,
-        until=st.none() | places,
-        tags=tags,
-        types=st.sampled_from(TYPES),
-        prefix=st.sampled_from(["", "a", "a-", "ü", "z"]),
-        demand=st.none() | st.integers(1, 5),
+        span=any_span,
+        tags=[frozenset(), *TAGS],
+        types=TYPES,
+        prefix=["", "a", "a-", "ü", "z"],
+        demand=or_none(range(1, 6)),
     )
-    def read_across_streams(self, after, until, tags, types, prefix, demand):
-        asked_for, names = types
+    async def read_across_streams(self, span, tags, types, prefix, demand):
+        (after, until), (asked_for, names) = span, types
         expected = [
             entry
             for entry in self.log
@@ -361,30 +399,30 @@ class JournalMachine(RuleBasedStateMachine):
                 types=asked_for,
                 prefix=prefix,
             )
-            assert self._entries_of(name, self._do(_limited(records, demand).run_collect), expected) == expected
+            assert self._entries_of(name, await _limited(records, demand).run_collect(), expected) == expected
 
-    @rule(prefix=st.sampled_from(["", "a", "a-", "ü", "z"]))
-    def list_streams(self, prefix):
+    @rule(prefix=["", "a", "a-", "ü", "z"])
+    async def list_streams(self, prefix):
         ids = sorted({entry.stream_id for entry in self.log if entry.stream_id.startswith(prefix)})
         expected = [StreamSummary(stream_id, "plain", len(self._of_stream(stream_id))) for stream_id in ids]
-        for found in self._collect(lambda journal: journal.streams(prefix)).values():
+        for found in await self._collect(lambda journal: journal.streams(prefix)):
             assert found == expected
 
-    @invariant()
-    def journals_that_are_read_anew_hold_the_log(self):
+    async def check(self):
+        """Journals that are read anew hold the log."""
         for journal in (self.journals["memory"], self.journals["file"]):
-            assert len(self._do(journal.records().run_collect)) == len(self.log)
+            assert len(await journal.records().run_collect()) == len(self.log)
 
     # Reading live.
 
-    @precondition(lambda self: len(self.readers) < 8)
     @rule(
-        name=st.sampled_from(["memory", "file"]),
-        stream_id=st.none() | st.sampled_from(STREAM_IDS),
-        tag=st.none() | st.sampled_from(["red", "big"]),
-        after=st.integers(0, 12),
+        only_if=lambda self: len(self.readers) < 8,
+        name=["memory", "file"],
+        stream_id=or_none(STREAM_IDS),
+        tag=or_none(["red", "big"]),
+        after=range(13),
     )
-    def begin_to_read_live(self, name, stream_id, tag, after):
+    async def begin_to_read_live(self, name, stream_id, tag, after):
         if stream_id is not None:
             reader = LiveReader(
                 lambda journal, place: journal.event_stream(stream_id, Event).live_records(place),
@@ -404,50 +442,40 @@ class JournalMachine(RuleBasedStateMachine):
                 self.places[name].position(after),
             )
         self.readers.append((name, reader))
-        self._start(name, reader)
+        reader.start(self.tasks, self.journals[name])
 
-    @precondition(lambda self: self.readers)
-    @rule()
-    def live_readers_have_seen_everything_once(self):
+    @rule(only_if=lambda self: self.readers)
+    async def live_readers_have_seen_everything_once(self):
         for name, reader in self.readers:
             expected = [entry for entry in self.log if reader.wants(entry) and reader.place_of(entry) > reader.after]
-            self._do(self._wait_for, reader, len(expected))
+            await reader.wait_for(len(expected))
+            assert reader.error is None
             assert self._entries_of(name, reader.seen, expected) == expected
 
-    async def _wait_for(self, reader: LiveReader, count: int) -> None:
-        with anyio.fail_after(PATIENCE_SECONDS):
-            while len(reader.seen) < count:
-                assert reader.task is not None
-                assert not reader.task.done(), reader.task.exception()
-                await anyio.sleep(0.001)
-
-    def _start(self, name: str, reader: LiveReader) -> None:
-        reader.task = self.portal.start_task_soon(reader.follow, self.journals[name])
-
-    def _readers_ended(self, readers: list[tuple[str, LiveReader]]) -> None:
+    async def _readers_ended(self, readers: list[tuple[str, LiveReader]]) -> None:
         for _, reader in readers:
-            assert reader.task is not None
-            assert isinstance(reader.task.exception(PATIENCE_SECONDS), JournalClosedError)
+            await reader.wait_for(inf)
+            assert isinstance(reader.error, JournalClosedError)
 
     # Snapshots.
 
-    @rule(stream_id=st.sampled_from(STREAM_IDS), number=st.integers(0, 9), keep=st.none() | st.integers(1, 3))
-    def save_snapshot(self, stream_id, number, keep):
+    @rule(stream_id=STREAM_IDS, number=range(10), keep=or_none(range(1, 4)))
+    async def save_snapshot(self, stream_id, number, keep):
         state = Added(number)
 
         async def save(journal: Journal) -> None:
             await journal.snapshots.save_snapshot(stream_id, state, sequence_number=number, keep=keep)
 
         for name in ("memory", "file"):
-            self._do(save, self.journals[name])
+            await save(self.journals[name])
         saved = self.snapshots.setdefault(stream_id, {})
         saved[number] = state
         for superfluous in sorted(saved, reverse=True)[keep:] if keep is not None else ():
             del saved[superfluous]
-        self.load_snapshot(stream_id)
+        await self.load_snapshot(stream_id)
 
-    @rule(stream_id=st.sampled_from(STREAM_IDS))
-    def load_snapshot(self, stream_id):
+    @rule(stream_id=STREAM_IDS)
+    async def load_snapshot(self, stream_id):
         saved = self.snapshots.get(stream_id, {})
 
         async def load(journal: Journal) -> tuple[Any, list[int]]:
@@ -456,7 +484,7 @@ class JournalMachine(RuleBasedStateMachine):
             return snapshot, [summary.sequence_number for summary in listed]
 
         for journal in self.journals.values():
-            snapshot, listed = self._do(load, journal)
+            snapshot, listed = await load(journal)
             assert listed == sorted(saved, reverse=True)
             assert (snapshot and (snapshot.sequence_number, snapshot.state)) == (max(saved.items()) if saved else None)
 
@@ -505,27 +533,25 @@ def nats_machine() -> Iterator[type[JournalMachine]]:
 
 
 def test_both_journals_behave_like_the_model():
-    run_state_machine_as_test(JournalMachine, settings=settings(max_examples=15, stateful_step_count=50, deadline=None))
+    run_machine(JournalMachine, examples=15, steps_max=50)
 
 
-@pytest.mark.soak(seconds=160)
+@pytest.mark.soak(seconds=70)
 @pytest.mark.parametrize("machine", MACHINES)
 def test_both_journals_behave_like_the_model_for_long(machine):
-    run_state_machine_as_test(machine, settings=settings(max_examples=250, stateful_step_count=60, deadline=None))
+    run_machine(machine, examples=250, steps_max=60)
 
 
 @pytest.mark.soak
 def test_a_journal_in_nats_behaves_like_the_model(nats_machine):
-    run_state_machine_as_test(nats_machine, settings=settings(max_examples=5, stateful_step_count=30, deadline=None))
+    run_machine(nats_machine, examples=5, steps_max=30)
 
 
 @pytest.mark.soak
 def test_a_journal_in_nats_behaves_like_the_model_for_long(nats_machine):
-    run_state_machine_as_test(nats_machine, settings=settings(max_examples=25, stateful_step_count=50, deadline=None))
+    run_machine(nats_machine, examples=25, steps_max=50)
 
 
 @pytest.mark.soak
 def test_a_journal_in_postgres_behaves_like_the_model_for_long(postgres_machine):
-    run_state_machine_as_test(
-        postgres_machine, settings=settings(max_examples=15, stateful_step_count=50, deadline=None)
-    )
+    run_machine(postgres_machine, examples=15, steps_max=50)

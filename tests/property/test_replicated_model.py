@@ -3,23 +3,19 @@
 Two journals are in memory. The third is in a file, and is killed and opened again.
 """
 
-import asyncio
 import shutil
-from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, settings
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from calliope import ConcurrentVersions, Journal, ReplicaIdInUseError, ReplicatedEventStream
 from calliope.stores.memory import MemoryStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.verification import verify_journal
 from tests.folders import folder_in_memory
+from tests.property.choices import Choices
+from tests.property.machines import Machine, rule, run_machine
 from tests.unit.calliope.replicas import store_of
 
 REPLICAS = ("berlin", "paris", "rome")
@@ -47,12 +43,10 @@ class Model:
     seen: dict[str, set[Noted]] = field(default_factory=lambda: {stream: set() for stream in STREAMS})
 
 
-class ReplicatedJournals(RuleBasedStateMachine):
+class ReplicatedJournals(Machine):
     """Runs each step on real journals and on the model, and compares their visible state."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.loop = asyncio.new_event_loop()
         self.folder = folder_in_memory()
         self.openings = 0
         self.stores: dict[str, ReplicaStore] = {}
@@ -62,24 +56,20 @@ class ReplicatedJournals(RuleBasedStateMachine):
         self.pasts: dict[Noted, frozenset[Noted]] = {}
         self.count = 0
 
-    def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        return self.loop.run_until_complete(coroutine)
-
-    @initialize()
-    def open(self) -> None:
+    async def begin(self, choices: Choices) -> None:
         self.path.parent.mkdir()
         for replica_id in REPLICAS:
             if replica_id != IN_A_FILE:
-                self.enter(replica_id, Journal(_new_memory_store))
-        self.enter(IN_A_FILE, Journal.open(self.path, durability="relaxed"))
+                await self.enter(replica_id, Journal(_new_memory_store))
+        await self.enter(IN_A_FILE, Journal.open(self.path, durability="relaxed"))
 
     @property
     def path(self) -> Path:
         return Path(self.folder.name) / str(self.openings) / "journal.db"
 
-    def enter(self, replica_id: str, journal: Journal) -> None:
+    async def enter(self, replica_id: str, journal: Journal) -> None:
         self.journals[replica_id] = journal
-        self.run(journal.__aenter__())
+        await journal.__aenter__()
         self.stores[replica_id] = store_of(journal)
         for stream in STREAMS:
             self.handles[replica_id, stream] = self.handle(replica_id, stream)
@@ -87,22 +77,20 @@ class ReplicatedJournals(RuleBasedStateMachine):
     def handle(self, replica_id: str, stream: str) -> ReplicatedEventStream[Noted]:
         return self.journals[replica_id].replicated_event_stream(stream, Noted, replica_id=replica_id)
 
-    def teardown(self) -> None:
+    async def close(self) -> None:
         for journal in self.journals.values():
-            self.run(journal.__aexit__(None, None, None))
-        self.run(self.loop.shutdown_asyncgens())
-        self.loop.close()
+            await journal.__aexit__(None, None, None)
         self.folder.cleanup()
 
-    @rule(replica_id=st.sampled_from(REPLICAS), stream=st.sampled_from(STREAMS), count=st.integers(1, 3))
-    def persist(self, replica_id: str, stream: str, count: int) -> None:
-        self.write(replica_id, stream, count)
+    @rule(replica_id=REPLICAS, stream=STREAMS, count=range(1, 4))
+    async def persist(self, replica_id: str, stream: str, count: int) -> None:
+        await self.write(replica_id, stream, count)
 
-    def write(self, replica_id: str, stream: str, count: int) -> None:
+    async def write(self, replica_id: str, stream: str, count: int) -> None:
         model = self.models[replica_id]
         new = [Noted(replica_id, self.count + index) for index in range(count)]
         self.count += count
-        reply = self.run(self.handles[replica_id, stream].persist(new))
+        reply = await self.handles[replica_id, stream].persist(new)
         own = {event for event in model.events[stream] if event.writer == replica_id}
         model.seen[stream] |= own
         unseen = [event for event in model.events[stream] if event not in model.seen[stream]]
@@ -116,20 +104,20 @@ class ReplicatedJournals(RuleBasedStateMachine):
         model.events[stream] += new
         model.log.append((stream, new))
 
-    @rule(replica_id=st.sampled_from(REPLICAS), stream=st.sampled_from(STREAMS), count=st.integers(0, 5))
-    def query(self, replica_id: str, stream: str, count: int) -> None:
+    @rule(replica_id=REPLICAS, stream=STREAMS, count=range(6))
+    async def query(self, replica_id: str, stream: str, count: int) -> None:
         model = self.models[replica_id]
-        found = self.run(self.handles[replica_id, stream].query().take(count).run_collect())
+        found = await self.handles[replica_id, stream].query().take(count).run_collect()
         assert found == model.events[stream][:count]
         model.seen[stream].update(found)
 
-    @rule(origin=st.sampled_from(REPLICAS), receiver=st.sampled_from(REPLICAS), entry_count=st.integers(1, 4))
-    def send(self, origin: str, receiver: str, entry_count: int) -> None:
+    @rule(origin=REPLICAS, receiver=REPLICAS, entry_count=range(1, 5))
+    async def send(self, origin: str, receiver: str, entry_count: int) -> None:
         """Send the first few entries that the receiver lacks."""
-        self.hand_over(origin, receiver, entry_count)
+        await self.hand_over(origin, receiver, entry_count)
 
-    def hand_over(self, origin: str, receiver: str, entry_count: int) -> None:
-        self.run(self.send_entries(origin, receiver, entry_count))
+    async def hand_over(self, origin: str, receiver: str, entry_count: int) -> None:
+        await self.send_entries(origin, receiver, entry_count)
         ours, theirs = self.models[origin], self.models[receiver]
         lacked = [entry for entry in ours.log if entry not in theirs.log][:entry_count]
         for stream, events in lacked:
@@ -140,9 +128,8 @@ class ReplicatedJournals(RuleBasedStateMachine):
         page = await self.stores[origin].read_log(have=self.stores[receiver].vector, after=0, bytes_max=1_000_000)
         await self.stores[receiver].receive(page.entries[:entry_count])
 
-    @precondition(lambda self: self.count)
-    @rule(replica_id=st.sampled_from(REPLICAS), stream=st.sampled_from(STREAMS))
-    def open_another_handle(self, replica_id: str, stream: str) -> None:
+    @rule(only_if=lambda self: self.count, replica_id=REPLICAS, stream=STREAMS)
+    async def open_another_handle(self, replica_id: str, stream: str) -> None:
         self.replace_handle(replica_id, stream)
 
     def replace_handle(self, replica_id: str, stream: str) -> None:
@@ -152,51 +139,51 @@ class ReplicatedJournals(RuleBasedStateMachine):
         own = [event for event in model.events[stream] if event.writer == replica_id]
         model.seen[stream] = set(self.pasts[own[-1]]) if own else set()
 
-    @rule(replica_id=st.sampled_from(REPLICAS), stream=st.sampled_from(STREAMS))
-    def write_with_two_live_handles(self, replica_id: str, stream: str) -> None:
+    @rule(replica_id=REPLICAS, stream=STREAMS)
+    async def write_with_two_live_handles(self, replica_id: str, stream: str) -> None:
         """The handle that wrote last can continue. The other one is rejected, and nothing changes."""
-        self.write(replica_id, stream, 1)
+        await self.write(replica_id, stream, 1)
         first = self.handles[replica_id, stream]
         self.replace_handle(replica_id, stream)
-        self.write(replica_id, stream, 1)
+        await self.write(replica_id, stream, 1)
         with pytest.raises(ReplicaIdInUseError):
-            self.run(first.persist(Noted(replica_id, -1)))
+            await first.persist(Noted(replica_id, -1))
 
-    @rule(killed=st.booleans())
-    def reopen(self, killed: bool) -> None:
+    @rule(killed=[False, True])
+    async def reopen(self, killed: bool) -> None:
         """Close the journal in a file, or leave it as a kill would, and open it again."""
         journal, path = self.journals[IN_A_FILE], self.path
         vector, log_id = self.stores[IN_A_FILE].vector, self.stores[IN_A_FILE].log_id
         if killed:
             self.openings += 1
             shutil.copytree(path.parent, self.path.parent)
-        self.run(journal.__aexit__(None, None, None))
+        await journal.__aexit__(None, None, None)
         assert verify_journal(self.path).damages == []
-        self.enter(IN_A_FILE, Journal.open(self.path, durability="relaxed"))
+        await self.enter(IN_A_FILE, Journal.open(self.path, durability="relaxed"))
         assert (self.stores[IN_A_FILE].vector, self.stores[IN_A_FILE].log_id) == (vector, log_id)
         for stream in STREAMS:
             self.replace_handle(IN_A_FILE, stream)
-            self.write(IN_A_FILE, stream, 1)  # what was observed and written before is known at once
+            await self.write(IN_A_FILE, stream, 1)  # what was observed and written before is known at once
 
-    @invariant()
-    def streams_hold_what_they_ought_to(self) -> None:
+    async def check(self) -> None:
+        """Every stream has the events of its model, with their versions."""
         for replica_id, journal in self.journals.items():
             for stream in STREAMS:
                 reader = journal.replicated_event_stream(stream, Noted, replica_id="reader")
-                records = self.run(reader.records().run_collect())
+                records = await reader.records().run_collect()
                 assert [record.data for record in records] == self.models[replica_id].events[stream]
                 assert [record.version for record in records] == [_version(self.pasts[r.data]) for r in records]
 
     @rule()
-    def converge(self) -> None:
+    async def converge(self) -> None:
         """After every replica has received everything, all are equal, except for the order of their streams."""
         for origin in REPLICAS * 2:
             for receiver in REPLICAS:
-                self.hand_over(origin, receiver, 1_000_000)
+                await self.hand_over(origin, receiver, 1_000_000)
         vectors = {store.vector for store in self.stores.values()}
         assert len(vectors) == 1
         for stream in STREAMS:
-            latest = {self.run(self.latest(replica_id, stream)) for replica_id in REPLICAS}
+            latest = {await self.latest(replica_id, stream) for replica_id in REPLICAS}
             assert len(latest) == 1
 
     async def latest(self, replica_id: str, stream: str) -> ConcurrentVersions[Noted]:
@@ -212,7 +199,5 @@ async def _new_memory_store() -> MemoryStore:
     return MemoryStore()
 
 
-TestReplicatedJournals = ReplicatedJournals.TestCase
-TestReplicatedJournals.settings = settings(
-    max_examples=25, stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-)
+def test_three_journals_behave_like_the_model() -> None:
+    run_machine(ReplicatedJournals, examples=25, steps_max=30)

@@ -3,10 +3,9 @@
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import HealthCheck, settings
-from hypothesis.stateful import run_state_machine_as_test
 
 from tests import nats
+from tests.property.machines import run_machine
 from tests.property.test_replicated_postgres_model import PostgresReplicatedJournals
 
 
@@ -24,9 +23,4 @@ def machine() -> Iterator[type[PostgresReplicatedJournals]]:
 
 @pytest.mark.soak
 def test_two_open_journals_of_one_stream_and_two_in_memory_behave_like_the_model(machine):
-    run_state_machine_as_test(
-        machine,
-        settings=settings(
-            max_examples=12, stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-        ),
-    )
+    run_machine(machine, examples=12, steps_max=30)

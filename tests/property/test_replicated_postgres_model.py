@@ -8,13 +8,12 @@ from collections.abc import Iterator
 from itertools import count
 
 import pytest
-from hypothesis import HealthCheck, settings
-from hypothesis import strategies as st
-from hypothesis.stateful import initialize, rule, run_state_machine_as_test
 
 from calliope import Journal, ReplicatedEventStream
 from calliope.stores.replica_store import ReplicaStore
 from tests import postgres
+from tests.property.choices import Choices
+from tests.property.machines import rule, run_machine
 from tests.property.test_replicated_model import REPLICAS, STREAMS, Noted, ReplicatedJournals, _new_memory_store
 from tests.unit.calliope.replicas import store_of
 
@@ -26,22 +25,21 @@ class PostgresReplicatedJournals(ReplicatedJournals):
 
     url: str
 
-    @initialize()
-    def open(self) -> None:
+    async def begin(self, choices: Choices) -> None:
         self.url = self.new_url()
         self.turns = count()
         for replica_id in REPLICAS:
             if replica_id != ON_SERVER:
-                self.enter(replica_id, Journal(_new_memory_store))
-        self.enter_both()
+                await self.enter(replica_id, Journal(_new_memory_store))
+        await self.enter_both()
 
     def new_url(self) -> str:
         raise NotImplementedError
 
-    def enter_both(self) -> None:
+    async def enter_both(self) -> None:
         self.both = [Journal.open(self.url) for _ in range(2)]
         for journal in self.both:
-            self.run(journal.__aenter__())
+            await journal.__aenter__()
         self.journals[ON_SERVER], self.journals["beside"] = self.both
         for stream in STREAMS:
             self.handles[ON_SERVER, stream] = self.handle(ON_SERVER, stream)
@@ -64,29 +62,29 @@ class PostgresReplicatedJournals(ReplicatedJournals):
         self.stores[ON_SERVER] = self.freshest()
         assert self.stores[ON_SERVER].log_tail.position >= fresh.log_tail.position
 
-    @rule(killed=st.booleans())
-    def reopen(self, killed: bool) -> None:
+    @rule(killed=[False, True])
+    async def reopen(self, killed: bool) -> None:
         """Open both journals again, before or after the open ones are closed."""
         before, vector = self.both, self.freshest().vector
         if not killed:
-            self.close(before)
-        self.enter_both()
+            await self.leave(before)
+        await self.enter_both()
         for journal in self.both:
             assert store_of(journal).vector == vector
         for stream in STREAMS:
             self.replace_handle(ON_SERVER, stream)
-            self.write(ON_SERVER, stream, 1)  # what was observed and written before is known at once
+            await self.write(ON_SERVER, stream, 1)  # what was observed and written before is known at once
         if killed:
-            self.close(before)
+            await self.leave(before)
 
-    def close(self, journals: list[Journal]) -> None:
+    async def leave(self, journals: list[Journal]) -> None:
         for journal in journals:
-            self.run(journal.__aexit__(None, None, None))
+            await journal.__aexit__(None, None, None)
 
     @rule()
-    def converge(self) -> None:
-        self.run(store_of(self.both[0]).remember("turn", b""))  # a commit reads what the other journal wrote
-        super().converge()
+    async def converge(self) -> None:
+        await store_of(self.both[0]).remember("turn", b"")  # a commit reads what the other journal wrote
+        await super().converge()
 
 
 @pytest.fixture(scope="module")
@@ -94,18 +92,13 @@ def machine() -> Iterator[type[PostgresReplicatedJournals]]:
     """Provide a state machine whose journals are schemas of one server."""
     with postgres.server(waits_for_disk=False) as url:
 
-        class Machine(PostgresReplicatedJournals):
+        class OnServer(PostgresReplicatedJournals):
             def new_url(self) -> str:
                 return postgres.url_of_schema(url, postgres.new_schema())
 
-        yield Machine
+        yield OnServer
 
 
 @pytest.mark.soak
 def test_two_open_journals_of_one_schema_and_two_in_memory_behave_like_the_model(machine):
-    run_state_machine_as_test(
-        machine,
-        settings=settings(
-            max_examples=12, stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-        ),
-    )
+    run_machine(machine, examples=12, steps_max=30)

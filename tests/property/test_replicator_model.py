@@ -4,22 +4,22 @@ For each key, a replica's model is a plain CRDT and the list of operations it ha
 peer's operations. The replicas must match their models at every step.
 """
 
-from collections.abc import Callable, Coroutine
-from contextlib import ExitStack
+from collections.abc import Callable
 from itertools import count
 from typing import Any
 
+import anyio
 import pytest
-from anyio.from_thread import BlockingPortal, start_blocking_portal
-from hypothesis import settings
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
+from anyio.abc import TaskGroup
+from hypothesis import note
 
 from calliope.flow.clock import ManualClock
 from calliope.stores.memory import MemoryStore
 from calliope.stores.replica_store import ReplicaStore
 from crdts import BoundedCounter, Crdt, CrdtError, GCounter, LWWMap, Operation, ORMap, ORSet, PNCounter, Text
 from replication.keys.replicator import Replicator
+from tests.property.choices import Choices
+from tests.property.machines import Machine, rule, run_machine
 from tests.unit.replication.keys.replicators import EVERYTHING, Peers, send
 
 REPLICAS = 3
@@ -89,19 +89,20 @@ def _is_listed(operations: list[Operation]) -> bool:
 class Replica:
     """A replicator that can be restarted, and its model."""
 
-    def __init__(self, portal: BlockingPortal, index: int) -> None:
-        self.portal = portal
+    def __init__(self, tasks: TaskGroup, index: int) -> None:
+        self.tasks = tasks
         self.index = index
         self.log_id = f"{'abc'[index]}~01"
-        self.store: MemoryStore = portal.call(_opened, self.log_id)
+        self.store = MemoryStore()
         self.model = Model(self.log_id)
         self.peers: Any = None
         self.handed_out: dict[str, tuple[Any, Any]] = {}
 
-    def start(self) -> None:
-        self.run, self.replicator = self.portal.start_task(self._run)
+    async def start(self) -> None:
+        self.scope = anyio.CancelScope()
+        self.replicator = await self.tasks.start(self._run, self.scope)
 
-    async def _run(self, *, task_status: Any) -> None:
+    async def _run(self, scope: anyio.CancelScope, *, task_status: Any) -> None:
         store: ReplicaStore = self.store
         ticks = count(1)
         replicator = Replicator(
@@ -113,47 +114,38 @@ class Replica:
             behind_bytes_max=4_000,
             log_kept_bytes=300,
         )
-        task_status.started(replicator)
-        await replicator.run()
+        with scope:
+            task_status.started(replicator)
+            await replicator.run()
 
-    def crash(self) -> None:
-        self.run.cancel()
-        self.start()
+    async def crash(self) -> None:
+        self.scope.cancel()
+        await self.start()
         self.handed_out.clear()
 
 
-async def _opened(log_id: str) -> MemoryStore:
-    store = MemoryStore()
-    await store.use_log(log_id)
-    return store
-
-
-replicas = st.integers(0, REPLICAS - 1)
-places = st.integers(0, 11)
+replicas = range(REPLICAS)
+places = range(12)
 CACHED_KEYS = [1, 2, 100]
 
 
-class Replicators(RuleBasedStateMachine):
-    @initialize(keys=st.lists(st.sampled_from(sorted(TYPES)), min_size=1, max_size=2, unique=True))
-    def open(self, keys: list[str]) -> None:
-        self.keys = keys
-        self.exits = ExitStack()
-        self.portal = self.exits.enter_context(start_blocking_portal())
-        self.replicas = [Replica(self.portal, index) for index in range(REPLICAS)]
+class Replicators(Machine):
+    async def begin(self, choices: Choices) -> None:
+        self.keys = list(dict.fromkeys(choices.pick(sorted(TYPES)) for _ in range(choices.between(1, 2))))
+        note(f"keys: {self.keys}")
+        self.replicas = [Replica(self.tasks, index) for index in range(REPLICAS)]
         stores = [replica.store for replica in self.replicas]
         for index, replica in enumerate(self.replicas):
             replica.peers = Peers(stores[index], *stores[:index], *stores[index + 1 :])
-            replica.start()
+            await replica.store.use_log(replica.log_id)
+            await replica.start()
 
     def command(self, place: int, choice: int) -> tuple[str, Command]:
         key = self.keys[place % len(self.keys)]
         return key, COMMANDS[key][choice % len(COMMANDS[key])]
 
-    def await_(self, function: Callable[..., Coroutine[Any, Any, Any]], *arguments: Any) -> Any:
-        return self.portal.call(function, *arguments)
-
     @rule(index=replicas, place=places, choice=places)
-    def update(self, index: int, place: int, choice: int) -> None:
+    async def update(self, index: int, place: int, choice: int) -> None:
         replica, (key, command) = self.replicas[index], self.command(place, choice)
         state, done = replica.model.states[key], replica.model.operations[key]
         trial, expected = state.copy(), None
@@ -168,17 +160,17 @@ class Replicators(RuleBasedStateMachine):
             state.apply(operation)
         done += made
         if expected is None:
-            self.await_(replica.replicator.update, key, TYPES[key], command)
+            await replica.replicator.update(key, TYPES[key], command)
         else:
             with pytest.raises(expected):
-                self.await_(replica.replicator.update, key, TYPES[key], command)
+                await replica.replicator.update(key, TYPES[key], command)
 
     @rule(index=replicas, place=places, choice=places)
-    def change_value(self, index: int, place: int, choice: int) -> None:
+    async def change_value(self, index: int, place: int, choice: int) -> None:
         replica, (key, command) = self.replicas[index], self.command(place, choice)
         state = replica.model.states[key]
         if key not in replica.handed_out:
-            replica.handed_out[key] = (self.await_(replica.replicator.get, key, TYPES[key]), state.copy())
+            replica.handed_out[key] = (await replica.replicator.get(key, TYPES[key]), state.copy())
             return
         value, twin = replica.handed_out.pop(key)
         made: list[Operation] = []
@@ -192,49 +184,49 @@ class Replicators(RuleBasedStateMachine):
             adopted = state.adopt(made)
         except CrdtError as error:
             with pytest.raises(type(error)):
-                self.await_(replica.replicator.update, key, value)
+                await replica.replicator.update(key, value)
             return
         replica.model.operations[key] += adopted
-        self.await_(replica.replicator.update, key, value)
+        await replica.replicator.update(key, value)
         assert value == state
         replica.handed_out[key] = (value, state.copy())
 
     @rule(index=replicas, place=places)
-    def delete(self, index: int, place: int) -> None:
+    async def delete(self, index: int, place: int) -> None:
         replica, key = self.replicas[index], self.keys[place % len(self.keys)]
         if key in replica.model.listed():
             replica.model.operations[key].append(replica.model.states[key].clear())
-        self.await_(replica.replicator.delete, key)
+        await replica.replicator.delete(key)
 
     @rule(source=replicas, sink=replicas)
-    def exchange(self, source: int, sink: int) -> None:
+    async def exchange(self, source: int, sink: int) -> None:
         a, b = self.replicas[source], self.replicas[sink]
         if a is b:
             return
         if b.store.vector.descends(a.store.floor):
-            self.await_(send, a.store, b.store)
+            await send(a.store, b.store)
         else:
-            self.await_(self._snapshot, a, b)
+            await self._snapshot(a, b)
         b.model.learn(a.model)
 
     @rule(source=replicas, sink=replicas)
-    def take_states_over(self, source: int, sink: int) -> None:
+    async def take_states_over(self, source: int, sink: int) -> None:
         if source != sink:
-            self.await_(self._snapshot, self.replicas[source], self.replicas[sink])
+            await self._snapshot(self.replicas[source], self.replicas[sink])
             self.replicas[sink].model.learn(self.replicas[source].model)
 
     @rule(index=replicas)
-    def crash(self, index: int) -> None:
-        self.replicas[index].crash()
+    async def crash(self, index: int) -> None:
+        await self.replicas[index].crash()
 
     @rule(index=replicas)
-    def checkpoint(self, index: int) -> None:
-        self.await_(self.replicas[index].replicator.checkpoint)
+    async def checkpoint(self, index: int) -> None:
+        await self.replicas[index].replicator.checkpoint()
 
-    @invariant()
-    def every_key_is_what_its_operations_make(self) -> None:
+    async def check(self) -> None:
+        """Every key has the value that its operations give it."""
         for replica in self.replicas:
-            self.await_(self._compare, replica, self.keys)
+            await self._compare(replica, self.keys)
 
     async def _compare(self, replica: Replica, keys: list[str]) -> None:
         for key in keys:
@@ -254,14 +246,6 @@ class Replicators(RuleBasedStateMachine):
         page = await a.store.read_log(have=b.store.vector, after=0, bytes_max=EVERYTHING)
         await b.store.receive(page.entries)
 
-    def teardown(self) -> None:
-        if hasattr(self, "exits"):
-            for replica in self.replicas:
-                replica.run.cancel()
-            self.exits.close()
-
 
 def test_replicas_show_the_same_values_as_plain_crdts():
-    run_state_machine_as_test(  # type: ignore[no-untyped-call]
-        Replicators, settings=settings(max_examples=60, stateful_step_count=30, deadline=None, derandomize=True)
-    )
+    run_machine(Replicators, examples=60, steps_max=30)

@@ -10,7 +10,7 @@ from uuid import UUID
 
 import anyio
 import pytest
-from hypothesis import assume, given
+from hypothesis import given, note, settings
 from hypothesis import strategies as st
 
 from calliope import Journal, UntypedEvent, event, upcast, with_metadata
@@ -217,14 +217,18 @@ keepable = st.recursive(
 )
 
 
-@pytest.mark.parametrize("way", WAYS)
+@settings(deadline=None)
 @given(keepable)
-def test_plain_data_comes_back_with_its_types(way: Callable[[Journal, Any], Awaitable[Any]], value: Any) -> None:
-    assume(way is not in_metadata or "nan" not in repr(value))  # metadata rejects NaN
+def test_plain_data_comes_back_with_its_types(value: Any) -> None:
+    """Each value takes all ways, because drawing it takes longer than most ways do."""
 
     async def go() -> None:
-        async with Journal.open("memory://") as journal:
-            assert first_change(value, await way(journal, value)) is None
+        for way in WAYS:
+            if way is in_metadata and "nan" in repr(value):  # metadata rejects NaN
+                continue
+            note(way.__name__)
+            async with Journal.open("memory://") as journal:
+                assert first_change(value, await way(journal, value)) is None
 
     anyio.run(go)
 

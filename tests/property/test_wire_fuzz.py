@@ -194,23 +194,12 @@ def test_random_bytes_are_malformed(data):
 
 
 @pytest.mark.soak
-@given(messages)
+@given(messages, st.data())
 @settings(max_examples=2_000, deadline=None)
-def test_many_messages_survive_the_wire(message):
+def test_many_messages_survive_the_wire_and_are_legal_or_malformed_after_a_change(message, data):
+    """One test makes all three checks, because drawing a message takes longer than they do."""
     check_it_survives(message)
-
-
-@pytest.mark.soak
-@given(messages, st.data())
-@settings(max_examples=2_000, deadline=None)
-def test_many_mutated_messages_are_legal_or_malformed(message, data):
     check_mutated(message, data)
-
-
-@pytest.mark.soak
-@given(messages, st.data())
-@settings(max_examples=2_000, deadline=None)
-def test_many_messages_with_anything_in_a_field_are_legal_or_malformed(message, data):
     check_field_replaced(message, data)
 
 

@@ -130,7 +130,7 @@ class DotSets:
 
     def dump(self, encoder: Encoder) -> Mapping[Any, Any]:
         """Return the store as a plain map."""
-        return Pairs(self.dots, self.dots.values(), encoder.dots_of_keys)
+        return Pairs(self.dots, self.dots.values(), encoder.dots_of_keys, encoder.single_dots)
 
     def load(self, plain: Any, decoder: Decoder, check: Callable[[Any], None]) -> None:
         """Load what `dump` returned, and check keys and dots."""

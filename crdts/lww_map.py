@@ -8,10 +8,21 @@ from typing_extensions import TypeVar
 
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import EVERYTHING, Seen
+from crdts.causality.version_vector import COUNTER_MAX
 from crdts.causality.wire import expect
 from crdts.crdt import Crdt
 from crdts.dots import Decoder, DotValues, Encoder, Join, Stable
-from crdts.elements import check_element, check_elements, check_value, freeze, identify, in_order, thaw
+from crdts.elements import (
+    INT_MAX,
+    INT_MIN,
+    check_element,
+    check_elements,
+    check_value,
+    freeze,
+    identify,
+    in_order,
+    thaw,
+)
 from crdts.registers import (
     Timestamp,
     Write,
@@ -187,12 +198,21 @@ class LWWMap(Crdt, Generic[K, V]):
             TypeError: The key cannot be an element, or the value has no plain byte form.
             ValueError: NaN, an int beyond 64 bits; a timestamp beyond 63 bits.
         """
+        # The usual cases of `identify`, `next_timestamp` and `freeze` are written out: calls would take 15 % longer.
         name: Any = key
         if type(name) is not str or not name.isascii():
             name = identify(name)
-        held = self._writes.held.get(name)
-        highest = held[1][0] if isinstance(held, tuple) else highest_timestamp(held)
-        return self._prepare("assign", (name, next_timestamp(highest, timestamp, self._clock.time), freeze(value)))
+        held: Any = self._writes.held.get(name)
+        highest = held[1][0] if type(held) is tuple else highest_timestamp(held)
+        time = self._clock.time
+        if timestamp is None and time is None and type(highest) is int and highest < COUNTER_MAX:
+            timestamp = highest + 1
+        else:
+            timestamp = next_timestamp(highest, timestamp, time)
+        plain: Any = value
+        if not ((type(plain) is int and INT_MIN <= plain <= INT_MAX) or (type(plain) is str and plain.isascii())):
+            plain = freeze(plain)
+        return self._prepare("assign", (name, timestamp, plain))
 
     def remove(self, key: K, timestamp: Timestamp | None = None) -> Operation:
         """Remove a key. A missing key is not an error."""

@@ -9,7 +9,9 @@ Nearly always one dot keeps a piece of state alive. It is stored as an int; seve
 sorted tuple.
 """
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from itertools import repeat
+from operator import rshift
 from typing import Any, TypeVar
 
 from crdts.causality.operation import Operation
@@ -227,6 +229,18 @@ class Encoder:
             return [(dot >> INDEX_BITS) * width + rank[dot & INDEX_MASK] for dot in dots]
         except TypeError:  # some keys have several dots
             return [self.dots(each) for each in dots]
+
+    @property
+    def single_dots(self) -> Callable[[Iterable[Any]], Iterator[int]] | None:
+        """A function that converts dots one by one without a step in Python; None if several replicas have written.
+
+        It raises `TypeError` at a key with several dots.
+        """
+        return _counters if self._width == 1 else None
+
+
+def _counters(dots: Iterable[Any]) -> Iterator[int]:
+    return map(rshift, dots, repeat(INDEX_BITS))
 
 
 class Decoder:

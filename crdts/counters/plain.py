@@ -93,7 +93,10 @@ class GCounter(_Counter):
         return (self._ups.observed(self.replica_id),)
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
-        self._ups.add(operation.replica_id, argument, self._clock.replica_id)
+        if operation.replica_id == self._clock.replica_id:  # as `add` does, without the time of a call
+            self._ups.own += argument
+        else:
+            self._ups.add(operation.replica_id, argument, self._clock.replica_id)
 
     def _clear(self, argument: Any, operation: Operation) -> None:
         self._ups.undo(argument[0])
@@ -146,7 +149,10 @@ class PNCounter(_Counter):
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
         totals = self._ups if action == "increment" else self._down_totals
-        totals.add(operation.replica_id, argument, self._clock.replica_id)
+        if operation.replica_id == self._clock.replica_id:  # as `add` does, without the time of a call
+            totals.own += argument
+        else:
+            totals.add(operation.replica_id, argument, self._clock.replica_id)
 
     def _clear(self, argument: Any, operation: Operation) -> None:
         self._ups.undo(argument[0])

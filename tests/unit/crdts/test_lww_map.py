@@ -17,6 +17,20 @@ def test_each_key_is_a_register_of_its_own():
     assert LWWMap.from_bytes(a.to_bytes(), "c") == b
 
 
+@pytest.mark.parametrize("value", [2**64, -(2**63) - 1, "\ud800"], ids=ascii)
+def test_a_value_without_a_byte_form_is_rejected(value):
+    a = LWWMap("a")
+    with pytest.raises(ValueError, match=r"64 bits|lone surrogate"):
+        a.assign("x", value)
+    assert a == LWWMap("a")
+
+
+def test_timestamps_count_the_writes_to_a_key_up_to_the_highest_one():
+    a = LWWMap("a")
+    a.assign("x", 0, 2**63 - 3)
+    assert [a.assign("x", 0).argument[1] for _ in range(3)] == [2**63 - 2, 2**63 - 1, 2**63 - 1]
+
+
 def test_a_removed_key_is_gone_and_can_come_back():
     a, b = LWWMap("a"), LWWMap("b")
     b.apply(a.assign("x", 1))

@@ -7,7 +7,7 @@ from crdts import ORSet
 from crdts.causality.pairs import Pairs, as_array, encode_pairs
 from crdts.errors import MalformedOperationError
 
-SIZES = [0, 1, 7, 8, 15, 16, 32_767, 32_768, 65_535, 65_536]
+SIZES = [0, 1, 7, 8, 15, 16, 8_191, 8_192, 8_199, 8_200, 32_767, 32_768, 65_535, 65_536]
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -17,9 +17,23 @@ def test_pairs_are_encoded_as_a_dictionary_is(size):
     encoded = bytes(encode_pairs(Pairs(plain, plain.values())))
 
     assert encoded == msgspec.msgpack.encode(plain)
+    assert encoded == bytes(encode_pairs(Pairs(plain, plain.values(), convert_usual=iter)))
     array = as_array(memoryview(encoded))
     assert (array is None) == (size < 16)
     assert array is None or msgspec.msgpack.decode(array) == [part for pair in plain.items() for part in pair]
+
+
+def test_a_large_set_of_one_replica_is_encoded_if_an_element_has_two_dots():
+    letters = ORSet("a")
+    for number in range(9_000):
+        letters.add(f"letter {number}")
+    beside = letters.copy().add("twice")
+    letters.add("twice")
+    letters.adopt([beside])
+
+    *_, dots = msgspec.msgpack.decode(letters.to_bytes())
+
+    assert dots == {**{f"letter {number}": number + 1 for number in range(9_000)}, "twice": [9_001, 9_002]}
 
 
 def test_pairs_behave_as_a_dictionary():

@@ -13,9 +13,9 @@ join.
 from __future__ import annotations
 
 from crdts.dots import Join
-from crdts.runs.reset import integrate_all, keep_only
+from crdts.runs.reset import integrate_all, move_to_start
 from crdts.runs.run import START, Deletion, Run, by_replica, dot_of
-from crdts.runs.sequence import RunSequence, hang_on_start
+from crdts.runs.sequence import RunSequence
 from crdts.runs.settling import Covers, cut, is_gone, joined
 from crdts.runs.store import Range
 
@@ -45,7 +45,8 @@ def merge_runs(mine: RunSequence, other: RunSequence, join: Join, covers: Covers
 def _take_over_resets(mine: RunSequence, theirs: RunSequence, join: Join, covers: Covers) -> None:
     """Forget the elements that a reset or a `tidy` there has forgotten."""
     kept: list[Run] = []
-    has_lost = has_orphans = False
+    orphans: list[Run] = []
+    has_lost = False
     for run in mine.runs():
         for piece in cut(run, covers) if run.deletions else [run]:
             parts = [(0, piece.length)] if is_gone(piece, covers) else _left(piece, theirs, join)
@@ -53,11 +54,11 @@ def _take_over_resets(mine: RunSequence, theirs: RunSequence, join: Join, covers
             for start, stop in parts:
                 rest = piece.part(start, stop)
                 if rest.clock and rest.parent != START and _hangs_on_start(rest, theirs, join):
-                    hang_on_start(rest)
-                    has_orphans = True
+                    orphans.append(rest)
                 kept.append(rest)
-    if has_orphans:
-        keep_only(mine, kept)
+    if orphans:
+        mine.rebuild(kept)
+        move_to_start(mine, orphans)
     elif has_lost:
         mine.rebuild(joined(kept))
 

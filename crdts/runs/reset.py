@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from crdts.runs.run import Run, dot_of
-from crdts.runs.sequence import RunSequence
+from crdts.runs.sequence import RunSequence, hang_on_start
 from crdts.runs.settling import cut, is_gone, joined
 
 
@@ -45,6 +45,21 @@ def keep_only(sequence: RunSequence, survivors: Iterable[Run]) -> None:
     kept = list(survivors)
     sequence.rebuild(run for run in kept if not run.clock)
     integrate_all(sequence, (run for run in kept if run.clock))
+
+
+def move_to_start(sequence: RunSequence, orphans: Iterable[Run]) -> None:
+    """Hang runs of the sequence on the start of the document, with their subtrees.
+
+    All other runs stay in their places. Integrating them again would put them before their settled siblings.
+    """
+    moving = set(orphans)
+    for run in moving:
+        hang_on_start(run)
+    for run in sorted(sequence.runs(), key=_age):
+        if run.clock and sequence.run_of(run.parent) in moving:
+            moving.add(run)
+    sequence.rebuild([run for run in sequence.runs() if run not in moving])
+    integrate_all(sequence, [run.part(0, run.length) for run in moving])
 
 
 def integrate_all(sequence: RunSequence, runs: Iterable[Run]) -> None:

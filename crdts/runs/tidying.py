@@ -16,9 +16,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
-from crdts.runs.reset import keep_only
+from crdts.runs.reset import move_to_start
 from crdts.runs.run import START, Run, dot_of
-from crdts.runs.sequence import RunSequence, hang_on_start
+from crdts.runs.sequence import RunSequence
 from crdts.runs.settling import Covers, cut, is_gone, joined
 from crdts.runs.store import Range
 
@@ -59,12 +59,13 @@ def forget(sequence: RunSequence, elements: Iterable[Range]) -> None:
     if not lost:
         return
     kept = [part for run in sequence.runs() for part in _without(run, lost.get(run.start, []))]
+    # A parent that `settle` has forgotten still exists at other replicas, so its children must stay where they are.
+    staying = {run.start for run in sequence.runs() if run.clock and sequence.run_of(run.parent) is None}
     sequence.rebuild(joined(kept))
-    orphans = [run for run in sequence.runs() if run.clock and sequence.run_of(run.parent) is None]
+    unsettled = (run for run in sequence.runs() if run.clock and run.start not in staying)
+    orphans = [run for run in unsettled if sequence.run_of(run.parent) is None]
     if orphans:
-        for run in orphans:
-            hang_on_start(run)
-        keep_only(sequence, [run.part(0, run.length) for run in sequence.runs()])
+        move_to_start(sequence, orphans)
 
 
 def _top_of_tree(sequence: RunSequence, kept: dict[int, int], covers: Covers) -> Iterator[Range]:

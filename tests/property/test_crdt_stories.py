@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdts.causality.version_vector import VersionVector
 from crdts.lww_map import LWWMap
 from crdts.sequence import RGA
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
@@ -93,3 +94,40 @@ def test_text_typed_backwards_stays_together_when_the_text_before_it_is_forgotte
     cluster.issue(b, Command("insert", (0, "x")))
     cluster.merge(b, a)
     assert b.replica.value == "Axy."
+
+
+@pytest.mark.parametrize("by_merge", [False, True])
+def test_tidying_leaves_text_behind_a_settled_sibling_in_its_place(by_merge):
+    cluster = cluster_of(Text)
+    a, b, c = cluster.members
+    cluster.issue(a, Command("insert", (0, "A")))
+    cluster.issue(b, Command("insert", (0, "B")))
+    cluster.issue(c, Command("insert", (0, "-C")))
+    cluster.issue(c, Command("delete", (0, 1)))
+    for member in (b, c):
+        cluster.catch_up(member, first)
+    cluster.catch_up(a, first)
+    cluster.stabilize(a, VersionVector({"b": 1}))
+    cluster.tidy(b)
+    if by_merge:
+        cluster.issue(a, Command("insert", (3, "!")))  # else `merge` would copy the state
+        cluster.merge(a, b)
+    cluster.catch_up(a, first)
+    assert a.replica.value.startswith("CBA")
+
+
+def test_tidying_leaves_text_in_its_place_whose_parent_only_one_replica_has_forgotten():
+    cluster = cluster_of(Text)
+    a, b, c = cluster.members
+    cluster.issue(b, Command("insert", (0, "A-")))
+    cluster.catch_up(a, first)
+    cluster.issue(a, Command("insert", (2, "B")))
+    cluster.issue(b, Command("delete", (1, 1)))
+    cluster.issue(b, Command("insert", (0, "+")))
+    cluster.issue(b, Command("delete", (0, 1)))
+    for member in (a, b, c):
+        cluster.catch_up(member, first)
+    cluster.stabilize(a, VersionVector({"b": 2}))
+    cluster.tidy(b)
+    cluster.catch_up(a, first)
+    assert a.replica.value == "AB"

@@ -297,9 +297,12 @@ class ReplicaCore:
             self._parts.source.send_states(link, read, states, after_key, held, effects, complete=complete)
         return effects
 
-    def expect(self, replica_count: int) -> None:
+    def expect(self, replica_count: int) -> Effects:
         """Set the minimum number of replicas, this one included, whether they are known or not."""
+        effects = Effects()
         self._parts.tally.expect(replica_count)
+        self._parts.tally.announce_all(effects)
+        return effects
 
     def compacted(self, floor: VersionVector) -> None:
         """Note that operations up to a floor are no longer in our log."""

@@ -177,7 +177,7 @@ class Engine:
 
     def expect(self, replica_count: int) -> None:
         """Set the minimum number of replicas, this one included, whether they are known or not."""
-        self._core.expect(replica_count)
+        self._do(self._core.expect(replica_count))
 
     def listens_at(self, address: str) -> None:
         """Tell other replicas from now on that this replica listens at an address."""

@@ -134,7 +134,9 @@ class Node:
             replica_id: the permanent id of this replica: 1 to 255 bytes, without "~".
             listen: where other replicas can connect, "host:port". With port 0 the system picks a free port; see
                 `address`. None: other replicas cannot connect.
-            peers: where other replicas listen. One address is enough to receive everything, in any topology.
+            peers: where other replicas listen. One address is enough to receive everything, in any topology. The list
+                may contain this node's own address. Until an address has answered, it counts as one more replica for
+                "all" and "majority".
             discover: whether to announce this replica on the local network, and find others of its cluster (zeroconf).
             cluster: the name of the cluster. Replicas of other clusters are refused.
             secret: a secret that all replicas of the cluster share. Without a secret and without TLS, a node listens on
@@ -241,7 +243,9 @@ class Node:
         log = await whole_log(self.journal, facts, lambda: core.members(monotonic()))
         self._engine = Engine(core, store, note_own=keeper.note, save_own=keeper.save, whole_log=log)
         self.replicator = Replicator(store, self._engine.agreement, tidied=lambda: core.tidied, cluster=core)
-        self._links = links = Links(self._transport, self.replica_id, self._serve, addresses=self._peers)
+        self._links = links = Links(
+            self._transport, self.replica_id, self._serve, addresses=self._peers, expect=self._engine.expect
+        )
         tasks = await stack.enter_async_context(OwnedTasks())
         tasks.start_soon(watch)
         await tasks.start(self._engine.run, self.replicator, links)
@@ -322,7 +326,6 @@ class Node:
         self._log_keeper.add_peers()
         if not self._links.configure(checked):
             raise ValueError(f"peer {address!r} was not added: it is this node itself, or there are too many addresses")
-        self._engine.expect(1 + len(self._links.configured))
 
     def remove_peer(self, address: str) -> None:
         """Stop connecting to an address, and close the connection with the replica there.
@@ -334,7 +337,6 @@ class Node:
         """
         if not self._links.drop(address):
             raise ValueError(f"{address!r} is not among the peers of this node: {', '.join(self.peer_addresses)}")
-        self._engine.expect(1 + len(self._links.configured))
 
     def _checked_address(self, address: str) -> str:
         if _WEBSOCKET in sys.modules and isinstance(self._transport, import_module(_WEBSOCKET).WebSocketTransport):

@@ -62,6 +62,8 @@ class Links:
         on_connection: serves a connection until it ends. The next connection with the same peer is served only
             afterwards. A `PeerError` closes the connection; any other error ends `run`.
         addresses: the addresses to dial from the start.
+        expect: called with the number of replicas, this one included, that the configured addresses stand for, whenever
+            it may have changed. An address that has not answered yet counts as a replica of its own.
         dialling: pauses between attempts to connect.
         refused: pauses after a refusal.
         clock: measures the pauses.
@@ -75,6 +77,7 @@ class Links:
         on_connection: Callable[[Connection], Awaitable[None]],
         *,
         addresses: Iterable[str] = (),
+        expect: Callable[[int], None] = lambda replica_count: None,
         dialling: Backoff = DIALLING,
         refused: Backoff = REFUSED,
         clock: Clock = LOOP_CLOCK,
@@ -83,6 +86,7 @@ class Links:
         self._transport = transport
         self._replica_id = replica_id
         self._on_connection = on_connection
+        self._expect = expect
         self._dialling = dialling
         self._refused = refused
         self._clock = clock
@@ -150,6 +154,7 @@ class Links:
         if not self.add(address):
             return False
         self._configured.add(address)
+        self._count_replicas()
         return True
 
     def drop(self, address: str) -> bool:
@@ -163,6 +168,7 @@ class Links:
         self._dropped.add(address)
         link = self._links.get(self._lives_at.get(address, ""))
         self.discard(address)
+        self._count_replicas()
         if link is not None:
             link.scope.cancel()
         return True
@@ -183,6 +189,16 @@ class Links:
         self._is_resting = True
         for scope in self._dialled.values():
             scope.cancel()
+
+    def _note_replica(self, address: str, replica_id: str) -> None:
+        """Note which replica listens at an address."""
+        self._lives_at[address] = replica_id
+        if address in self._configured:
+            self._count_replicas()
+
+    def _count_replicas(self) -> None:
+        found = [self._lives_at.get(address) for address in self._configured]
+        self._expect(len({self._replica_id, *filter(None, found)}) + found.count(None))
 
     def _is_reachable(self, address: str) -> bool:
         if not is_loopback(_host_of(address)):
@@ -231,10 +247,11 @@ class Links:
                 try:
                     connection = await self._transport.connect(address)
                     said_at = logging.INFO
-                    self._lives_at[address] = connection.replica_id
+                    self._note_replica(address, connection.replica_id)
                     await self._served(connection, self._replica_id)
                 except PeerRefusedError as error:
                     if error.is_ourselves:
+                        self._note_replica(address, self._replica_id)
                         break
                     backoff = self._refused
                 except ConnectionLostError as error:
@@ -247,7 +264,8 @@ class Links:
                 await self._clock.sleep(backoff.pause_seconds(failures, self._random()))
         if self._dialled.get(address) is scope:
             del self._dialled[address]
-            self._lives_at.pop(address, None)
+            if address not in self._configured:
+                self._lives_at.pop(address, None)
 
     async def _is_needed(self, address: str) -> None:
         """Wait while the replica that is known to listen at an address is connected."""
@@ -263,7 +281,7 @@ class Links:
                 return
             self._links[connection.replica_id] = link
             if connection.peer_address in self._dialled:
-                self._lives_at[connection.peer_address] = connection.replica_id
+                self._note_replica(connection.peer_address, connection.replica_id)
             with link.scope:
                 await self._serve_after(link, older)
         finally:

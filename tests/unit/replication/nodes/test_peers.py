@@ -55,6 +55,23 @@ async def test_a_peer_is_added_to_a_running_node_and_removed_from_it(network):
             b.add_peer(5)
 
 
+async def test_its_own_address_among_the_peers_is_not_a_replica_to_wait_for(network):
+    async with node_of(network, "alone", "alone") as alone:
+        await alone.replicator.get("n", GCounter, replicas="all")
+    async with node_of(network, "a", "a", "b") as a, node_of(network, "b", "a", "b"):  # one list for all nodes
+        await a.replicator.update("n", GCounter, GCounter.increment, replicas="all")
+
+
+async def test_two_addresses_of_one_replica_count_once(network):
+    async with node_of(network, "b", "a") as b:
+        async with node_of(network, "a"):
+            await b.replicator.update("n", GCounter, GCounter.increment, replicas="all")
+        moved = network.transport("a", address="elsewhere")
+        async with Node(Journal.open("memory://"), moved, replica_id="a", settings=QUICK):
+            b.add_peer("elsewhere")
+            await b.replicator.update("n", GCounter, GCounter.increment, replicas="all")
+
+
 async def test_a_removed_replica_reports_its_removal(network, tmp_path, caplog):
     async with node_of(network, "a") as a:
         async with node_of(network, "b", "a", url=tmp_path / "b.db") as b:

@@ -105,6 +105,7 @@ class Engine:
         self.agreement = CoreAgreement(core, clock, self._lane.do, self._log.follow_tail)
         self._outboxes: dict[str, Outbox] = {}
         self._tasks: TaskGroup
+        self._has_stopped = False
         self._changed = anyio.Event()
         self._compacting = False
         self._ticks_at = float("-inf")
@@ -139,7 +140,10 @@ class Engine:
             task_status.started()
             self._tasks.start_soon(self._log.run)
             self._tasks.start_soon(self._tick)
-            await self._lane.run()
+            try:
+                await self._lane.run()
+            finally:
+                self._has_stopped = True
 
     async def serve(self, connection: Connection) -> None:
         """Exchange messages with a peer until the connection is closed.
@@ -252,6 +256,8 @@ class Engine:
     # Reading ---------------------------------------------------------------------------------------------------
 
     def _read(self, read: Read | ReadStates | ReadStaged) -> None:
+        if self._has_stopped:
+            return  # the node is closing, and a connection has delivered one more message
         if isinstance(read, Read):
             page = self._log.page(read)
             if page is not None:

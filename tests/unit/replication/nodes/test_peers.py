@@ -4,8 +4,10 @@ import anyio
 import pytest
 
 from calliope import Journal
-from crdts import GCounter
-from replication import Node, QuorumTimeoutError, ReplicaRemovedError, Settings
+from crdts import GCounter, VersionVector
+from replication import Node, QuorumTimeoutError, ReplicaRemovedError, Settings, wire
+from replication.core.messages import Digest, Row
+from replication.errors import ConnectionLostError
 from replication.transports.memory import MemoryNetwork
 
 pytestmark = pytest.mark.anyio
@@ -94,3 +96,29 @@ async def test_a_removed_replica_reports_its_removal(network, tmp_path, caplog):
         assert "replica b was removed from the cluster" in caplog.text
         async with node_of(network, "new b", "a", url=tmp_path / "b.db"):  # under another id everything comes along
             await value_of(a, 4)
+
+
+async def test_a_message_that_arrives_while_a_node_closes_raises_no_error(network, tmp_path):
+    class Late:
+        """A connection that still has a message when the engine has stopped: its peer lacks everything."""
+
+        replica_id = peer_address = "b"
+
+        def __init__(self):
+            self.messages = [Digest(Row("b", 1, "b~01", VersionVector(), ""), VersionVector())]
+
+        async def receive(self):
+            if not self.messages:
+                raise ConnectionLostError("closed")
+            return wire.encode(self.messages.pop())
+
+        async def send(self, data): ...
+        async def aclose(self, reason=""): ...
+
+    async with node_of(network, "a", url=tmp_path / "a.db") as a, node_of(network, "b", "a"):
+        await a.replicator.update("n", GCounter, GCounter.increment, replicas=2, timeout=20)
+    async with node_of(network, "a", url=tmp_path / "a.db") as a:  # the entry is on the disk only
+        pass
+    late = Late()
+    await a._engine.serve(late)
+    assert not late.messages

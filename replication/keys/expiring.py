@@ -3,12 +3,14 @@
 The times are in CRDT keys of their own, `REGISTERS_MAX` maps from keys to times, so every replica knows them. The
 replica that set the time deletes the key. If it is away, another one does so after `GRACE_SECONDS`, once its own clock
 and a change by another replica are both past that time. So a replica whose clock is ahead does not delete the keys of
-others too early.
+others too early. The only member of a cluster has no other clock to compare with, and trusts its own.
 
-A deletion clears what the deleting replica has seen. An update that arrives later keeps the key alive, without a time.
+A deletion clears what the deleting replica has seen. A concurrent update keeps the key alive, and a concurrent time
+applies to it. A replica that was switched off or restored may know only an old time, so it first asks another replica.
 """
 
 import logging
+from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
 from typing import Any, NamedTuple
@@ -21,9 +23,13 @@ from calliope.flow.clock import Clock
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, CrdtError, LWWMap
+from crdts.registers import Write
+from replication.core.agreement import Agreement
+from replication.errors import KeyTypeError, QuorumTimeoutError
 from replication.keys.following import Following
 from replication.keys.names import EXPIRY
 from replication.keys.shared_time import SharedTime
+from replication.keys.writes.inheriting import Cluster
 from replication.keys.writes.updating import Submitted, Updating
 
 REGISTERS_MAX = 256
@@ -31,6 +37,9 @@ REGISTERS_MAX = 256
 
 GRACE_SECONDS = 60.0
 """How long other replicas wait for the one that set the time."""
+
+CATCHING_UP_SECONDS = 10.0
+"""How long to wait for another replica after a start, before deleting the keys that expired before it."""
 
 LOOKING_SECONDS = 60.0
 """How long to wait at most before reading the clock again, because it may be set in the meantime."""
@@ -63,16 +72,28 @@ class Expiring:
         following: follows the times that replicas set.
         time: the time.
         clock: measures pauses.
+        agreement: catches up with other replicas.
+        cluster: knows the members.
     """
 
     def __init__(
-        self, store: ReplicaStore, updating: Updating, following: Following, time: SharedTime, clock: Clock
+        self,
+        store: ReplicaStore,
+        updating: Updating,
+        following: Following,
+        time: SharedTime,
+        clock: Clock,
+        agreement: Agreement | None = None,
+        cluster: Cluster | None = None,
     ) -> None:
         self._store = store
         self._updating = updating
         self._following = following
         self._time = time
         self._clock = clock
+        self._agreement = agreement
+        self._cluster = cluster
+        self._has_asked = False
         self._registers: dict[str, dict[str, Any]] = {}
         self._due: list[_Due] = []  # a heap
         self._numbers = count()
@@ -92,16 +113,17 @@ class Expiring:
 
     async def forget(self, key: str) -> None:
         """Forget the time of a key, if it has one."""
-        if key in self._registers.get(_register_of(key), {}):
+        if await self._entry_of(key) is not None:
             await self.set(key, None)
 
     async def run(self) -> None:
         """Delete keys that expire, until cancelled."""
         async with anyio.create_task_group() as tasks:
+            started = self._time.now()
             tasks.start_soon(self._follow)
             while True:
                 self._changed = anyio.Event()
-                await self._delete_expired()
+                await self._delete_expired(started)
                 if self._due:
                     await self._wait(min(max(self._due[0].time - self._time.now(), 0.0), LOOKING_SECONDS))
                 else:
@@ -147,23 +169,54 @@ class Expiring:
             await self._clock.sleep(seconds)
             tasks.cancel_scope.cancel()
 
-    async def _delete_expired(self) -> None:
+    async def _delete_expired(self, started: float) -> None:
         while self._due and self._due[0].time <= self._time.now():
             due = heappop(self._due)
             if self._registers[_register_of(due.key)].get(due.key) != due.entry:
                 continue  # it was deleted, or has another time now
             time, who = due.entry
-            if who != replica_of(self._store.log_id) and self._time.latest_elsewhere < time:
+            is_alone = self._cluster is not None and self._cluster.member_count == 1
+            if who != replica_of(self._store.log_id) and self._time.latest_elsewhere < time and not is_alone:
                 self._put_off(due)
                 continue
             try:
-                await self._updating.delete(due.key)
-                await self.set(due.key, None)
+                if time < started and not is_alone:
+                    await self._ask_once()
+                await self._delete(due)
             except JournalClosedError:
                 raise
             except (JournalError, CrdtError) as error:
                 _log.warning("key %r has expired and could not be deleted; retrying: %s", due.key, error)
                 self._put_off(due)
+
+    async def _ask_once(self) -> None:
+        """Fetch the times that were set while this replica was away, if another replica answers soon."""
+        if self._has_asked or self._agreement is None or self._cluster is None:
+            return
+        self._has_asked = True
+        with suppress(QuorumTimeoutError):
+            await self._agreement.caught_up(2, CATCHING_UP_SECONDS)
+
+    async def _delete(self, due: _Due) -> None:
+        """Delete a key and its time, unless it has another time by now."""
+
+        def remove(register: LWWMap[str, Any]) -> None:
+            writes = register.writes(due.key)
+            if writes and writes[0].value == due.entry:
+                register.remove(due.key, writes[0].timestamp)  # so early that a concurrent new time wins
+
+        if await self._entry_of(due.key) == due.entry:
+            await self._updating.delete(due.key)
+            await self._updating.with_function(_register_of(due.key), LWWMap.type_name, remove)
+
+    async def _entry_of(self, key: str) -> Any:
+        """Return the newest entry of a key, or None. `_registers` can be behind, most of all after a start."""
+        writes: list[Write] = []
+        with suppress(KeyTypeError):  # another program may have written the register
+            await self._updating.with_function(
+                _register_of(key), LWWMap.type_name, lambda register: writes.extend(register.writes(key))
+            )
+        return writes[0].value if writes else None
 
     def _put_off(self, due: _Due) -> None:
         heappush(self._due, due._replace(time=self._time.now() + GRACE_SECONDS))

@@ -126,7 +126,7 @@ class Replicator:
         self._keys.relief = self._checkpoints.checkpoint
         self._snapshots = KeySnapshots(store, self._keys, self._checkpoints)
         self._following = Following(store, self._keys, self._time)
-        self._expiring = Expiring(store, self._updating, self._following, self._time, clock)
+        self._expiring = Expiring(store, self._updating, self._following, self._time, clock, agreement, cluster)
 
     # For users.
 

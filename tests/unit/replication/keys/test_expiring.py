@@ -7,7 +7,7 @@ import pytest
 
 from crdts import GCounter, ORSet
 from replication.keys.expiring import GRACE_SECONDS
-from tests.unit.replication.keys.replicators import exchange, names, running, two_replicas
+from tests.unit.replication.keys.replicators import Peers, exchange, names, new_store, running, two_replicas
 
 pytestmark = pytest.mark.anyio
 
@@ -56,7 +56,6 @@ async def test_the_time_can_be_changed_or_taken_back():
             await a.replicator.expire(key, 10)
         await a.replicator.expire("later", 100)
         await a.replicator.expire("never", None)
-        await anyio.wait_all_tasks_blocked()
         await a.replicator.delete("deleted")
         await add(a, "deleted")
         await wall.advance(50)
@@ -81,6 +80,115 @@ async def test_another_replica_deletes_the_key_if_the_first_is_away():
         await anyio.wait_all_tasks_blocked()
         await wall.advance(2 * GRACE_SECONDS)
         assert await names(b) == ["visits"]
+
+
+class Cluster:
+    """Some members that all run this release."""
+
+    are_all_upgraded = True
+
+    def __init__(self, member_count):
+        self.member_count = member_count
+
+
+class LatePeers(Peers):
+    """Peers that answer, or turn out to be silent, when the test says so."""
+
+    def __init__(self, *stores):
+        super().__init__(*stores)
+        self.decided = anyio.Event()
+
+    async def caught_up(self, replicas, timeout):
+        await self.decided.wait()
+        await super().caught_up(replicas, timeout)
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+async def test_after_a_start_a_replica_asks_another_one_before_it_deletes_keys(is_connected):
+    async with two_replicas() as (a, b):
+        Wall(a), Wall(b, START + 5)
+        for key in ("renewed", "over"):
+            await add(a, key)
+            await a.replicator.expire(key, 10)
+        await exchange(a, b)
+        await b.replicator.expire("renewed", 3600)
+    peers = LatePeers(a.store, b.store)
+    async with running(a.store, agreement=peers, cluster=Cluster(2)) as a:
+        Wall(a, START + 60)
+        await anyio.wait_all_tasks_blocked()
+        assert await names(a) == ["over", "renewed"]
+        peers.silent = [] if is_connected else [b.store]
+        peers.decided.set()
+        await anyio.wait_all_tasks_blocked()
+        assert await names(a) == (["renewed"] if is_connected else [])
+
+
+async def test_a_time_that_is_set_during_the_deletion_stays():
+    async with running() as a:
+        wall = Wall(a)
+        await add(a, "cart")
+        await a.replicator.expire("cart", 10)
+        a.store.gate = anyio.Event()
+        await wall.advance(11)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(a.replicator.update, "cart", ORSet, lambda cart: cart.add("tea"))
+            tasks.start_soon(a.replicator.expire, "cart", 10)
+            await anyio.wait_all_tasks_blocked()
+            a.store.gate.set()
+        await wall.advance(1)
+        assert await names(a) == ["cart"]
+        await wall.advance(10)
+        assert await names(a) == []
+
+
+async def test_a_key_that_is_renewed_during_a_partition_expires_at_its_new_time():
+    async with two_replicas() as (a, b):
+        wall_of_a, wall_of_b = Wall(a), Wall(b, START + 5)
+        await add(a, "cart")
+        await a.replicator.expire("cart", 10)
+        await exchange(a, b)
+        await add(b, "cart")
+        await b.replicator.expire("cart", 100)
+        await wall_of_a.advance(11)
+        await exchange(a, b)
+        await wall_of_b.advance(99)
+        assert await names(b) == ["cart"]
+        await wall_of_b.advance(2)
+        assert await names(b) == []
+
+
+async def test_the_only_member_deletes_the_keys_of_a_removed_one():
+    async with running() as a, running(await new_store("b~01"), cluster=Cluster(1)) as b:
+        Wall(a)
+        wall = Wall(b)
+        await add(a, "cart")
+        await a.replicator.expire("cart", 10)
+        await exchange(a, b)
+        await anyio.wait_all_tasks_blocked()
+        await wall.advance(10 + GRACE_SECONDS)
+        assert await names(b) == []
+
+
+async def test_a_deletion_right_after_a_start_removes_the_time():
+    async with running() as a:
+        Wall(a)
+        await add(a, "cart")
+        await a.replicator.expire("cart", 10)
+    listed, states = anyio.Event(), a.store.states
+
+    async def slow_states(**selection):
+        await listed.wait()
+        return await states(**selection)
+
+    a.store.states = slow_states
+    async with running(a.store) as a:
+        wall = Wall(a)
+        await a.replicator.delete("cart")
+        await add(a, "cart")
+        listed.set()
+        await anyio.wait_all_tasks_blocked()
+        await wall.advance(11)
+        assert await names(a) == ["cart"]
 
 
 async def test_wrong_times_are_refused():

@@ -7,12 +7,12 @@ from typing import Any, cast
 from aiohttp import web
 
 from calliope.flow import Source
-from crdts import Crdt
+from crdts import Crdt, InsufficientRightsError
 from replication.http_api.answers import RefusedRequestError, answer, encoded, refusing
 from replication.http_api.bodies import OperationRequest, body_of
 from replication.http_api.feeds import feed
 from replication.http_api.keys.observed import OBSERVED, ObservedValues, names_an_item, version_of
-from replication.http_api.keys.operations import change_of, type_named
+from replication.http_api.keys.operations import change_of, lack_of_rights, type_named
 from replication.http_api.node_key import NODE
 from replication.http_api.pages import page
 from replication.http_api.parameters import (
@@ -93,32 +93,40 @@ async def update_key(request: web.Request) -> web.Response:
     node, key = request.app[NODE], name_in(request)
     asked = await body_of(request, OperationRequest)
     crdt_type, change = change_of(asked.type, asked.method, asked.arguments, offsets=asked.offsets)
+    replicas = asked.replicas if asked.expires_after is None else 1  # the time is set even if the quorum fails
     with refusing():
         if asked.observed is None:
             checked = partial(_checked_change, request, key, asked, change)
-            token = await node.replicator.update(
-                key, crdt_type, checked, replicas=asked.replicas, timeout=asked.timeout
-            )
+            token = await node.replicator.update(key, crdt_type, checked, replicas=replicas, timeout=asked.timeout)
         else:
-            value = await _observed(request, key, crdt_type, asked.observed)
+            value = await _observed(request, key, crdt_type, asked.observed.removeprefix("W/").strip('"'))
             change(value)
-            token = await node.replicator.update(key, value, replicas=asked.replicas, timeout=asked.timeout)
+            try:
+                token = await node.replicator.update(key, value, replicas=replicas, timeout=asked.timeout)
+            except InsufficientRightsError as error:  # they were spent after the observed version
+                raise lack_of_rights(error) from None
         if asked.expires_after is not None:
             await node.replicator.expire(key, asked.expires_after)
+        if replicas != asked.replicas:
+            await node.wait_until_held(asked.replicas, asked.timeout)
     request.app[OBSERVED].note_change(key, _connection(request))
     return answer({"key": key, "type": crdt_type.type_name, "version": str(token)})
 
 
 @routes.delete("/keys/{key}")
 @routes.delete("/key")
-@takes(REPLICAS, TIMEOUT, is_named=True)
+@takes(REPLICAS, TIMEOUT, is_named=True, headers=(IF_MATCH,))
 async def delete_key(request: web.Request) -> web.Response:
-    """Clear the value of a key."""
-    key = name_in(request)
+    """Clear the value of a key. With an `If-Match` header, the status is 412 if the key has changed since."""
+    node, key = request.app[NODE], name_in(request)
+    replicas, timeout = replicas_in(request), timeout_in(request)
     with refusing():
-        token = await request.app[NODE].replicator.delete(
-            key, replicas=replicas_in(request), timeout=timeout_in(request)
-        )
+        if request.if_match is None:
+            token = await node.replicator.delete(key, replicas=replicas, timeout=timeout)
+        else:
+            token = await _delete_if_unchanged(request, key)
+            if replicas != 1:
+                await node.wait_until_held(replicas, timeout)
     return answer({"key": key, "version": str(token)})
 
 
@@ -137,11 +145,31 @@ def _checked_change(
     request: web.Request, key: str, asked: OperationRequest, change: Callable[[Crdt], object], value: Crdt
 ) -> None:
     """Change the current value, unless the client may have meant an earlier one."""
-    if request.if_match is not None and not {"*", version_of(value)} & {tag.value for tag in request.if_match}:
-        raise RefusedRequestError(412, f"key {key!r:.100} has changed: it is no longer at the version in If-Match")
+    _check_match(request, key, value)
     if request.if_match is None and names_an_item(asked):
         request.app[OBSERVED].check_item(key, value, asked, _connection(request))
     change(value)
+
+
+def _check_match(request: web.Request, key: str, value: Crdt) -> None:
+    if request.if_match is not None and not {"*", version_of(value)} & {tag.value for tag in request.if_match}:
+        raise RefusedRequestError(412, f"key {key!r:.100} has changed: it is no longer at the version in If-Match")
+
+
+async def _delete_if_unchanged(request: web.Request, key: str) -> VersionToken:
+    """Compare the version and clear the value in one update, so that no change can come in between."""
+
+    def clear(value: Crdt) -> None:
+        _check_match(request, key, value)
+        value.clear()
+
+    replicator = request.app[NODE].replicator
+    found = await replicator.find(key)
+    if found is None:
+        raise RefusedRequestError(412, f"there is no key {key!r:.100}, so it is not at the version in If-Match")
+    token = await replicator.update(key, type(found), clear)
+    await replicator.expire(key, None)
+    return token
 
 
 async def _observed(request: web.Request, key: str, crdt_type: type[Crdt], version: str) -> Crdt:

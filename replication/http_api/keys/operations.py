@@ -94,6 +94,11 @@ def change_of(
     return crdt_type, partial(_call_in_units if in_units else _call, called, given, name)
 
 
+def lack_of_rights(error: InsufficientRightsError) -> RefusedRequestError:
+    """Return the refusal of an operation for which this replica has too few rights."""
+    return RefusedRequestError(409, str(error), required=error.required, available=error.available)
+
+
 def _values(arguments: list[Any], name: str) -> list[Any]:
     try:
         return [from_json(argument, tuple) for argument in arguments]
@@ -124,7 +129,7 @@ def _call(called: Change, arguments: list[Any], name: str, value: Crdt) -> None:
     except RefusedRequestError:
         raise
     except InsufficientRightsError as error:
-        raise RefusedRequestError(409, str(error), required=error.required, available=error.available) from None
+        raise lack_of_rights(error) from None
     except UpdateInterruptedError:
         raise
     except (TypeError, ValueError, LookupError, OverflowError, CrdtError) as error:

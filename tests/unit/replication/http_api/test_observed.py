@@ -6,6 +6,7 @@ import pytest
 
 from crdts import RGA, Text
 from replication.http_api.keys.observed import OBSERVED_MAX, ObservedValues
+from replication.keys.names import EXPIRY
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
 pytestmark = pytest.mark.anyio
@@ -195,3 +196,51 @@ def test_the_values_that_are_kept_are_limited():
     last = values.add("large", text, 10**9)
     assert values.find("large", last) is None
     assert values._byte_count == 0
+
+
+async def test_a_key_expires_also_if_too_few_replicas_confirm_its_change():
+    async with api() as berlin:
+        await berlin.do("session", "GCounter", "increment", expires_after=0, replicas=2, timeout=0.01, status=504)
+        await berlin.node.replicator.wait_until("session", lambda visits: visits.value == 0, timeout=5)
+
+
+async def test_the_quorum_of_a_change_holds_its_time_too():
+    async with two_apis() as (berlin, lisbon):
+        await berlin.do("session", "GCounter", "increment", expires_after=3600, replicas=2)
+        assert lisbon.node.journal.store.vector == berlin.node.journal.store.vector
+
+
+async def test_observed_can_be_the_etag_as_the_header_has_it():
+    async with api() as berlin:
+        await fill(berlin, "list", "bread", "milk")
+        version = await seen(berlin, "list")
+        await berlin.do("list", "RGA", "delete", 0, observed=f'"{version}"')
+        await berlin.do("list", "RGA", "delete", 1, observed=f'W/"{version}"')  # a proxy that compresses adds W/
+        assert await berlin.value("list") == []
+
+
+async def test_rights_that_were_spent_since_the_observed_version_are_a_conflict():
+    async with api() as berlin:
+        await berlin.do("stock", "BoundedCounter", "increment", 5)
+        version = await seen(berlin, "stock")
+        await berlin.do("stock", "BoundedCounter", "decrement", 4)
+        refused = await berlin.do("stock", "BoundedCounter", "decrement", 4, observed=version, status=409)
+        assert (refused["required"], refused["available"]) == (4, 1)
+
+
+async def test_a_deletion_with_if_match_spares_a_key_that_has_changed():
+    async def deleted(version):
+        async with berlin.client.delete("/keys/list", headers={"If-Match": version}) as response:
+            return response.status
+
+    async with api() as berlin:
+        assert await deleted("*") == 412
+        await berlin.do("list", "RGA", "append", "bread", expires_after=3600)
+        version = await seen(berlin, "list")
+        await fill(berlin, "list", "milk")
+        assert await deleted(f'"{version}"') == 412
+        assert await berlin.value("list") == ["bread", "milk"]
+        assert await deleted(f'"{await seen(berlin, "list")}"') == 200
+        assert (await berlin.get("/keys"))["keys"] == []
+        times = await berlin.node.replicator.updates(prefix=EXPIRY).take(1).run_collect()
+        assert times[0].value.value == {}

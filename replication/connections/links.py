@@ -177,6 +177,7 @@ class Links:
         """Dial the addresses that other replicas report, and stop dialling those of the last call that are missing now.
 
         Existing connections are kept. A loopback address from another machine means that machine, so it is not dialled.
+        A replica that neither listens nor has configured addresses cannot tell where it is, and dials it.
         """
         wanted = {address for address in addresses if address not in self._dropped and self._is_reachable(address)}
         for address in self._sought - wanted:
@@ -203,7 +204,8 @@ class Links:
     def _is_reachable(self, address: str) -> bool:
         if not is_loopback(_host_of(address)):
             return True
-        return any(is_loopback(_host_of(ours)) for ours in (self._transport.address, *self._configured))
+        ours = [each for each in (self._transport.address, *self._configured) if each]
+        return not ours or any(is_loopback(_host_of(each)) for each in ours)
 
     async def run(self, *, task_status: TaskStatus[None] = anyio.TASK_STATUS_IGNORED) -> None:
         """Listen, dial and keep connections until cancelled. Then close all connections and the transport.

@@ -285,6 +285,14 @@ async def test_a_loopback_address_that_another_machine_has_told_is_not_dialled(n
         assert sorted(near.links.addresses) == ["10.0.0.9:1", "127.0.0.1:1"]
 
 
+async def test_a_replica_without_any_address_dials_a_loopback_address_that_it_remembers(network, clock):
+    device, hub = Peer(network, clock, "a", ""), Peer(network, clock, "b", "127.0.0.1:2")
+    async with running(clock, device, hub):
+        device.links.seek(["127.0.0.1:2"])
+        await clock.advance(0)
+        assert device.connected == ["b"]
+
+
 async def test_a_peer_can_be_added_and_dropped_while_links_run(network, clock):
     a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B")
     async with running(clock, a, b):

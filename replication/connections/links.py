@@ -219,7 +219,12 @@ class Links:
                 for address, scope in self._dialled.items():
                     self._group.start_soon(self._dial, address, scope)
                 task_status.started()
-                await anyio.sleep_forever()
+                try:
+                    await anyio.sleep_forever()
+                finally:
+                    # Under asyncio, a task that joins a cancelled group is never cancelled if all others are shielded.
+                    # So a peer that connects while connections close would keep this call from returning.
+                    self._group = None
         finally:
             self._group = None
             with anyio.CancelScope(shield=True):

@@ -293,6 +293,20 @@ async def test_a_replica_without_any_address_dials_a_loopback_address_that_it_re
         assert device.connected == ["b"]
 
 
+async def test_a_peer_that_connects_while_links_stop_is_not_served(network, clock):
+    a, b, late = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B", "A"), Peer(network, clock, "c", "C")
+    async with running(clock, b, late), running(clock, a) as group:
+        await clock.advance(1)
+        a.ends = anyio.Event()
+        group.cancel_scope.cancel()
+        with anyio.CancelScope(shield=True):
+            await clock.advance(0)
+            late.links.add("A")
+            await clock.advance(0)
+            a.ends.set()
+    assert a.history == ["+b", "-b"]
+
+
 async def test_a_peer_can_be_added_and_dropped_while_links_run(network, clock):
     a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B")
     async with running(clock, a, b):

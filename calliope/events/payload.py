@@ -22,7 +22,7 @@ from calliope.events.values.complaints import reason_of
 from calliope.events.values.keys import decode_untyped
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import decode_data, may_have_offsets, with_offsets
-from calliope.events.values.proofs import proof_for
+from calliope.events.values.proofs import payload_proof_for, proof_for
 from calliope.events.values.untyped import is_partly_untyped
 from calliope.limits import NESTING_MAX
 from calliope.stores.record import Decode, StoredType, encode_plain
@@ -64,13 +64,17 @@ def checked_encoder(payload_type: Any, bytes_max: int) -> Encode:
     decode = current_decoder(payload_type).one
     to_data = _pydantic_data if _is_pydantic(payload_type) else None
     is_proved = proof_for(payload_type)
+    is_exact = payload_proof_for(payload_type)
     is_untyped = is_partly_untyped(payload_type)
+
+    def is_read_unchanged(value: Any, payload: bytes) -> bool:
+        return is_exact(value) and is_exact(read := decode(payload)) and encode_plain(read) == payload
 
     def encode(value: Any) -> bytes:
         try:
             payload = encode_plain(value if to_data is None else to_data(value))
             is_sure = is_proved(value) and not (is_untyped and may_have_offsets(payload))
-            if len(payload) <= bytes_max and not is_sure:
+            if len(payload) <= bytes_max and not is_sure and not is_read_unchanged(value, payload):
                 payload = _tried(value, payload, decode, to_data)
         except EventEncodingError:
             raise

@@ -5,6 +5,7 @@ they are the same instant with different offsets. It also rejects too much: NaN 
 by identity.
 """
 
+from collections.abc import Iterable
 from datetime import datetime, time
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -15,6 +16,11 @@ from calliope.errors import shortened
 from calliope.events.values.parts import field_names
 
 _MISSING = object()
+
+_FLAT = frozenset({type(None), bool, int, float, str, bytes})
+"""Types whose equal values are the same in every respect that counts."""
+
+_COLLECTIONS = (list, tuple, set, frozenset, dict)
 
 _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
 
@@ -42,38 +48,58 @@ def first_change(value: Any, read: Any) -> Change | None:
 
     An int in a field that declares a float is not a change if the numbers are equal, as in Python's typing.
     """
-    waiting = [Change("", value, read)]
-    while waiting:
-        change = waiting.pop()
-        parts = _compared(*change)
-        if parts is None:
-            return change
-        waiting += reversed(parts)
+    waiting = [(value, read)]
+    while waiting:  # without paths, because they take longer than the comparison and are rarely needed
+        part, read_part = waiting.pop()
+        if type(part) not in _FLAT or type(part) is not type(read_part) or part != read_part:
+            pairs = _compared(part, read_part)
+            if pairs is None:
+                return _located(value, read)
+            waiting += pairs
     return None
 
 
-def _compared(path: str, value: Any, read: Any) -> list[Change] | None:
-    """Return the parts that must still be compared, or None if the two values already differ."""
+def _located(value: Any, read: Any) -> Change | None:
+    waiting = [Change("", value, read)]
+    while waiting:
+        change = waiting.pop()
+        pairs = _compared(change.value, change.read)
+        if pairs is None:
+            return change
+        if pairs:
+            steps = zip(_steps(change.value), pairs, strict=True)
+            waiting += reversed([Change(change.path + step, *pair) for step, pair in steps])
+    return None
+
+
+def _compared(value: Any, read: Any) -> list[tuple[Any, Any]] | None:
+    """Return the pairs of parts that must still be compared, or None if the two values already differ."""
     if value is read:
         return []
     if type(value) is not type(read):
         return [] if type(value) is int and type(read) is float and value == read else None
     if (names := field_names(type(value))) is not None:
-        return [Change(f"{path}.{n}", getattr(value, n, _MISSING), getattr(read, n, _MISSING)) for n in names]
-    if isinstance(value, (list, tuple, set, frozenset, dict)):
-        return _elements(path, value, read) if len(value) == len(read) else None
+        return [(getattr(value, name, _MISSING), getattr(read, name, _MISSING)) for name in names]
+    if isinstance(value, _COLLECTIONS):
+        return list(zip(_elements(value), _elements(read), strict=True)) if len(value) == len(read) else None
     return [] if _is_same(value, read) else None
 
 
-def _elements(path: str, value: Any, read: Any) -> list[Change]:
+def _elements(collection: Any) -> Iterable[Any]:
+    if isinstance(collection, dict):
+        return [*collection, *collection.values()]  # a map keeps its order
+    return collection if isinstance(collection, (list, tuple)) else sorted(collection, key=_encode_sorted)
+
+
+def _steps(value: Any) -> list[str]:
+    """Return the path from a value to each of its parts, in the order of `_compared`."""
+    if (names := field_names(type(value))) is not None:
+        return [f".{name}" for name in names]
     if isinstance(value, dict):
-        pairs = list(zip(value.items(), read.items(), strict=True))  # a map keeps its order
-        keys = [Change(f"{path} key", key, read_key) for (key, _), (read_key, _) in pairs]
-        return keys + [Change(f"{path}[{shortened(k, 40)}]", item, read_item) for (k, item), (_, read_item) in pairs]
+        return [" key"] * len(value) + [f"[{shortened(key, 40)}]" for key in value]
     if isinstance(value, (list, tuple)):
-        return [Change(f"{path}[{n}]", *pair) for n, pair in enumerate(zip(value, read, strict=True))]
-    in_order = zip(sorted(value, key=_encode_sorted), sorted(read, key=_encode_sorted), strict=True)
-    return [Change(f"{path} element", element, other) for element, other in in_order]
+        return [f"[{index}]" for index in range(len(value))]
+    return [" element"] * len(value)
 
 
 def _is_same(value: Any, read: Any) -> bool:

@@ -16,7 +16,7 @@ from calliope.stores.record import decode_plain, encode_plain
 
 _KEPT = (bytes, bytearray, memoryview, datetime, date, time, timedelta, UUID, Decimal)
 
-_TIME = re.compile(r"\d{4}-\d\d-\d\dt\d\d:\d\d:\d\d\.\d{6}000[+-]\d\d:\d\d")
+_TIME = re.compile(r"\d{4}-\d\d-\d\dt\d\d:\d\d:\d\d\.\d{6}000[+-]\d\d:\d\d", re.ASCII)
 _TIME_CHARACTERS = 35
 
 OFFSET_MARK = b"\xd9\x23"
@@ -24,6 +24,10 @@ OFFSET_MARK = b"\xd9\x23"
 
 TIMESTAMP_MARKS = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")
 """How msgpack begins a timestamp."""
+
+# A search for one byte is many times faster than a search for several, so it comes first.
+_OFFSET_BYTE = OFFSET_MARK[0]
+_TIMESTAMP_BYTE = 0xFF
 
 
 def with_offsets(value: Any) -> Any:
@@ -34,7 +38,8 @@ def with_offsets(value: Any) -> Any:
 def encode_data(data: Any) -> bytes:
     """Encode plain data. Its times keep their UTC offsets."""
     payload = encode_plain(data)
-    return encode_plain(with_offsets(data)) if any(mark in payload for mark in TIMESTAMP_MARKS) else payload
+    may_have_times = _TIMESTAMP_BYTE in payload and any(mark in payload for mark in TIMESTAMP_MARKS)
+    return encode_plain(with_offsets(data)) if may_have_times else payload
 
 
 def decode_data(payload: bytes) -> Any:
@@ -45,14 +50,13 @@ def decode_data(payload: bytes) -> Any:
 
 def may_have_offsets(payload: bytes) -> bool:
     """Return False if a payload certainly has no time that is stored as text."""
-    return OFFSET_MARK in payload
+    return _OFFSET_BYTE in payload and OFFSET_MARK in payload
 
 
 def times_from_text(data: Any) -> Any:
     """Return decoded plain data with its times in place of their stored text."""
     if type(data) is str:
-        is_time = len(data) == _TIME_CHARACTERS and _TIME.fullmatch(data) is not None
-        return datetime.fromisoformat(data) if is_time else data
+        return datetime.fromisoformat(data) if len(data) == _TIME_CHARACTERS and _TIME.fullmatch(data) else data
     if type(data) is dict:
         return {times_from_text(key): times_from_text(item) for key, item in data.items()}
     return type(data)(map(times_from_text, data)) if type(data) in (list, tuple) else data

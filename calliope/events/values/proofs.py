@@ -3,14 +3,20 @@
 A class of plain fields (`sku: str`, `price: Decimal | None`, `lines: list[Line]`) needs no trial. If each value has
 exactly the type that its field declares, the same value will be read. So such events are accepted without decoding
 them. A value without such a proof is not an error: it is decoded once and compared (`changes.py`).
+
+If decoding runs code of a class, such as `__post_init__`, the types only prove that the payload describes the object
+exactly. The object must be decoded. But if that gives an object with such a proof and the same payload, both are the
+same, and nothing needs to be compared.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Flag
-from operator import attrgetter
-from typing import Any
+from functools import reduce
+from keyword import iskeyword
+from operator import call
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from msgspec import inspect
@@ -19,10 +25,6 @@ from calliope.limits import NESTING_MAX
 
 Proof = Callable[[Any], bool]
 """Returns True if a value is certainly unchanged when it is read; False means that it must be tried."""
-
-_Known = dict[int, Proof | None]
-"""The proof of each class, by the id of its description. Classes that refer to each other are on too many paths to make
-a proof for each path."""
 
 _EXACT: dict[type[inspect.Type], type] = {
     inspect.NoneType: type(None),
@@ -42,16 +44,41 @@ _EXACT: dict[type[inspect.Type], type] = {
 _PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 """Types of which every value can be read again unchanged if the field allows any type."""
 
+_FLOAT_INTEGER_MAX = 2**53
+"""Up to this size, every int is exactly equal to a float."""
+
+
+class _Known(NamedTuple):
+    """What is known while a proof is made.
+
+    Attributes:
+        can_have_proof: tells which classes can have a proof.
+        proofs: the proof of each class, by the id of its description. Classes that refer to each other are on too many
+            paths to make a proof for each path.
+    """
+
+    can_have_proof: Callable[[type], bool]
+    proofs: dict[int, Proof | None]
+
 
 def proof_for(payload_type: Any) -> Proof:
     """Return the proof for a class or another type. If the type cannot be analysed, the proof always returns False."""
+    return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, {}))
+
+
+def payload_proof_for(payload_type: Any) -> Proof:
+    """Return the proof that a payload describes its value exactly, whatever code of a class runs when it is decoded."""
+    return _proof_of_type(payload_type, _Known(_stores_all_fields, {}))
+
+
+def _proof_of_type(payload_type: Any, known: _Known) -> Proof:
     if payload_type is Any:
         return _is_plain
     try:
         described = inspect.type_info(payload_type)
     except Exception:  # such as a pydantic model, which msgspec does not know
         return _proves_nothing
-    return _proof(described, {}) or _proves_nothing
+    return _proof(described, known) or _proves_nothing
 
 
 def _proves_nothing(value: Any) -> bool:
@@ -73,6 +100,9 @@ def _proof(described: inspect.Type, known: _Known) -> Proof | None:
             return _is_plain
         case inspect.DateTimeType(tz=None):
             return _is_in_utc_or_nowhere
+        case inspect.LiteralType(values=values):
+            listed = frozenset(value for value in values if type(value) in (str, int))
+            return lambda value: type(value) in (str, int) and value in listed
         case inspect.UnionType(types=members) if any(isinstance(member, inspect.AnyType) for member in members):
             return _is_plain  # msgspec then decodes as if no type were declared
         case inspect.UnionType(types=members):
@@ -81,13 +111,19 @@ def _proof(described: inspect.Type, known: _Known) -> Proof | None:
             return _elements_proof(list, item, known)
         case inspect.VarTupleType(item_type=item, min_length=None, max_length=None):
             return _elements_proof(tuple, item, known)
+        case inspect.SetType(item_type=item, min_length=None, max_length=None) if _exact_types(item):
+            return _elements_proof(set, item, known)
+        case inspect.FrozenSetType(item_type=item, min_length=None, max_length=None) if _exact_types(item):
+            return _elements_proof(frozenset, item, known)
+        case inspect.TupleType(item_types=items):
+            return _tuple_proof(items, known)
         case inspect.DictType(key_type=key, value_type=item, min_length=None, max_length=None):
             return _dict_proof(key, item, known)
-        case inspect.DataclassType(cls=cls) | inspect.StructType(cls=cls) if _is_filled_by_decoding_alone(cls):
-            if (number := id(described)) not in known:
-                known[number] = None  # until its proof is complete, so a value inside one of the same class is tried
-                known[number] = _object_proof(cls, described.fields, known)
-            return known[number]
+        case inspect.DataclassType(cls=cls) | inspect.StructType(cls=cls) if known.can_have_proof(cls):
+            if (number := id(described)) not in known.proofs:
+                known.proofs[number] = None  # until it is complete, so a value inside one of the same class is tried
+                known.proofs[number] = _object_proof(cls, described.fields, known)
+            return known.proofs[number]
     return None
 
 
@@ -108,29 +144,57 @@ def _is_filled_by_decoding_alone(cls: type) -> bool:
     return not hasattr(cls, "__post_init__") and not hasattr(cls, "__attrs_attrs__")
 
 
+def _stores_all_fields(cls: type) -> bool:
+    """Return whether the payload has every field of a class; msgspec leaves out private fields of attrs classes."""
+    return not any(attribute.name.startswith("_") for attribute in getattr(cls, "__attrs_attrs__", ()))
+
+
 def _object_proof(cls: type, fields: tuple[inspect.Field, ...], known: _Known) -> Proof | None:
-    exact = {field.name: types for field in fields if (types := _exact_types(field.type)) is not None}
-    others = {field.name: _proof(field.type, known) for field in fields if field.name not in exact}
-    proofs = [(attrgetter(name), proof) for name, proof in others.items() if proof is not None]
-    if len(proofs) < len(others):
-        return None
-    allowed = tuple(exact.items())
+    """Return a proof such as `lambda value: type(value) is cls and type(value.sku) in test_0 and test_1(value.lines)`.
 
-    def is_proved(value: Any) -> bool:
-        if type(value) is not cls:
-            return False
-        for name, types in allowed:
-            if type(getattr(value, name)) not in types:
-                return False
-        return not proofs or all(proof(get_part(value)) for get_part, proof in proofs)
+    It is compiled for the class, as `dataclasses` compiles `__eq__`. A loop over the fields is slower than decoding.
+    """
+    names: dict[str, Any] = {"cls": cls, "is_float_as_int": _is_float_as_int}
+    conditions = ["type(value) is cls"]
+    for number, field in enumerate(fields):
+        part, test, types = _expression_for(field.name), f"test_{number}", _exact_types(field.type)
+        names[test] = types or _proof(field.type, known)
+        if names[test] is None:
+            return None
+        if isinstance(field.type, inspect.FloatType) and types:
+            conditions.append(f"(type({part}) is float or is_float_as_int({part}))")
+        else:
+            conditions.append(f"type({part}) in {test}" if types else f"{test}({part})")
+    proof: Proof = eval(f"lambda value: {' and '.join(conditions)}", names)
+    return proof
 
-    return is_proved
+
+def _expression_for(field_name: str) -> str:
+    """Return the source text that reads a field of `value`. No name can be mistaken for other code."""
+    is_name = field_name.isascii() and field_name.isidentifier() and not iskeyword(field_name)
+    return f"value.{field_name}" if is_name else f"getattr(value, {field_name!r})"
+
+
+def _is_float_as_int(value: Any) -> bool:
+    """Return whether a value is an int that is read as an equal float. `changes.py` accepts that too."""
+    return type(value) is int and -_FLOAT_INTEGER_MAX <= value <= _FLOAT_INTEGER_MAX
 
 
 def _union_proof(members: tuple[inspect.Type, ...], known: _Known) -> Proof | None:
     """Return the proof for a union; msgspec only accepts unions whose types it can distinguish when decoding."""
     proofs = [proof for member in members if (proof := _proof(member, known)) is not None]
-    return (lambda value: any(proof(value) for proof in proofs)) if proofs else None
+    return reduce(_either, proofs) if proofs else None
+
+
+def _either(first: Proof, second: Proof) -> Proof:
+    return lambda value: first(value) or second(value)
+
+
+def _tuple_proof(items: tuple[inspect.Type, ...], known: _Known) -> Proof | None:
+    proofs = [proof for item in items if (proof := _proof(item, known)) is not None]
+    if len(proofs) < len(items):
+        return None
+    return lambda value: type(value) is tuple and len(value) == len(proofs) and all(map(call, proofs, value))
 
 
 def _elements_proof(container: type, item: inspect.Type, known: _Known) -> Proof | None:
@@ -152,6 +216,8 @@ def _all_proof(item: inspect.Type, known: _Known) -> Proof | None:
     types = _exact_types(item)
     if types is not None:
         return lambda values: types.issuperset(map(type, values))
+    if isinstance(item, inspect.AnyType):
+        return _are_plain
     proof = _proof(item, known)
     return None if proof is None else lambda values: all(map(proof, values))
 
@@ -162,21 +228,22 @@ def _is_in_utc_or_nowhere(value: Any) -> bool:
 
 def _is_plain(value: Any) -> bool:
     """Return whether a value is plain data: numbers, text, bytes, None, or lists and dicts of them, not too deep."""
-    level = [value]
+    return type(value) in _PLAIN or _are_plain((value,))
+
+
+def _are_plain(values: Iterable[Any]) -> bool:
     for _ in range(NESTING_MAX):
         inner: list[Any] = []
-        for part in level:
-            if type(part) is dict:
-                if not _PLAIN.issuperset(map(type, part)):
-                    return False
-                part = part.values()
-            elif type(part) is not list:
-                if type(part) not in _PLAIN:
-                    return False
+        for value in values:
+            if type(value) in _PLAIN:
                 continue
-            if not _PLAIN.issuperset(map(type, part)):
-                inner += part
+            if type(value) is list:
+                inner += value
+            elif type(value) is dict and _PLAIN.issuperset(map(type, value)):
+                inner += value.values()
+            else:
+                return False
         if not inner:
             return True
-        level = inner
+        values = inner
     return False

@@ -5,16 +5,18 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import IntEnum, StrEnum
-from typing import Any
+from typing import Any, Literal
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import attrs
 import msgspec
 import pydantic
 import pytest
 
 from calliope import EventEncodingError, Journal, UntypedEvent
 from calliope.events.payload import checked_encoder, current_decoder
+from calliope.events.values.changes import first_change
 from calliope.events.values.proofs import proof_for
 from calliope.limits import PAYLOAD_BYTES_MAX
 
@@ -155,6 +157,79 @@ def test_classes_of_plain_fields_are_proved_by_their_types_alone():
     assert proves(event_class({"a": [Line("tea")]}))
     assert not proves(event_class({"a": [Line("tea", count=True)]}))
     assert not proves(event_class({Mood.HAPPY: [Line("tea")]}))
+
+
+VALUES = [
+    *(None, True, 1, 2**53, 2**53 + 1, -(2**53) - 1, 1.0, "happy", "sad", Mood.HAPPY, 3, Size.LARGE, Line("tea")),
+    *([], ["happy"], [[1, {"a": [None]}]], [[{"a": (1,)}]], [{Mood.HAPPY: 1}], {"a": [1]}, {"a": [Mood.HAPPY]}),
+    *((), (1,), (1, "happy"), (True, "happy"), (1, Mood.HAPPY), (1, "happy", 2), [1, "happy"]),
+    *({"happy"}, {Mood.HAPPY}, frozenset({"happy"}), frozenset({Mood.HAPPY}), datetime(2026, 7, 1, tzinfo=BERLIN)),
+]
+
+
+@pytest.mark.parametrize(
+    "field_type",
+    [
+        float,
+        Literal["happy", 1, 3],
+        set[str],
+        frozenset[str],
+        tuple[int, str],
+        list[Any],
+        dict[str, Any],
+        datetime | Line | None,
+    ],
+    ids=repr,
+)
+def test_every_proved_value_is_read_unchanged(field_type):
+    event_class = type(event_with(field_type, None))
+    proved = list(filter(proof_for(event_class), map(event_class, VALUES)))
+    assert proved
+    for event in proved:
+        assert first_change(event, current_decoder(event_class).one(msgspec.msgpack.encode(event))) is None
+
+
+def test_a_field_may_have_the_name_of_a_keyword():
+    transfer = msgspec.defstruct("Transfer", [("from", str), ("größe", int)])
+    assert proof_for(transfer)(transfer("Ada", 1))
+    assert not proof_for(transfer)(transfer(Mood.HAPPY, 1))
+
+
+@pytest.mark.parametrize("change", [lambda x: x + "!", Mood], ids=["another value", "another type"])
+def test_an_event_that_its_class_changes_while_it_is_decoded_is_rejected(change):
+    @dataclass
+    class Inner:
+        x: str
+
+        def __post_init__(self) -> None:
+            self.x = change(self.x)
+
+    inner = Inner("happy")
+    inner.x = "happy"
+    with pytest.raises(EventEncodingError, match=r"x\[0\]\.x is 'happy': it would read back as"):
+        read_back(event_with(list[Inner], [inner]))
+
+
+def test_a_class_that_only_checks_its_fields_still_needs_their_exact_types():
+    @dataclass
+    class Checked:
+        x: str
+
+        def __post_init__(self) -> None:
+            assert self.x
+
+    assert read_back(Checked("happy")) == Checked("happy")
+    with pytest.raises(EventEncodingError, match=r"x is <Mood\.HAPPY"):
+        read_back(Checked(Mood.HAPPY))
+
+
+def test_a_private_field_of_an_attrs_class_is_not_lost():
+    @attrs.frozen
+    class Counted:
+        _count: int = 0
+
+    with pytest.raises(EventEncodingError, match="_count is 1: it would read back as 0"):
+        read_back(Counted(1))
 
 
 def test_a_class_that_contains_itself_is_stored():

@@ -122,7 +122,7 @@ def _row(line: int, fields: dict[str, Any], columns: Columns, read_time: ReadTim
     event = UntypedEvent(event_type, fields, schema_version)
     if columns.metadata is None and not tags and not current_metadata():  # fast path: only the time needs a check
         attributes = Attributes(None, (), metadata) if metadata else NO_ATTRIBUTES
-        return LogRow(line, stream_id, NewEvent(*_codec.encode(event), attributes))
+        return LogRow(line, stream_id, _codec.new_event(event, attributes))
     request = append_request(stream_id, "plain", _codec, event, 0, tags=tags, metadata=metadata)
     return LogRow(line, stream_id, request.events[0])
 

@@ -1,9 +1,9 @@
 """Converts events to bytes and back. A codec knows which classes a stream holds, and their stored types."""
 
 import types
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, Union, get_args, get_origin, is_typeddict
+from typing import Any, Generic, TypeVar, Union, cast, get_args, get_origin, is_typeddict
 
 from typing_extensions import TypeForm
 
@@ -18,14 +18,14 @@ from calliope.errors import (
 from calliope.event import EventDefinition, definition_of, redefines
 from calliope.events.guarding import guarded_decoder, guarded_encoder, without_personal_data
 from calliope.events.names_in_use import NamesInUse
-from calliope.events.payload import Decoder, checked_encoder, decoder_from, stored_type_of
+from calliope.events.payload import Decoder, Encode, checked_encoder, decoder_from, stored_type_of
 from calliope.events.upcasting import UpcasterError, missing_upcaster
 from calliope.limits import PAYLOAD_BYTES_MAX, TYPE_NAME_BYTES_MAX, checked_number, checked_text
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import shown
 from calliope.personal.sharing import Encrypting
 from calliope.runtime.hints import is_alias
-from calliope.stores.record import StoredRecord, StoredType
+from calliope.stores.record import NO_ATTRIBUTES, Attributes, NewEvent, StoredRecord, StoredType
 
 E = TypeVar("E")
 
@@ -81,7 +81,7 @@ class EventCodec(Generic[E]):
         if self._untyped and len(self._roots) > 1:
             raise TypeError(f"UntypedEvent includes events of every type; use it alone, not in {event_type!r}")
         self._names = names
-        self._encoders: dict[type, _Encoder] = {}
+        self._encoders: dict[type, tuple[StoredType, Encode]] = {}
         self._decoders: dict[StoredType, Decoder] = {}
         self._definitions: dict[str, tuple[type, EventDefinition]] = {}
         self._learn()
@@ -93,15 +93,22 @@ class EventCodec(Generic[E]):
         return self._definitions[name][0] if name in self._definitions else None
 
     def encode(self, event: E) -> tuple[StoredType, bytes]:
-        """Return an event's stored type and payload.
+        """Return an event's stored type and payload. The errors are those of `new_event`."""
+        encoded = self.new_event(event, NO_ATTRIBUTES)
+        return encoded.type, encoded.payload
+
+    def new_event(self, event: E, attributes: Attributes) -> NewEvent:
+        """Return an event in the form that a store takes.
 
         Raises:
             TypeError: the class of the event is not one of this stream's classes.
             ValueError: another class that the journal is used with is stored under the same name.
             EventEncodingError: the event cannot be encoded, is too large, or would be different when it is read.
         """
-        encoder = self._encoders.get(type(event)) or self._new_encoder(type(event), event)
-        return encoder(event)
+        if self._untyped and type(event) is UntypedEvent:
+            return _encoded_untyped(cast(UntypedEvent, event), attributes)
+        stored_type, encode = self._encoders.get(type(event)) or self._new_encoder(type(event), event)
+        return NewEvent(stored_type, encode(event), attributes)
 
     def decode(self, record: StoredRecord) -> E:
         """Return the event of a record.
@@ -163,25 +170,17 @@ class EventCodec(Generic[E]):
             self._definitions = definitions
             self._decoders.clear()
 
-    def _new_encoder(self, event_class: type, event: E) -> "_Encoder":
+    def _new_encoder(self, event_class: type, event: E) -> tuple[StoredType, Encode]:
         self._learn()
-        if self._untyped and event_class is UntypedEvent:
-            encoder: _Encoder = _encoded_untyped
-        elif any(event_class is known for known, _ in self._definitions.values()):
-            encoder = self._encoder_of(event_class)
-            if self._names is not None:
-                self._names.write(event_class)
-        else:
+        if not any(event_class is known for known, _ in self._definitions.values()):
             names = ", ".join(sorted(root.__name__ for root in self._roots))
             raise TypeError(f"{shortened(shown(event))} is not an event of this stream, which holds {names}")
+        keys = self.sharing or self.keyring
+        encoder = stored_type_of(event_class), guarded_encoder(event_class, None if keys is None else keys.encrypted)
+        if self._names is not None:
+            self._names.write(event_class)
         self._encoders[event_class] = encoder
         return encoder
-
-    def _encoder_of(self, event_class: type) -> "_Encoder":
-        stored_type = stored_type_of(event_class)
-        keys = self.sharing or self.keyring
-        encode = guarded_encoder(event_class, None if keys is None else keys.encrypted)
-        return lambda event: (stored_type, encode(event))
 
     def _new_decoder(self, record: StoredRecord) -> Decoder:
         stored_type = record.type
@@ -221,9 +220,6 @@ class EventCodec(Generic[E]):
         self, error_class: type[UnreadableEventError], record: StoredRecord, reason: str
     ) -> UnreadableEventError:
         return error_class(record.stream_id, record.position, *record.type, reason)
-
-
-_Encoder = Callable[[Any], tuple[StoredType, bytes]]
 
 
 def event_classes(event_type: Any) -> Iterable[type]:
@@ -279,12 +275,12 @@ def _with_subclasses(roots: Iterable[type]) -> list[type]:
     return list(found)
 
 
-def _encoded_untyped(event: UntypedEvent) -> tuple[StoredType, bytes]:
+def _encoded_untyped(event: UntypedEvent, attributes: Attributes) -> NewEvent:
     stored_type = StoredType(
         checked_text("event type", event.type, TYPE_NAME_BYTES_MAX),
         checked_number("schema_version", event.schema_version, minimum=1),
     )
-    return stored_type, _encode_data(event.data)
+    return NewEvent(stored_type, _encode_data(event.data), attributes)
 
 
 _encode_data = checked_encoder(Any, PAYLOAD_BYTES_MAX)

@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 from zlib import crc32
 
 from calliope.events.values.offsets import times_from_text
-from calliope.stores.record import StoredRecord, minted_id, replicated_id
+from calliope.stores.record import ReplicatedAttributes, StoredRecord, minted_id, replicated_id
 from calliope.stores.replica.log_state import replica_id_of
 from crdts import VersionVector
 
@@ -119,8 +119,10 @@ class RecordedEvent(Generic[E_co]):
     @property
     def is_concurrent(self) -> bool:
         """Whether this journal already held an event of the same stream that the writer of this one did not know."""
-        record = self._record
-        return bool(record.writer) and sum(record.version.values()) != record.sequence_number
+        attributes = self._record.attributes
+        if not isinstance(attributes, ReplicatedAttributes) or not attributes.writer:
+            return False
+        return sum(attributes.version.values()) != self._record.sequence_number
 
     def with_data(self, data: Any) -> "RecordedEvent[Any]":
         """Return the same record with another event as its data."""

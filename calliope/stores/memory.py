@@ -354,9 +354,10 @@ class MemoryStore:
     async def _turn(self) -> None:
         """Let other tasks run, as a store with I/O would. The code after this call runs without interruption."""
         self._check_open()
-        if self._loop is None or self._loop.has_ended():
-            self._loop = EventLoop()
-        self._loop.check()
+        if self._loop is None or not self._loop.is_current():
+            if self._loop is None or self._loop.has_ended():
+                self._loop = EventLoop()
+            self._loop.check()
         await checkpoint()
         self._finish_gathering()
 
@@ -369,9 +370,10 @@ class MemoryStore:
     def _check(self, request: AppendRequest) -> None:
         """Raise an error if a request must not be written."""
         self._check_kind(request)
-        version = self._version(request.stream_id, request.kind)
-        if request.expected_version is not None and request.expected_version != version:
-            raise ExpectedVersionError(request.expected_version, version, request.stream_id)
+        if request.expected_version is not None:
+            version = self._version(request.stream_id, request.kind)
+            if request.expected_version != version:
+                raise ExpectedVersionError(request.expected_version, version, request.stream_id)
 
     def _check_kind(self, request: AppendRequest) -> None:
         kinds = self._streams.get(request.stream_id, {})
@@ -398,13 +400,14 @@ class MemoryStore:
         self, stream_id: str, kind: StreamKind, events: Sequence[NewEvent], timestamp: int, event_id: str | None
     ) -> list[StoredRecord]:
         stream = self._streams.setdefault(stream_id, {}).setdefault(kind, [])
-        head, version = len(self._records), self._version(stream_id, kind)
-        records = [
-            StoredRecord(
-                head + index, stream_id, version + index, event.type, timestamp, event.payload, event.attributes
+        position, number = len(self._records), stream[-1].sequence_number if stream else self._version(stream_id, kind)
+        records = []
+        for event in events:
+            position += 1
+            number += 1
+            records.append(
+                StoredRecord(position, stream_id, number, event.type, timestamp, event.payload, event.attributes)
             )
-            for index, event in enumerate(events, 1)
-        ]
         self._records += records
         stream += records
         if event_id is not None:

@@ -115,10 +115,10 @@ class EventStream(Generic[E]):
             self._codec,
             event_or_events,
             self._clock(),
-            expected_version=expected_version,
-            tags=tags,
-            metadata=metadata,
-            event_id=event_id,
+            expected_version,
+            tags,
+            metadata,
+            event_id,
         )
         return self._store.append(request)
 

@@ -8,7 +8,7 @@ from calliope.context import current_metadata
 from calliope.errors import shortened
 from calliope.events.codec import EventCodec
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
-from calliope.events.values.offsets import encode_data, times_from_text
+from calliope.events.values.offsets import encode_data, may_have_offsets, times_from_text
 from calliope.limits import (
     EVENT_ID_BYTES_MAX,
     METADATA_BYTES_MAX,
@@ -33,7 +33,6 @@ def append_request(
     codec: EventCodec[E],
     event_or_events: E | Sequence[E],
     timestamp: int,
-    *,
     expected_version: int | None = None,
     tags: str | Collection[str] = (),
     metadata: Mapping[str, Any] | None = None,
@@ -42,7 +41,8 @@ def append_request(
     """Return the checked and encoded request; `EventStream.persist` documents the arguments and errors."""
     if expected_version is not None:
         checked_number("expected_version", expected_version)
-    checked_number("the clock's time", timestamp, maximum=TIMESTAMP_MAX)
+    if type(timestamp) is not int or not 0 <= timestamp <= TIMESTAMP_MAX:  # saves a call in every request
+        checked_number("the clock's time", timestamp, maximum=TIMESTAMP_MAX)
     attributes = _attributes(tags, metadata)
     first_attributes = attributes
     if event_id is not None:
@@ -53,7 +53,7 @@ def append_request(
     if isinstance(event_or_events, (list, tuple)):
         events = _encoded(codec, event_or_events, first_attributes, attributes)
     else:
-        events = [NewEvent(*codec.encode(event_or_events), first_attributes)]  # type: ignore[arg-type] # not a sequence
+        events = [codec.new_event(event_or_events, first_attributes)]  # type: ignore[arg-type] # not a sequence
     return AppendRequest(stream_id, kind, events, timestamp, expected_version, event_id)
 
 
@@ -73,7 +73,7 @@ def _attributes(tags: str | Collection[str], metadata: Mapping[str, Any] | None)
     context = current_metadata()
     if not tags and metadata is None and not context and tags != "":
         return NO_ATTRIBUTES
-    if metadata is not None and not isinstance(metadata, Mapping):
+    if metadata is not None and not isinstance(metadata, (dict, Mapping)):  # the test for a dict is faster
         raise TypeError(f"metadata must be a mapping, not {shortened(metadata)}")
     return Attributes(None, checked_tags(tags), _checked_metadata({**context, **(metadata or {})}))
 
@@ -83,7 +83,8 @@ def _checked_metadata(metadata: dict[str, Any]) -> dict[str, Any]:
     try:
         encoded = encode_data(metadata)
         copy = decode_plain(encoded)
-        plain = times_from_text(copy) == metadata and all(type(key) is str for key in metadata)
+        read = times_from_text(copy) if may_have_offsets(encoded) else copy
+        plain = read == metadata and {str}.issuperset(map(type, metadata))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         reason = TOO_DEEP if isinstance(error, RecursionError) else error
         raise ValueError(f"metadata {shortened(metadata)} cannot be stored: {reason}") from error
@@ -105,7 +106,9 @@ def _encoded(
         raise ValueError("the list of events must not be empty")
     if len(events) > REQUEST_EVENTS_MAX:
         raise ValueError(f"one request may have at most {REQUEST_EVENTS_MAX} events, not {len(events)}")
-    encoded = [NewEvent(*codec.encode(event), attributes) for event in events]
+    if len(events) == 1:  # one event is always smaller than the limit of a request
+        return [codec.new_event(events[0], first_attributes)]
+    encoded = [codec.new_event(event, attributes) for event in events]
     byte_count = sum([len(event.payload) for event in encoded])
     if attributes is not NO_ATTRIBUTES:
         byte_count += len(encoded) * len(encode_attributes(attributes))

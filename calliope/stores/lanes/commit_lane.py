@@ -35,6 +35,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Generic, TypeVar
 
 import anyio
+import msgspec
 
 from calliope.errors import JournalClosedError, StorageError
 from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
@@ -50,16 +51,13 @@ LANE_REQUESTS_MAX = 16_384
 _log = logging.getLogger(__name__)
 
 
-class Pending(Generic[Request, Reply]):
+class Pending(msgspec.Struct, Generic[Request, Reply], eq=False):
     """A submitted request. The committing thread sets either its reply or its error."""
 
-    __slots__ = ("error", "reply", "request", "waiter")
-
-    def __init__(self, request: Request, waiter: Waiter) -> None:
-        self.request = request
-        self.waiter = waiter
-        self.reply: Reply | None = None
-        self.error: Exception | None = None
+    request: Request
+    waiter: Waiter
+    reply: Reply | None = None
+    error: Exception | None = None
 
 
 class CommitLane(Generic[Request, Reply, Outcome]):
@@ -186,7 +184,7 @@ class CommitLane(Generic[Request, Reply, Outcome]):
         del self._gathering[:count]
         return taken
 
-    def _finish(self, batch: list[Pending[Request, Reply]], outcome: Outcome, *, another: bool) -> None:
+    def _finish(self, batch: list[Pending[Request, Reply]], outcome: Outcome, another: bool) -> None:  # noqa: FBT001 - called by position only
         self._committing = another
         began = self._clock()
         try:
@@ -271,9 +269,10 @@ class CommitLane(Generic[Request, Reply, Outcome]):
         if since is not None:
             self._turns.waited(self._clock() - since)
             following = self._taken(self._turns.share(len(self._gathering), len(batch)))
-        self._untold = partial(self.post, partial(self._finish, batch, outcome, another=bool(following)))
-        if not following:
-            self._tell()
+        if following:
+            self._untold = partial(self.post, self._finish, batch, outcome, True)
+        else:
+            self.post(self._finish, batch, outcome, False)
         return following
 
     def _tell(self) -> None:

@@ -9,6 +9,11 @@ from anyio.lowlevel import current_token
 
 from calliope.errors import JournalClosedError
 
+_IN_ANOTHER_LOOP = (
+    "the journal was opened in another event loop, so nothing was read or written;"
+    " calliope.synchronous calls it from other threads"
+)
+
 
 class Waiter(Protocol):
     """What a caller awaits: an asyncio future, or its equivalent on trio."""
@@ -81,20 +86,22 @@ class EventLoop:
         Raises:
             JournalClosedError: the caller runs in another loop, which this lane cannot wake.
         """
-        self.check()
+        if self._running() is not self._native:
+            raise JournalClosedError(_IN_ANOTHER_LOOP)
         return self._new_waiter()
 
     def check(self) -> None:
         """Raise `JournalClosedError` if the caller runs in another loop."""
         if self._running() is not self._native:
-            raise JournalClosedError(
-                "the journal was opened in another event loop, so nothing was read or written;"
-                " calliope.synchronous calls it from other threads"
-            )
+            raise JournalClosedError(_IN_ANOTHER_LOOP)
+
+    def is_current(self) -> bool:
+        """Return whether the caller runs in this loop."""
+        return self._running() is self._native
 
     def has_ended(self) -> bool:
         """Return whether the loop has ended. The caller may run in another loop."""
-        if self._running() is self._native:
+        if self.is_current():
             return False
         try:
             self._post(lambda: None)  # a closed loop raises; there is no method to ask in both asyncio and trio

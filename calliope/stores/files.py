@@ -7,6 +7,9 @@ from pathlib import Path
 _BINARY = getattr(os, "O_BINARY", 0)
 """Without this flag Windows converts line endings."""
 
+_HAS_OFFSETS = hasattr(os, "pread")
+"""Whether one system call both seeks and reads or writes. Windows needs two."""
+
 
 def open_beside(path: Path, journal: Path) -> int:
     """Open a file next to a journal for reading and writing, and return its descriptor. A missing file is created.
@@ -41,14 +44,19 @@ def open_to_read(path: str) -> int:
 
 def read_at(descriptor: int, count: int, offset: int) -> bytes:
     """Return up to `count` bytes from an offset. Only one thread at a time may use a descriptor."""
+    if _HAS_OFFSETS:
+        return os.pread(descriptor, count, offset)
     os.lseek(descriptor, offset, os.SEEK_SET)
     return os.read(descriptor, count)
 
 
 def write_at(descriptor: int, data: bytes, offset: int) -> None:
     """Write bytes at an offset. Only one thread at a time may use a descriptor."""
-    os.lseek(descriptor, offset, os.SEEK_SET)
-    os.write(descriptor, data)
+    if _HAS_OFFSETS:
+        os.pwrite(descriptor, data, offset)
+    else:
+        os.lseek(descriptor, offset, os.SEEK_SET)
+        os.write(descriptor, data)
 
 
 def may(path: Path, mode: int) -> bool:

@@ -43,6 +43,8 @@ _STREAM_ROWS += " ORDER BY 2"
 
 _STREAM_NUMBER = "SELECT id FROM stream WHERE stream_id = ?1 AND (?2 IS NULL OR kind = ?2) ORDER BY kind LIMIT 1"
 
+_HELD = "SELECT journal_id, coalesce((SELECT max(position) FROM event), 0), other_writes FROM meta"
+
 _REQUEST = (
     "SELECT position, event_count FROM event_key"
     " WHERE stream = (SELECT id FROM stream WHERE stream_id = ? AND kind = 'plain') AND event_id = ?"
@@ -51,12 +53,8 @@ _REQUEST = (
 
 def held_by(connection: apsw.Connection) -> tuple[bytes, int, int]:
     """Return the journal id, the highest position, and the number of writes other than events."""
-    return cast(
-        tuple[bytes, int, int],
-        connection.execute(
-            "SELECT journal_id, coalesce((SELECT max(position) FROM event), 0), other_writes FROM meta"
-        ).get,
-    )
+    held: tuple[bytes, int, int] = connection.execute(_HELD).get
+    return held
 
 
 class SqliteReader:

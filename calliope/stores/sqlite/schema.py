@@ -42,12 +42,13 @@ newer format are rejected. A journal has format 2 until events are first removed
 import os
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing
 from functools import cache
 from pathlib import Path
 from typing import cast
 
 import apsw
+import msgspec
 
 from calliope.errors import JournalFormatError
 from calliope.stores.record import Selection
@@ -269,20 +270,30 @@ def selected_ids(selection: Selection) -> tuple[str, str | bytes]:
     return selection.prefix, text_behind(selection.prefix) or b""  # SQLite sorts a blob after every text
 
 
-@contextmanager
-def transaction(connection: apsw.Connection, mode: str = "IMMEDIATE") -> Iterator[None]:
+def transaction(connection: apsw.Connection, mode: str = "IMMEDIATE") -> AbstractContextManager[None]:
     """Commit the statements of the block, or roll them back after an error.
 
     A write transaction takes its lock at the start: taking it later can fail at once, whatever the busy timeout is.
     """
-    connection.execute(f"BEGIN {mode}")
-    try:
-        yield
-        connection.execute("COMMIT")
-    except BaseException:
-        if connection.in_transaction:
-            connection.execute("ROLLBACK")
-        raise
+    return _Transaction(connection, mode)
+
+
+class _Transaction(msgspec.Struct):
+    """Every commit and every read needs one. A generator with `contextmanager` would be several times slower."""
+
+    connection: apsw.Connection
+    mode: str
+
+    def __enter__(self) -> None:
+        self.connection.execute(f"BEGIN {self.mode}")
+
+    def __exit__(self, error_class: type[BaseException] | None, *_: object) -> None:
+        try:
+            if error_class is None:
+                self.connection.execute("COMMIT")
+        finally:
+            if self.connection.in_transaction:
+                self.connection.execute("ROLLBACK")
 
 
 def _header(path: Path) -> bytes:

@@ -1,6 +1,7 @@
 """`Staged`: everything that one transaction will write, collected so that each table needs only one statement."""
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import cast
 
 import apsw
@@ -16,7 +17,14 @@ from calliope.stores.sqlite.schema import allow_removals
 _INDEX_ROWS = (
     "INSERT INTO recent_event_by_stream SELECT stream, sequence_number, position FROM event WHERE position >= ?"
 )
-_INSERT_ROW = f"INSERT INTO event ({ALL_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"
+
+_ROWS_TOGETHER = 16
+"""How many rows one statement inserts. Starting a statement costs about as much as inserting a row."""
+
+_VALUES = "(?, ?, ?, ?, ?, ?, ?, ?, ?)"
+_INSERT_ROW = f"INSERT INTO event ({ALL_COLUMNS}) VALUES {_VALUES}"
+# Any error rolls the transaction back. With OR FAIL, SQLite does not also copy pages to undo this statement alone.
+_INSERT_ROWS = f"INSERT OR FAIL INTO event ({ALL_COLUMNS}) VALUES {', '.join([_VALUES] * _ROWS_TOGETHER)}"
 
 _COUNT_OTHER_WRITES = "UPDATE meta SET other_writes = other_writes + ? RETURNING other_writes"
 
@@ -69,7 +77,7 @@ class Staged:
     def insert_events(self, connection: apsw.Connection) -> None:
         """Write the events that were added since the last call, and their index entries."""
         if rows := self.rows[self._inserted :]:
-            connection.executemany(_INSERT_ROW, rows)
+            _insert_rows(connection, rows)
             connection.execute(_INDEX_ROWS, (rows[0][1],))
             self._inserted = len(self.rows)
         if self.tags:
@@ -94,3 +102,11 @@ class Staged:
                 allow_removals(connection)
                 self.removes = True
             self.other_writes = cast(int, connection.execute(_COUNT_OTHER_WRITES, (self.other_write_count,)).get)
+
+
+def _insert_rows(connection: apsw.Connection, rows: Sequence[NewRow]) -> None:
+    start = 0
+    while len(rows) - start >= _ROWS_TOGETHER:
+        connection.execute(_INSERT_ROWS, tuple(chain.from_iterable(rows[start : start + _ROWS_TOGETHER])))
+        start += _ROWS_TOGETHER
+    connection.executemany(_INSERT_ROW, rows[start:])

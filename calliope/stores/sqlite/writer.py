@@ -35,7 +35,7 @@ from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.high_water_mark import HighWaterMark, Marked
 from calliope.stores.sqlite.log import SqliteLog
 from calliope.stores.sqlite.log_reader import entries_after, log_state, stream_versions
-from calliope.stores.sqlite.reader import SqliteReader
+from calliope.stores.sqlite.reader import SqliteReader, held_by
 from calliope.stores.sqlite.removal.gaps import was_removed
 from calliope.stores.sqlite.removal.steps import Removal, take_step
 from calliope.stores.sqlite.schema import HEAD_OF_STREAM, has_removals, transaction
@@ -139,7 +139,7 @@ class SqliteWriter:
         self._data_version: object = None  # unequal to any version, so that the first poll reads
         self._forget()
         with transaction(self._connection, "DEFERRED"):
-            self._other_writes = self._stored_other_writes()
+            _, _, self._other_writes = held_by(self._connection)
             self.log = log_state(self._connection)
             self._had_removals = has_removals(self._connection)
 
@@ -257,8 +257,8 @@ class SqliteWriter:
         Returns:
             What is new, and the number of writes other than plain events.
         """
-        other_writes = self._stored_other_writes()
-        advance = self._catch_up_on_events()
+        _, head, other_writes = held_by(self._connection)
+        advance = self._catch_up_on_events(head)
         if other_writes != self._other_writes:
             self._streams["plain"].clear()  # another process may have deleted one
             self._catch_up_on_log(advance)
@@ -275,11 +275,7 @@ class SqliteWriter:
             if not entries or entries[-1][0] < log.position:
                 advance.entries, advance.log_jumped_to = [], log.position
 
-    def _stored_other_writes(self) -> int:
-        return cast(int, self._connection.execute("SELECT other_writes FROM meta").get)
-
-    def _catch_up_on_events(self) -> Advance:
-        head = self._reader.head()
+    def _catch_up_on_events(self, head: int) -> Advance:
         if head == self.head:
             return Advance([])
         if head < self.head:
@@ -381,18 +377,21 @@ class SqliteWriter:
         """Give events their places and stage their rows; see `StreamTables`."""
         if stream.number == 0:
             self._create(request.stream_id, stream)
-        stream_id = request.stream_id
         records = placed(request, self.head, stream.sequence_number)
+        last = records[-1]
         if len(records) == 1:
-            (record,) = records
-            known = stream.types.get(record.type) or self._known(record.type, stream_id, stream)
-            staged.add(row_of(record, stream.number, known), record.attributes.tags)
+            known = stream.types.get(last.type) or self._known(last.type, request.stream_id, stream)
+            staged.add(row_of(last, stream.number, known), last.attributes.tags)
         else:
-            for row, tags in rows_of(records, stream.number, lambda each: self._known(each, stream_id, stream)):
-                staged.add(row, tags)
-        self.head, stream.sequence_number = records[-1].position, records[-1].sequence_number
+            self._stage_rows(records, stream, staged)
+        self.head, stream.sequence_number = last.position, last.sequence_number
         staged.records += records
         return records
+
+    def _stage_rows(self, records: Sequence[StoredRecord], stream: _Stream, staged: Staged) -> None:
+        stream_id = records[0].stream_id
+        for row, tags in rows_of(records, stream.number, lambda each: self._known(each, stream_id, stream)):
+            staged.add(row, tags)
 
     def _known(self, stored_type: StoredType, stream_id: str, stream: _Stream) -> KnownType:
         known = stream.types.get(stored_type)

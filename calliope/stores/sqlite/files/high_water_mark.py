@@ -133,7 +133,7 @@ class HighWaterMark:
             self._descriptor = self._opened(journal)
             if journal.exists():
                 self._files = file_number(journal), file_number(self.path)
-        self._put(self._descriptor, Marked(journal_id, position, other_writes, log_frames, log_salts, *self._files))
+        self._put(self._descriptor, (journal_id, position, other_writes, log_frames, log_salts, *self._files))
 
     def fold(self) -> None:
         """Store that the journal's file contains everything, and that there is no log any more.
@@ -153,7 +153,8 @@ class HighWaterMark:
             self.path.unlink()
             return open_beside(self.path, journal)
 
-    def _put(self, descriptor: int, marked: Marked) -> None:
+    def _put(self, descriptor: int, marked: tuple[bytes, int, int, int, bytes, int, int]) -> None:
+        """Write the fields of a `Marked`."""
         data = _FORM.pack(_MAGIC, *marked)
         write_at(descriptor, data + crc32(data).to_bytes(4, "big"), 0)
 

@@ -1,9 +1,7 @@
 """`OpenBlock`: collects what a writer commits to the newest block, so that its summary needs no read."""
 
-from bisect import bisect_right
 from collections.abc import Sequence
 from contextlib import suppress
-from operator import itemgetter
 
 import apsw
 
@@ -11,8 +9,6 @@ from calliope.errors import CorruptJournalError
 from calliope.stores.record import StoredRecord
 from calliope.stores.rows.event_rows import NewRow
 from calliope.stores.sqlite.search.blocks import Summaries, block_of, bounds_of, columns_of
-
-_position, _type, _timestamp = itemgetter(1), itemgetter(4), itemgetter(5)
 
 
 class OpenBlock:
@@ -33,14 +29,13 @@ class OpenBlock:
         if first != self._head + 1:  # another writer wrote the rows before these
             self._begin(block_of(first - 1), has_all_rows=False)
         self._head = records[-1].position
-        stream_ids = [records[row[1] - first].stream_id for row in rows]
-        while self._head > self._end:
-            count = bisect_right(rows, self._end, key=_position)
-            self._add(rows[:count], stream_ids[:count])
-            self._complete(connection)
-            rows, stream_ids = rows[count:], stream_ids[count:]
-            self._begin(block_of(_position(rows[0])), has_all_rows=True)
-        self._add(rows, stream_ids)
+        for _, position, _, _, kind, timestamp, _, _, _ in rows:
+            if position > self._end:
+                self._complete(connection)
+                self._begin(block_of(position), has_all_rows=True)
+            self._stream_ids.append(records[position - first].stream_id)
+            self._types.append(kind)
+            self._timestamps.append(timestamp)
 
     def _begin(self, block: int, *, has_all_rows: bool) -> None:
         self._block = block
@@ -49,11 +44,6 @@ class OpenBlock:
         self._stream_ids: list[str] = []
         self._types: list[int | bytes] = []
         self._timestamps: list[int] = []
-
-    def _add(self, rows: Sequence[NewRow], stream_ids: Sequence[str]) -> None:
-        self._stream_ids += stream_ids
-        self._types += map(_type, rows)
-        self._timestamps += map(_timestamp, rows)
 
     def _complete(self, connection: apsw.Connection) -> None:
         if self._has_all_rows and self._stream_ids:

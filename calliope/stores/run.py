@@ -98,6 +98,10 @@ class RecordRun:
 
     def typed_payloads(self) -> TypedPayloads:
         """Return the payloads, grouped by type."""
+        types = [record.type for record in self.records]
+        if types and types.count(types[0]) == len(types):
+            payloads = [record.payload for record in self.records]
+            return TypedPayloads(types, {types[0]: array_of(len(types), payloads)})
         return put_together((record.type, 1, record.payload) for record in self.records)
 
 

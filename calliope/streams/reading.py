@@ -244,31 +244,32 @@ class Undelivered(Generic[T]):
 
     def __init__(self, decoder: RecordDecoder[T]) -> None:
         self._decoder = decoder
-        self._run: Run = RecordRun()
+        self._run: Run | None = None
         self._elements: list[T] = []
         self._records: list[StoredRecord] = []
 
     def __bool__(self) -> bool:
-        return bool(self._run) or bool(self._elements) or bool(self._records)
+        return self._run is not None or bool(self._elements or self._records)
 
     def put(self, run: Run) -> None:
         """Add the records of the next page; all earlier elements must have been taken."""
-        self._run = run
+        self._run = run or None
 
     def take(self, limit: int) -> list[T]:
         """Return the next elements; raise the error of an undecodable record after the elements before it."""
-        if self._run:
+        if self._run is not None:
             elements = self._decoder.all_decoded(self._run)
             if elements is None:
                 self._records = self._run.records
             else:
                 self._elements = elements
-            self._run = RecordRun()
+            self._run = None
         if self._records:
             elements = self._decoder.decoded(self._records[:limit])
             self._records = self._records[len(elements) :]
             return elements
-        elements, self._elements = self._elements[:limit], self._elements[limit:]
+        elements, self._elements = self._elements, self._elements[limit:]
+        del elements[limit:]
         return elements
 
     async def take_with_keys(self, limit: int, *, for_ever: bool) -> list[T]:
@@ -281,7 +282,7 @@ class Undelivered(Generic[T]):
 
     def clear(self) -> None:
         """Drop the elements that were read ahead."""
-        self._run = RecordRun()
+        self._run = None
         self._elements, self._records = [], []
 
 
@@ -396,7 +397,7 @@ class LiveInlet(Generic[T]):
                 return RecordRun()
             self._through = page.through
             return page.run
-        run = self._reading.next_from_tail(self._through)
+        run = RecordRun() if self._through == tail.position else self._reading.next_from_tail(self._through)
         self._through = tail.position
         if not run:
             await tail.wait(self._reading.selection.stream_id)

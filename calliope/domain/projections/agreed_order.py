@@ -61,13 +61,15 @@ class AgreedOrder:
         return record.is_concurrent and record.position > self._until
 
     async def prepare(self, records: Sequence[Record]) -> None:
-        """Determine which events to handle at the positions of records.
+        """Determine which events to handle at the positions of records, which are in the order of the journal.
 
         Raises:
             UnreadableEventError, CorruptRecordError: an event of their streams cannot be read, and is not skipped.
         """
         for record in records:
-            if record.is_replicated and record.position <= self._until:
+            if record.position > self._until:
+                return
+            if record.is_replicated:
                 if self._unordered is None:
                     self._unordered = await self._streams_with_concurrent_events()
                 if record.stream_id in self._unordered:

@@ -8,10 +8,12 @@ Invariant: an event is handled only after all events before it. Events are left 
     purpose.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 import anyio
@@ -194,17 +196,17 @@ class Batches(Generic[View]):
                 for record in lot:
                     if self._patience.stop.requested:
                         break
-                    at = record
-                    for event in self._order.at(record) if record.position > self._handled else ():
+                    at, position = record, record.position
+                    for event in self._order.at(record) if position > self._handled else ():
                         if not self._skipped or event.position not in self._skipped:
                             result = handle(event, transaction.view)
                             if result is not None:
                                 await finish(result)
                     if self._has_lasting_effects:
-                        self._handled = max(self._handled, record.position)
+                        self._handled = max(self._handled, position)
                     if self._order.is_broken_by(record):
                         self._progress.note_disordered()
-                    transaction.reached, transaction.last = at.position, at
+                    transaction.reached, transaction.last = position, record
                     transaction.is_disordered = self._progress.is_disordered
                     transaction.forgotten = self._progress.forgotten
                 at, reached = None, transaction.reached
@@ -232,8 +234,8 @@ class Batches(Generic[View]):
         self.offset = offset
         self._progress.reach(offset)
 
-    def _not_seen(self, records: Sequence[Record]) -> list[Record]:
-        return [record for record in records if record.position > self.offset]
+    def _not_seen(self, records: Sequence[Record]) -> Sequence[Record]:
+        return records[bisect_right(records, self.offset, key=attrgetter("position")) :]
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ same for many rows, so its CRC is cached and continued.
 
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import accumulate, repeat
+from itertools import accumulate, chain, repeat
 from zlib import crc32
 
 import msgspec
@@ -208,20 +208,18 @@ class RowReader:
         types, stream_id = self._kind(row)[0], self.stream_id
         if count == 1:
             return [StoredRecord(position, stream_id, sequence_number, types[0], timestamp, payload, attributes)]
-        following = _without_id(attributes)
-        first, number = position - count + 1, sequence_number - count + 1
-        return [
-            StoredRecord(
-                first + index,
-                stream_id,
-                number + index,
-                types[index] if len(types) > 1 else types[0],
-                timestamp,
-                value,
-                following if index else attributes,
+        return list(
+            map(
+                StoredRecord,
+                range(position - count + 1, position + 1),
+                repeat(stream_id),
+                range(sequence_number - count + 1, sequence_number + 1),
+                types if len(types) > 1 else repeat(types[0]),
+                repeat(timestamp),
+                split(count, payload),
+                chain([attributes], repeat(_without_id(attributes))),
             )
-            for index, value in enumerate(split(count, payload))
-        ]
+        )
 
     def parts_of_checked(self, row: Row) -> Iterable[tuple[StoredType, int, bytes]]:
         """Return the types and payloads of a row that passed its check; see `put_together`."""

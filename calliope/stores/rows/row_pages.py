@@ -61,7 +61,8 @@ class Gathered:
         if self._without_gaps and first > self.through + 1 and not self._explain(self.through + 1, first - 1):
             raise CorruptRecordError(self.through + 1, f"is missing before {first}")
         if len(records) > 1:
-            records = [record for record in records if record.position > self.through]
+            if first <= self.through:
+                records = [record for record in records if record.position > self.through]
             if self._selection.types:  # the database returns a row with several types if one of them matches
                 records = [record for record in records if record.type.name in self._selection.types]
         room = self._limit - len(self.records)

@@ -32,7 +32,8 @@ class LoopClock:
 
     def now(self) -> float:
         """Return the loop's time in seconds."""
-        return anyio.current_time()
+        # anyio's search for the running library takes several times as long as reading the time.
+        return anyio.current_time() if in_trio() else asyncio.get_running_loop().time()
 
     async def sleep(self, seconds: float) -> None:
         """Sleep while other tasks run."""

@@ -236,7 +236,8 @@ class Crdt(CrdtType):
         """Forget removed things at every replica. Only operations concurrent to their removal can still need them.
 
         Call it with a version that every replica has applied; then it never changes the value. If you call it too
-        early, replicas still agree, but a concurrent change that had not arrived wins over the removal.
+        early, replicas still agree, but a concurrent change that had not arrived wins over the removal. If any
+        replica also calls `stabilize` on a list or text, pass only a version that you could pass to `stabilize`.
 
         Args:
             version: A version that every replica has applied. Later removals are not forgotten. The default is

@@ -167,7 +167,8 @@ class _Sequence(Crdt):
 
     def _tidy(self, argument: Any, operation: Operation) -> None:
         self._settle()
-        forget(self._runs, ranges_of(argument, operation, self._clock.table))
+        table = self._clock.table
+        forget(self._runs, ranges_of(argument, operation, table), table.seen)
 
     def _dump(self, encoder: Encoder) -> Any:
         self._settle()

@@ -58,7 +58,7 @@ def _take_over_resets(mine: RunSequence, theirs: RunSequence, join: Join, covers
                 kept.append(rest)
     if orphans:
         mine.rebuild(kept)
-        move_to_start(mine, orphans)
+        move_to_start(mine, orphans, lambda orphan, settled: theirs.has_in_order(settled.start, orphan.start))
     elif has_lost:
         mine.rebuild(joined(kept))
 

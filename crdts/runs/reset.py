@@ -47,14 +47,25 @@ def keep_only(sequence: RunSequence, survivors: Iterable[Run]) -> None:
     integrate_all(sequence, (run for run in kept if run.clock))
 
 
-def move_to_start(sequence: RunSequence, orphans: Iterable[Run]) -> None:
+def move_to_start(sequence: RunSequence, orphans: Iterable[Run], follows: Callable[[Run, Run], bool]) -> None:
     """Hang runs of the sequence on the start of the document, with their subtrees.
 
-    All other runs stay in their places. Integrating them again would put them before their settled siblings.
+    Integrating a run puts it before all settled runs. So an orphan that belongs after one of them stays in its place,
+    as all other runs do.
+
+    Args:
+        sequence: the sequence to change.
+        orphans: the runs whose parents are forgotten.
+        follows: returns whether an orphan stays after a settled run that is before it now.
     """
-    moving = set(orphans)
-    for run in moving:
-        hang_on_start(run)
+    moving, settled = set(orphans), None
+    for run in sequence.runs():
+        if not run.clock:
+            settled = settled or run
+        elif run in moving:
+            hang_on_start(run)
+            if settled is not None and follows(run, settled):
+                moving.remove(run)
     for run in sorted(sequence.runs(), key=_age):
         if run.clock and sequence.run_of(run.parent) in moving:
             moving.add(run)

@@ -190,6 +190,13 @@ class RunSequence(RunStore):
         found = self.directory(run.start, run.step).at_or_after(run.start)
         return self.run_of(run.start) is None and (found is None or found.start >= run.end)
 
+    def has_in_order(self, first: int, second: int) -> bool:
+        """Return whether the sequence contains two elements, the first one before the second."""
+        run = self.run_of(first)
+        if run is not None and run is self.run_of(second):
+            return first < second
+        return run is not None and self._is_after(second, run)
+
     def delete_range(self, elements: Range, deletion: Deletion) -> None:
         """Delete elements; missing ones are skipped.
 

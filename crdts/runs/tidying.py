@@ -50,8 +50,8 @@ def unneeded(sequence: RunSequence, covers: Covers) -> list[Range]:
     return [*childless, *_top_of_tree(sequence, kept, covers)]
 
 
-def forget(sequence: RunSequence, elements: Iterable[Range]) -> None:
-    """Forget elements; missing ones are skipped."""
+def forget(sequence: RunSequence, elements: Iterable[Range], saw: Covers = lambda dot: True) -> None:
+    """Forget elements; missing ones are skipped. The elements that the operation `saw` keep their order."""
     lost: dict[int, list[tuple[int, int]]] = {}
     for each in elements:
         for run, start, stop in sequence.parts_of(each):
@@ -65,7 +65,7 @@ def forget(sequence: RunSequence, elements: Iterable[Range]) -> None:
     unsettled = (run for run in sequence.runs() if run.clock and run.start not in staying)
     orphans = [run for run in unsettled if sequence.run_of(run.parent) is None]
     if orphans:
-        move_to_start(sequence, orphans)
+        move_to_start(sequence, orphans, lambda orphan, _settled: saw(dot_of(orphan.start)))
 
 
 def _top_of_tree(sequence: RunSequence, kept: dict[int, int], covers: Covers) -> Iterator[Range]:

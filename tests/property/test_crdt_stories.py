@@ -131,3 +131,23 @@ def test_tidying_leaves_text_in_its_place_whose_parent_only_one_replica_has_forg
     cluster.tidy(b)
     cluster.catch_up(a, first)
     assert a.replica.value == "AB"
+
+
+@pytest.mark.parametrize("by_merge", [False, True])
+def test_tidying_leaves_the_child_of_a_forgotten_element_behind_its_settled_sibling(by_merge):
+    cluster = cluster_of(Text)
+    a, b, c = cluster.members
+    cluster.issue(b, Command("insert", (0, "-")))
+    cluster.catch_up(c, first)
+    cluster.issue(c, Command("insert", (1, "A")))
+    cluster.issue(c, Command("delete", (0, 1)))
+    cluster.issue(b, Command("insert", (1, "B")))
+    for member in (a, b, c):
+        cluster.catch_up(member, first)
+    cluster.stabilize(c, VersionVector({"b": 1, "c": 1}))
+    cluster.tidy(a)
+    if by_merge:
+        cluster.issue(c, Command("insert", (2, "!")))  # else `merge` would copy the state
+        cluster.merge(c, a)
+    cluster.catch_up(c, first)
+    assert c.replica.value.replace("!", "") == a.replica.value == "AB"

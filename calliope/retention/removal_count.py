@@ -7,6 +7,7 @@ import math
 
 import anyio
 
+from calliope.flow.clock import LOOP_CLOCK
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import version_of
 from calliope.stores.protocol import EventStore
@@ -31,11 +32,11 @@ class RemovalCount:
 
     async def current(self) -> int:
         """Return the count; read it at most once in `LOOK_SECONDS`."""
-        now = anyio.current_time()
+        now = LOOP_CLOCK.now()
         if now >= self._valid_until:
             async with self._reading:
                 if now >= self._valid_until:
-                    expirations, began = self._expirations, anyio.current_time()
+                    expirations, began = self._expirations, LOOP_CLOCK.now()
                     self.known = await version_of(self._store, LEDGER_ID)
                     if expirations == self._expirations:
                         self._valid_until = began + LOOK_SECONDS

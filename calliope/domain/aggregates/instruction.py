@@ -58,7 +58,7 @@ class Instruction:
             checked_number("expected_version", expected_version)
         if deadline is not None:
             _check_deadline(deadline)
-        if not isinstance(metadata, Mapping | None):
+        if metadata is not None and not isinstance(metadata, Mapping):
             raise TypeError(f"metadata must be a mapping, not {shortened(metadata)}")
         if command_id is None:
             return cls(stream_id, None, metadata or {}, deadline, expected_version)

@@ -304,6 +304,6 @@ class Repository(Generic[State, Command, Event]):
         )
 
     def _stream_id(self, stream_id: str | Identifier) -> str:
-        if not isinstance(stream_id, str | Identifier):
+        if not isinstance(stream_id, (str, Identifier)):
             raise TypeError(f"stream_id must be a str or an Identifier, not {shortened(stream_id)}")
         return f"{self.prefix}{stream_id}"

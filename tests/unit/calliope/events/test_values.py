@@ -171,7 +171,8 @@ VALUES = [
     "field_type",
     [
         float,
-        Literal["happy", 1, 3],
+        Literal["happy", "sad"],
+        Literal[1, 3],
         set[str],
         frozenset[str],
         tuple[int, str],

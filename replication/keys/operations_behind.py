@@ -42,8 +42,10 @@ class Behind(msgspec.Struct, frozen=True, gc=False):
     @property
     def byte_count(self) -> int:
         """About how many bytes of memory this change takes."""
-        items = self.change.items
-        return CHANGE_BYTES + ITEM_BYTES * len(items) + sum([len(item.payload) for item in items])
+        byte_count = CHANGE_BYTES
+        for item in self.change.items:  # twice as fast as `sum` for the usual single item
+            byte_count += ITEM_BYTES + len(item.payload)
+        return byte_count
 
 
 class OperationsBehind:

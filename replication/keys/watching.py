@@ -97,6 +97,7 @@ class Watches:
     def __init__(self) -> None:
         self._watches: Final[dict[str, set[Watch]]] = {}
         self._prefixes: Final[set[PrefixWatch]] = set()
+        self._beginnings: tuple[str, ...] = ()  # their prefixes; every change of every key is compared with them
         self._closed = False
 
     def open(self, key: str) -> Watch:
@@ -118,6 +119,7 @@ class Watches:
         """Return a new watch of all keys with a prefix. End it with `drop_prefix`."""
         watch = PrefixWatch(prefix)
         self._prefixes.add(watch)
+        self._beginnings += (prefix,)
         if self._closed:
             watch.close()
         return watch
@@ -125,10 +127,11 @@ class Watches:
     def drop_prefix(self, watch: PrefixWatch) -> None:
         """Remove a watch of a prefix. Removing it twice does nothing."""
         self._prefixes.discard(watch)
+        self._beginnings = tuple([each.prefix for each in self._prefixes])
 
     def has(self, key: str) -> bool:
         """Return whether a key is watched."""
-        return key in self._watches or any(key.startswith(watch.prefix) for watch in self._prefixes)
+        return key in self._watches or key.startswith(self._beginnings)
 
     def notify(self, key: str, origin: str | None) -> None:
         """Notify the watches of a key."""

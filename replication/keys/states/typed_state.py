@@ -183,7 +183,9 @@ class TypedState:
 
     def _check(self, promised: Crdt, before: VersionVector, operations: list[Operation]) -> None:
         own = promised.replica_id
-        expected = {**before.to_dict(), own: before[own] + len(operations)} if operations else before.to_dict()
+        expected = before.to_dict()
+        if operations:
+            expected = {**expected, own: expected.get(own, 0) + len(operations)}
         if promised.version.to_dict() != expected or self._promised is not promised:
             raise ValueError("a function given to update must call methods that change its value, not apply or merge")
 

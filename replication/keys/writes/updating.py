@@ -166,8 +166,9 @@ class Updating:
     def _prepare(self, state: KeyState, type_name: str, function: Callable[[Any], object]) -> CommitBatch | None:
         typed = state.typed(type_name)
         batch = self._committing.gathering
-        typed.promised.use_time(self._time)
-        typed.promised.use_owners(self._keys.owners)
+        promised = typed.promised
+        promised.use_time(self._time)
+        promised.use_owners(self._keys.owners)
         operations = typed.prepare(function)
         if not operations:
             return None

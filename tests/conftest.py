@@ -32,7 +32,7 @@ def pytest_collection_finish() -> None:
     # At its first use, Hypothesis asks the garbage collector about its own objects, so they must not be frozen yet.
     find(strategies.none(), lambda _: True, settings=settings(database=None))
     gc.freeze()
-    gc.set_threshold(5_000, 20, 20)
+    gc.set_threshold(20_000, 20, 20)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -42,9 +42,18 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return "soak" not in collection_path.read_text(encoding="utf-8") or None
 
 
+@pytest.hookimpl(trylast=True)  # after the selection by markers
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Start the longest tests first, by the estimates in `soak(seconds=…)`, so that none runs alone at the end."""
-    items.sort(key=_estimated_seconds, reverse=True)
+    """Start the longest tests first, by the estimates in `soak(seconds=…)`, so that none runs alone at the end.
+
+    Most of them only compute, while many short tests wait for servers and timers. Mixing both keeps all cores busy.
+    """
+    long = sorted(filter(_estimated_seconds, items), key=_estimated_seconds, reverse=True)
+    short = [item for item in items if not _estimated_seconds(item)]
+    if long:
+        items.clear()
+        for number, item in enumerate(long):
+            items += [item, *short[number * len(short) // len(long) : (number + 1) * len(short) // len(long)]]
 
 
 def _estimated_seconds(item: pytest.Item) -> float:

@@ -74,10 +74,14 @@ class MemoryLog:
         return self._sorted_keys
 
     def save(self, states: Mapping[str, StoredState], checkpoint: int) -> None:
-        """Replace states and raise the checkpoint."""
+        """Replace or delete states, and raise the checkpoint."""
         if not states.keys() <= self.states.keys():
             self._sorted_keys = None
         self.states.update(states)
+        for state in states.values():
+            if state.is_absent:
+                del self.states[state.key]
+                self._sorted_keys = None
         self.state = self.state.checkpointing(checkpoint)
 
     def forget_operations(self, through: int) -> None:

@@ -55,6 +55,10 @@ class LogPage:
         return self.through >= self.head
 
 
+ABSENT = "~"
+"""The type name of `StoredState.absent`."""
+
+
 class StoredState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The stored state of a CRDT key.
 
@@ -67,6 +71,16 @@ class StoredState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     key: str
     type_name: str
     body: bytes
+
+    @classmethod
+    def absent(cls, key: str) -> "StoredState":
+        """Return the state of a key of which nothing is left. `save_states` deletes what is stored for this key."""
+        return cls(key, ABSENT, b"")
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether nothing is left of the key."""
+        return self.type_name == ABSENT and not self.body
 
 
 class Writing(msgspec.Struct, frozen=True, gc=False):
@@ -209,6 +223,7 @@ class ReplicaStore(EventStore, Protocol):
         """Replace states durably, all or nothing, and raise the checkpoint.
 
         One commit contains the states and the checkpoint: after a crash, both are old or both are new.
+        A state that `is_absent` deletes the stored state of its key. A store that cannot delete may store it instead.
         """
         ...
 

@@ -109,8 +109,11 @@ class SqliteLog:
             self._connection.executemany("INSERT INTO log_entry VALUES (?, ?, ?, ?, ?, ?)", rows)
         for positions in batch.archived:
             self._connection.execute(_DELETE_EVENTS, positions)
-        states = map(state_row, batch.states.values())
+        states = (state_row(state) for state in batch.states.values() if not state.is_absent)
         self._connection.executemany("INSERT OR REPLACE INTO crdt_state VALUES (?, ?, ?, ?)", states)
+        absent = [(key,) for key, state in batch.states.items() if state.is_absent]
+        if absent:
+            self._connection.executemany("DELETE FROM crdt_state WHERE key = ?", absent)
         for name, fact in batch.facts.items():
             self._remember(name, fact)
         state = batch.state

@@ -15,6 +15,7 @@ from calliope.stores.postgres import store as postgres_store
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.replica import log_reader as postgres_log_reader
 from calliope.stores.postgres.schema import FORMAT_VERSION
+from calliope.stores.replica_store import StoredState
 from calliope.testing.replica_contract import entries_of, whole_log
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
@@ -283,7 +284,8 @@ async def test_a_journal_that_predates_replication_is_migrated_to_support_it(url
         assert await names(one) == ["new"]
 
 
-async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(postgres_url: str, url: str) -> None:
+async def as_documented_role(url: str) -> tuple[str, str]:
+    """Create a journal and a role with the documented rights of a node; return the role and its URL."""
     schema = PostgresAddress.parse(url).schema
     async with Journal.open(url):
         pass
@@ -293,11 +295,18 @@ async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(post
         f"CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};"
         f"GRANT SELECT, UPDATE ON journal TO {role};"
         f"GRANT SELECT, INSERT ON stream, event_type, event, event_key, event_tag TO {role};"
-        f"GRANT SELECT, INSERT, UPDATE, DELETE ON writer, snapshot, replica_fact TO {role};"
-        f"GRANT SELECT, INSERT, UPDATE ON replica, replica_log, stream_version, crdt_state TO {role};"
+        f"GRANT SELECT, INSERT, UPDATE, DELETE ON writer, snapshot, crdt_state, replica_fact TO {role};"
+        f"GRANT SELECT, INSERT, UPDATE ON replica, replica_log, stream_version TO {role};"
         f"GRANT SELECT, INSERT, DELETE ON log_entry TO {role}",
     )
-    async with Node.open(url.replace("postgres:@", f"{role}@"), replica_id="berlin") as node:
+    return role, url.replace("postgres:@", f"{role}@")
+
+
+async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(
+    url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    _, role_url = await as_documented_role(url)
+    async with Node.open(role_url, replica_id="berlin") as node:
         await node.journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("first"))
         await node.replicator.update("visits", GCounter, lambda counter: counter.increment())
         await node.replicator.checkpoint()
@@ -305,6 +314,43 @@ async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(post
         await store.forget_operations(through=store.checkpoint)
         await node.replicator.delete("visits")
         assert of(url, "SELECT lineage <> '' FROM replica") == [(True,)]
+        await store.save_states([StoredState("k", "GCounter", b"1")])
+        await store.save_states([StoredState.absent("k")])
+        assert of(url, "SELECT key FROM crdt_state WHERE key = 'k'") == []
+    assert "GRANT" not in caplog.text
+
+
+async def test_a_role_that_may_not_delete_states_stores_absent_ones_and_names_the_grant_once(
+    url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    role, role_url = await as_documented_role(url)
+    of(url, f"REVOKE DELETE ON crdt_state FROM {role}")
+    async with Journal.open(role_url) as journal:
+        store = store_of(journal)
+        await store.receive(entries_of("paris~1", 1))
+        await store.save_states([StoredState(key, "GCounter", b"1") for key in "abc"])
+        assert caplog.messages == []
+        await store.save_states([StoredState.absent("a"), StoredState("c", "GCounter", b"2")], checkpoint=1)
+        await store.save_states([StoredState.absent("b")])
+        assert await store.states(limit=5) == [*map(StoredState.absent, "ab"), StoredState("c", "GCounter", b"2")]
+        assert of(url, "SELECT checkpoint FROM replica") == [(1,)]
+        (warning,) = caplog.records
+        grant = f"GRANT DELETE ON {PostgresAddress.parse(url).schema}.crdt_state TO {role}"
+        assert (warning.levelname, warning.getMessage().rpartition("run: ")[2]) == ("WARNING", grant)
+        of(url, grant)
+        await store.save_states([StoredState.absent("b"), StoredState.absent("c")])
+        assert of(url, "SELECT key FROM crdt_state") == [("a",)]
+
+
+async def test_a_transaction_that_fails_deletes_no_state(url: str) -> None:
+    async with Journal.open(url) as journal:
+        store = store_of(journal)
+        await store.receive(entries_of("paris~1", 1))
+        await store.save_states([StoredState("a", "GCounter", b"1")])
+        of(url, "ALTER TABLE replica ADD CONSTRAINT no_checkpoint CHECK (checkpoint = 0)")
+        with pytest.raises(StorageError, match="no_checkpoint"):
+            await store.save_states([StoredState.absent("a"), StoredState("b", "GCounter", b"1")], checkpoint=1)
+        assert of(url, "SELECT key FROM crdt_state") == [("a",)]
 
 
 @pytest.mark.soak

@@ -22,7 +22,7 @@ finds another lineage than at the last commit starts a new log, whether or not a
 that was restored underneath the server, do not change the lineage; a node learns of them from the other replicas.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
@@ -32,6 +32,7 @@ from calliope.stores.postgres.client.rows import insert_statement, inserted
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.log_pages import LOG_PAGE_ENTRIES_MAX
 from calliope.stores.replica.log_state import LogState
+from calliope.stores.replica_store import StoredState
 from calliope.stores.rows.state_rows import state_row
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
@@ -128,6 +129,11 @@ _PUT_STATES = (
     + b" ON CONFLICT (key) DO UPDATE SET type_name = excluded.type_name, body = excluded.body,"
     b" checksum = excluded.checksum"
 )
+_DELETE_STATES = b"DELETE FROM crdt_state WHERE key = ANY (%s::text[])"
+_MISSING_GRANT = (
+    "SELECT format('GRANT DELETE ON %I.crdt_state TO %I', current_schema(), current_user)"
+    " WHERE NOT has_table_privilege('crdt_state', 'DELETE')"
+)
 _PUT_FACTS = (
     insert_statement("replica_fact", "text", "bytea") + b" ON CONFLICT (name) DO UPDATE SET value = excluded.value"
 )
@@ -197,6 +203,12 @@ def lineage_of(connection: Connection) -> str:
     return "" if row is None else str(row[0])
 
 
+def grant_to_delete_states(connection: Connection) -> str | None:
+    """Return the statement that allows the role to delete states, or None if it has that right."""
+    row = connection.execute(_MISSING_GRANT).fetchone()
+    return None if row is None else str(row[0])
+
+
 class PostgresLog:
     """The stored log, within one transaction that holds the journal's lock.
 
@@ -204,12 +216,16 @@ class PostgresLog:
         connection: the connection that runs the transaction.
         before: the log before the transaction.
         held: entries that were already read, by log id and number.
+
+    Attributes:
+        may_delete_states: whether the role has the right to delete states. If not, an absent state is stored as a row.
     """
 
     def __init__(self, connection: Connection, before: StoredLog, held: dict[tuple[str, int], LogEntry]) -> None:
         self._connection = connection
         self._before = before
         self._held = held
+        self.may_delete_states = True
 
     def entry(self, log_id: str, number: int) -> LogEntry | None:
         """Return an entry of the journal, or None if only the states include it."""
@@ -237,7 +253,7 @@ class PostgresLog:
         inserted(connection, _INSERT_ENTRIES, entries)
         for positions in batch.archived:
             connection.execute(_DELETE_EVENTS, positions)
-        inserted(connection, _PUT_STATES, list(map(state_row, batch.states.values())))
+        self._save_states(batch.states)
         inserted(connection, _PUT_FACTS, [fact for fact in batch.facts.items() if fact[1] is not None])
         forgotten = [name for name, fact in batch.facts.items() if fact is None]
         if forgotten:
@@ -254,6 +270,14 @@ class PostgresLog:
         places = state.position, state.checkpoint, state.forgotten_through
         connection.execute(_UPDATE, (after.version, used, first, *places, lineage, holder))
         return after
+
+    def _save_states(self, states: Mapping[str, StoredState]) -> None:
+        deleted = {key for key, state in states.items() if state.is_absent and self.may_delete_states}
+        inserted(
+            self._connection, _PUT_STATES, [state_row(state) for key, state in states.items() if key not in deleted]
+        )
+        if deleted:
+            self._connection.execute(_DELETE_STATES, (list(deleted),))
 
     def _numbers(self, batch: LogBatch) -> dict[str, int]:
         """Return the row number of each log id. New log ids get the next free numbers."""

@@ -13,6 +13,8 @@ the lock. Each request is checked before any of it is staged, so a rejected requ
 batch.
 """
 
+import logging
+
 import psycopg
 from psycopg.pq import TransactionStatus
 
@@ -24,7 +26,7 @@ from calliope.stores.postgres.client.errors import translated
 from calliope.stores.postgres.history import PostgresHistory
 from calliope.stores.postgres.reading.reader import Connection, PostgresReader
 from calliope.stores.postgres.replica.lease import taken_over
-from calliope.stores.postgres.replica.log import PostgresLog, StoredLog, lineage_of
+from calliope.stores.postgres.replica.log import PostgresLog, StoredLog, grant_to_delete_states, lineage_of
 from calliope.stores.postgres.replica.log_reader import PostgresLogReader
 from calliope.stores.postgres.writing.at_once import are_known_appends, stage_appends, write_at_once
 from calliope.stores.postgres.writing.batches import Hold, Request, Requests
@@ -44,6 +46,8 @@ _NOTE_BATCH = (
     " ON CONFLICT (writer_id) DO UPDATE SET batch = excluded.batch, committed = excluded.committed"
 )
 _MOVE_END = "UPDATE journal SET head = %s, streams = %s, types = %s"
+
+_logger = logging.getLogger(__name__)
 
 
 class Transactions:
@@ -74,6 +78,7 @@ class Transactions:
         self._accepted_losses = 0
         self._log_is_shorter = False
         self._others_wrote = False
+        self._has_named_grant = False
 
     def use(self, connection: Connection) -> None:
         """Use another connection. If the server lost events that it may lose, continue where the journal now ends."""
@@ -135,6 +140,8 @@ class Transactions:
             self._leave_log_of_another_lineage(log, staged.log)
         for pending in batch:
             self._stage(connection, pending, staged, wanted)
+        if any(state.is_absent for state in staged.log.states.values()):
+            stored.may_delete_states = self._may_delete_states(connection)
         staged.head = self._streams.head
         return staged
 
@@ -213,6 +220,19 @@ class Transactions:
         is_of_another = log.lineage and self._lineage and log.lineage != self._lineage
         if log.state.log_id and (is_of_another or self._log_is_shorter):
             batch.use(new_log_id(replica_of(log.state.log_id)))
+
+    def _may_delete_states(self, connection: Connection) -> bool:
+        """Return whether the role may delete states; warn once if not. Ask each time, because rights can change."""
+        grant = grant_to_delete_states(connection)
+        if grant is not None and not self._has_named_grant:
+            self._has_named_grant = True
+            _logger.warning(
+                "%s: the role may not delete from crdt_state, so each deleted key keeps a small row;"
+                " as the owner, run: %s",
+                self._address.shown,
+                grant,
+            )
+        return grant is None
 
     def _stage(self, connection: Connection, pending: Pending[Request, object], staged: Staged, wanted: Wanted) -> None:
         request = pending.request

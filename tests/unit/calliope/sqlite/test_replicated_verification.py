@@ -49,6 +49,13 @@ async def test_an_intact_replica_passes_verification(path: Path):
     assert verify_journal(path).damages == []
 
 
+@pytest.mark.parametrize("keys", ["a", "abc"])
+async def test_a_replica_with_deleted_states_passes_verification(path: Path, keys: str):
+    async with Journal.open(path) as journal:
+        await store_of(journal).save_states([StoredState.absent(key) for key in keys], checkpoint=4)
+    assert verify_journal(path).damages == []
+
+
 @pytest.mark.parametrize(
     ("sql", "where", "what"),
     [

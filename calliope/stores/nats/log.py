@@ -168,6 +168,11 @@ class NatsLog:
             raise self._damage(None)
         return raw
 
+    async def last_if_found(self, subject: str) -> Raw | None:
+        """Return the leader's last message that matches a filter. None does not prove that there is no message."""
+        await self.confirm()
+        return await self._of_leader({"last_by_subj": subject})
+
     async def next(self, subject: str, sequence: int) -> Raw | None:
         """Return the first readable message that matches a filter, starting at a sequence number, or None.
 

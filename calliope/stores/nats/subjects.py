@@ -10,6 +10,7 @@
     calliope.NAME.n.e.<digest>                                    where the replicated event with an id is
     calliope.NAME.n.k.<CRDT key>                                  the state of a CRDT key
     calliope.NAME.n.p.<digest>.<commit>.<part>                    a part of a large state
+    calliope.NAME.n.d                                             the last commit that deleted a state
     calliope.NAME.n.f.<name>                                      a small named fact about the replica or its peers
     calliope.NAME.n.r.<stream id>                                 how many events a stream lost: see `starts.py`
     calliope.NAME.n.r.<stream id>.++                              the same for a replicated stream
@@ -29,6 +30,7 @@ characters.
 The longest id, 512 bytes, becomes a subject of about 1,200 bytes; a server accepts protocol lines of 4,096 bytes.
 """
 
+from collections.abc import Iterable
 from hashlib import blake2b
 from itertools import chain
 
@@ -119,6 +121,8 @@ class NatsSubjects:
         snapshots: the subjects of snapshots and their parts, by snapshot id and more.
         versions: the subjects of the versions of a replicated stream's writers, by stream id.
         states: the subjects of the states of CRDT keys, by key.
+        state_parts: the filter for all parts of large states.
+        deletion: the subject of the note on the last commit that deleted a state.
         facts: the subjects of small facts, by name.
         starts: the subjects of the notes on removed first events, by stream id.
         summaries: the filter for all summaries of blocks.
@@ -138,6 +142,8 @@ class NatsSubjects:
         self.snapshots = IdSubjects(f"{self._notes}s.")
         self.versions = IdSubjects(f"{self._notes}v.")
         self.states = IdSubjects(f"{self._notes}k.")
+        self.state_parts = f"{self._notes}p.>"
+        self.deletion = f"{self._notes}d"
         self.facts = IdSubjects(f"{self._notes}f.")
         self.starts = IdSubjects(f"{self._notes}r.")
         self.summaries = f"{self._notes}b.>"
@@ -184,6 +190,15 @@ class NatsSubjects:
     def of_state_part(self, key: str, commit: int, part: int | None) -> str:
         """Return the subject of a part of a large state, or a filter for all parts that one commit wrote."""
         return f"{self._notes}p.{_digest(key)}.{commit}.{'*' if part is None else part}"
+
+    def state_parts_among(self, subjects: Iterable[str], keys: Iterable[str], *, through: int) -> set[str]:
+        """Return filters for those subjects of parts that belong to some keys and to the commits up to a number."""
+        digests, filters = set(map(_digest, keys)), set[str]()
+        for subject in subjects:
+            root, digest, commit, _ = subject.rsplit(".", 3)
+            if digest in digests and int(commit) <= through:
+                filters.add(f"{root}.{digest}.{commit}.*")
+        return filters
 
     def of_snapshot(self, snapshot_id: str, number: int | None = None, rest: str = "m") -> str:
         """Return the subject of a snapshot, or a filter for all snapshots of an id."""

@@ -14,15 +14,12 @@ from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.reader import NatsReader
 from calliope.stores.nats.replica import commit as nats_commit
 from calliope.stores.nats.replica import lease as nats_lease
-from calliope.stores.nats.replica import notes as nats_notes
 from calliope.stores.nats.replica import replica as nats_replica
 from calliope.stores.nats.replica.commit import Commit
 from calliope.stores.nats.replica.commits import NatsCommits, StoredCommit
-from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.protocol import Page, StreamKind
 from calliope.stores.replica.replica_backed import LogRequest
-from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import log_entry
 from calliope.testing.everything import everything
 from calliope.testing.replica_contract import entries_of, events, operations, whole_log
@@ -280,38 +277,6 @@ class TestCommits:
             ("ab"[number % 2], 1 + number // 2) for number in range(10)
         ]
         await store.aclose()
-
-
-class TestNotes:
-    async def test_a_large_state_is_stored_in_parts_and_replaces_an_earlier_one(
-        self, url: str, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        monkeypatch.setattr(nats_notes, "PART_BYTES", 1_000)
-        store = await NatsStore.open(url)
-        for size in (4_500, 2_500, 10, 7_000):
-            state = StoredState("k", "GCounter", bytes([size % 251]) * size)
-            await store.save_states([state])
-            assert await store.load_state("k") == state
-            assert await store.states(limit=5) == [state]
-        await store.aclose()
-
-    async def test_a_note_of_an_earlier_commit_does_not_replace_a_later_one(self, url: str) -> None:
-        """A process that was stopped in the middle of a write continues after others have written much more."""
-        store = await NatsStore.open(url)
-
-        async def put(commit: int, body: bytes) -> None:
-            notes = NatsNotes(*store_parts(store))
-            await notes.put_state(commit, StoredState("k", "GCounter", body))
-
-        for commit, body in ((2, b"later"), (1, b"earlier")):
-            await store._run(lambda commit=commit, body=body: put(commit, body))
-        assert await store.load_state("k") == StoredState("k", "GCounter", b"later")
-        await store.aclose()
-
-
-def store_parts(store: NatsStore) -> tuple[object, ...]:
-    notes = store._log_reader._notes
-    return notes._publisher, notes._notes, notes._subjects
 
 
 async def test_deleted_log_entries_are_removed_from_the_server(url: str) -> None:

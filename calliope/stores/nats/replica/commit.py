@@ -62,7 +62,7 @@ class Commit(msgspec.Struct, frozen=True, array_like=True, gc=False):
         entries: the new entries; the last one has the highest log position.
         first_numbers: the sequence number of the first new event of each replicated stream.
         versions: the new versions of writers of replicated streams.
-        states: the states of CRDT keys to replace.
+        states: the states of CRDT keys to replace; an absent state deletes one.
         facts: the facts to store; None deletes a fact.
     """
 

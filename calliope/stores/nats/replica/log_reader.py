@@ -93,9 +93,15 @@ class NatsLogReader:
     async def states(self, prefix: str, after: str, limit: int, *, bodies: bool) -> list[StoredState]:
         """Return states; see `ReplicaStore.states`."""
         family, name = self._subjects.states, notes_of(self._connection.address.name)
-        keys = await self._listing.ids(name, family, family.id_in, prefix, after, limit)
-        found = await together([self._notes.state(key, body=bodies) for key in keys])
-        return [state for state in found if state is not None]
+        states: list[StoredState] = []
+        while True:  # a listed key may have no state, and callers take a short page for the last one
+            wanted = limit - len(states)
+            keys = await self._listing.ids(name, family, family.id_in, prefix, after, wanted)
+            found = await together([self._notes.state(key, body=bodies) for key in keys])
+            states += [state for state in found if state is not None]
+            if len(keys) < wanted or len(states) >= limit:
+                return states
+            after = keys[-1]
 
     async def facts(self) -> dict[str, bytes]:
         """Return all facts."""

@@ -7,7 +7,8 @@ only if it is still the note that was read. So several processes may complete th
 In a cluster, a server that has just lost its leadership may still answer with outdated data. A commit must not be
 decided on outdated data, so in a cluster a note on writers is confirmed: it is stored again after itself.
 
-If a state is too large for one message, its body is in parts, which are stored first.
+If a state is too large for one message, its body is in parts, which are stored first. `state_writer.py` writes and
+deletes states.
 """
 
 import asyncio
@@ -26,8 +27,8 @@ from calliope.stores.nats.message import CHECKSUM_BYTES
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.stream_versions import StreamVersions, WriterVersion
-from calliope.stores.replica_store import StoredState
-from calliope.stores.rows.state_rows import checked_state, state_checksum
+from calliope.stores.replica_store import ABSENT, StoredState
+from calliope.stores.rows.state_rows import checked_state
 
 PART_BYTES = 900 * 1024
 """The maximum number of bytes of a state in one message."""
@@ -80,6 +81,17 @@ class StateNote(_Numbered, frozen=True, array_like=True):
     parts: int
     body: bytes
 
+    @property
+    def is_absent(self) -> bool:
+        """Whether it stands for no state: the key is being created or deleted."""
+        return self.type_name == ABSENT and not self.parts and not self.body
+
+
+class DeletionNote(_Numbered, frozen=True, array_like=True, order=True):
+    """The last commit that deletes a state, and whether all its states are written. Only a greater note replaces it."""
+
+    is_complete: bool
+
 
 class FactNote(_Numbered, frozen=True, array_like=True):
     """A fact; None if it was deleted."""
@@ -102,12 +114,15 @@ class NatsNotes:
         publisher: publishes the messages.
         notes: the stream that contains them.
         subjects: the subjects of the journal.
+
+    Attributes:
+        stream: the stream that contains the notes.
     """
 
     def __init__(self, publisher: Publisher, notes: NatsLog, subjects: NatsSubjects) -> None:
         self._publisher = publisher
         self._connection = publisher.connection
-        self._notes = notes
+        self.stream = notes
         self._subjects = subjects
         self._places: dict[str, int] = {}
 
@@ -129,11 +144,13 @@ class NatsNotes:
         subject = self._subjects.versions.of(stream_id)
         pauses = Pauses(self._connection.address.timeout_seconds)
         while True:
-            raw = await self._notes.last(subject)
-            note = VersionsNote(0, 0, {}) if raw is None else _decoded(subject, raw.data, _decode_versions)
-            if not self._notes.is_replicated:
+            raw = await self.stream.last(subject)
+            note = VersionsNote(0, 0, {}) if raw is None else decoded_note(subject, raw.data, _decode_versions)
+            if not self.stream.is_replicated:
                 return note
-            sequence = await self._publisher.publish([(subject, _noted(note))], raw.sequence if raw else 0, pauses)
+            sequence = await self._publisher.publish(
+                [(subject, encoded_note(note))], raw.sequence if raw else 0, pauses
+            )
             if sequence is not None:
                 self._places[subject] = sequence
                 return note
@@ -163,7 +180,7 @@ class NatsNotes:
         pauses = Pauses(self._connection.address.timeout_seconds)
         while True:
             note = await self._read(self._subjects.states.of(key), _decode_state)
-            if note is None:
+            if note is None or note.is_absent:
                 return None
             if not body:
                 return StoredState(key, note.type_name, b"")
@@ -199,7 +216,7 @@ class NatsNotes:
             if known is not None:
                 writers = {name: (each.counter, each.token, each.observed) for name, each in known.writers.items()}
             else:
-                writers = {} if before is None else _decoded(subject, before, _decode_versions).writers
+                writers = {} if before is None else decoded_note(subject, before, _decode_versions).writers
             return VersionsNote(commit, last, {**writers, **changes})
 
         await self._put(subject, commit, noted)
@@ -209,37 +226,17 @@ class NatsNotes:
         subject = self._subjects.of_event_id(stream_id, event_id, "replicated")
         note = EventIdNote(commit, stream_id, event_id, first, count)
         pauses = Pauses(self._connection.address.timeout_seconds)
-        while await self._publisher.publish([(subject, _noted(note))], 0, pauses) is None:
-            if await self._notes.last(subject) is not None:
+        while await self._publisher.publish([(subject, encoded_note(note))], 0, pauses) is None:
+            if await self.stream.last(subject) is not None:
                 return
             await self._wait(pauses)  # another note is being stored
 
     async def forget_event_id(self, stream_id: str, event_id: str, through: int) -> None:
         """Delete the note on an event id, unless it names events after a sequence number."""
         subject = self._subjects.of_event_id(stream_id, event_id, "replicated")
-        raw = await self._notes.last(subject)
-        if raw is not None and _decoded(subject, raw.data, _decode_event_id).first <= through:
-            await self._notes.purge(subject, before=raw.sequence + 1, doing="to forget an event id")
-
-    async def put_state(self, commit: int, state: StoredState) -> None:
-        """Replace a state."""
-        subject, checksum = self._subjects.states.of(state.key), state_checksum(state)
-        if len(state.body) <= PART_BYTES:
-            whole = StateNote(commit, state.type_name, checksum, 0, state.body)
-            await self._put(subject, commit, lambda _: whole)
-            return
-        before = await self._read(subject, _decode_state)
-        if before is not None and before.commit >= commit:
-            return
-        starts = range(0, len(state.body), PART_BYTES)
-        for part, start in enumerate(starts):
-            await self._publisher.publish(
-                [(self._subjects.of_state_part(state.key, commit, part), state.body[start : start + PART_BYTES])], None
-            )
-        in_parts = StateNote(commit, state.type_name, checksum, len(starts), b"")
-        await self._put(subject, commit, lambda _: in_parts)
-        if before is not None and before.parts:
-            await self._purge(self._subjects.of_state_part(state.key, before.commit, None))
+        raw = await self.stream.last(subject)
+        if raw is not None and decoded_note(subject, raw.data, _decode_event_id).first <= through:
+            await self.stream.purge(subject, before=raw.sequence + 1, doing="to forget an event id")
 
     async def put_fact(self, commit: int, name: str, fact: bytes | None) -> None:
         """Store or delete a fact."""
@@ -252,11 +249,11 @@ class NatsNotes:
         before: bytes | None = None
         while True:
             if place is None:
-                raw = await self._notes.last(subject)
-                if raw is not None and _decoded(subject, raw.data, _decode_number).commit >= commit:
+                raw = await self.stream.last(subject)
+                if raw is not None and decoded_note(subject, raw.data, _decode_number).commit >= commit:
                     return
                 place, before = (0, None) if raw is None else (raw.sequence, raw.data)
-            sequence = await self._publisher.publish([(subject, _noted(noted(before)))], place, pauses)
+            sequence = await self._publisher.publish([(subject, encoded_note(noted(before)))], place, pauses)
             if sequence is not None:
                 break
             place = None
@@ -268,20 +265,17 @@ class NatsNotes:
         self._places[subject] = sequence
 
     async def _read(self, subject: str, decode: Callable[[bytes], T]) -> T | None:
-        raw = await self._notes.last(subject)
-        return None if raw is None else _decoded(subject, raw.data, decode)
+        raw = await self.stream.last(subject)
+        return None if raw is None else decoded_note(subject, raw.data, decode)
 
     async def _joined(self, key: str, note: StateNote) -> bytes | None:
         parts: list[bytes] = []
         for part in range(note.parts):
-            raw = await self._notes.last(self._subjects.of_state_part(key, note.commit, part))
+            raw = await self.stream.last(self._subjects.of_state_part(key, note.commit, part))
             if raw is None:
                 return None
             parts.append(raw.data)
         return b"".join(parts)
-
-    async def _purge(self, subject: str) -> None:
-        await self._notes.purge(subject, doing="to remove a state's parts")
 
     async def _wait(self, pauses: Pauses) -> None:
         if pauses.over:
@@ -309,12 +303,18 @@ async def together(works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     return results
 
 
-def _noted(note: _Numbered) -> bytes:
+def encoded_note(note: _Numbered) -> bytes:
+    """Return the message for a note."""
     body = _encode(note)
     return crc32(body).to_bytes(CHECKSUM_BYTES, "little") + body
 
 
-def _decoded(subject: str, data: bytes, decode: Callable[[bytes], T]) -> T:
+def decoded_note(subject: str, data: bytes, decode: Callable[[bytes], T]) -> T:
+    """Return the note in a message.
+
+    Raises:
+        CorruptJournalError: it does not match its checksum, or cannot be read.
+    """
     body = data[CHECKSUM_BYTES:]
     if crc32(body) != int.from_bytes(data[:CHECKSUM_BYTES], "little"):
         raise CorruptJournalError(f"the note {subject!r} does not match its checksum")

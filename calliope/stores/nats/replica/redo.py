@@ -7,7 +7,8 @@ may happen twice without harm:
 
 * The commit numbers the events. If a stream's last event already has their number, the stream contains them; and the
   server stores a message only after the message that its writer had read.
-* A note contains the number of its commit, and replaces only notes of earlier commits.
+* A note contains the number of its commit, and replaces only notes of earlier commits. A deleted state has no note;
+  `state_writer.py` says why it does not come back.
 
 Invariant: the effects of all commits except the last one are complete.
 """
@@ -25,6 +26,7 @@ from calliope.stores.nats.message import Composition
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commit import Commit
 from calliope.stores.nats.replica.notes import NatsNotes, together
+from calliope.stores.nats.replica.state_writer import StateWriter
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord
@@ -90,6 +92,7 @@ class Redo:
         self._subjects = subjects
         self._arrivals = arrivals
         self._notes = notes
+        self._states = StateWriter(publisher, notes.stream, subjects)
         self._ends: dict[str, _End] = {}
 
     async def carry_out(self, commit: Commit, versions: dict[str, StreamVersions]) -> list[StoredRecord]:
@@ -112,6 +115,7 @@ class Redo:
         """Forget the ends of all streams and notes, because other processes have written."""
         self._ends.clear()
         self._notes.forget()
+        self._states.forget()
 
     async def _add(self, additions: list[_Addition], *, in_order: bool) -> list[StoredRecord]:
         """Store messages: those of other replicas in the order of the log, our own with all streams in parallel."""
@@ -197,7 +201,8 @@ class Redo:
             for stream_id, last in _last_numbers(changes, dict(commit.first_numbers)).items()
         ]
         works += [notes.put_event_id(number, *named) for named in _named(changes, dict(commit.first_numbers))]
-        works += [notes.put_state(number, state) for state in commit.states]
+        if commit.states:
+            works.append(self._states.write(number, commit.states))
         works += [notes.put_fact(number, name, fact) for name, fact in commit.facts.items()]
         await together(works)
 

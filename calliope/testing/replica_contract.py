@@ -65,6 +65,11 @@ async def whole_log(store: ReplicaStore, have: VersionVector = NOTHING, bytes_ma
         after = page.through
 
 
+async def _present_states(store: ReplicaStore) -> list[StoredState]:
+    """Return the first states, without the absent ones that a store may keep."""
+    return [state for state in await store.states(limit=10) if not state.is_absent]
+
+
 class ReplicaContract:
     """Writing, receiving, reading, forgetting and remembering."""
 
@@ -318,6 +323,21 @@ class ReplicaContract:
         await replica.save_states([], checkpoint=2)
         assert replica.checkpoint == 2
 
+    async def test_an_absent_state_deletes_the_state_or_replaces_it(self, replica: ReplicaStore) -> None:
+        await replica.receive(entries_of("paris~1", 1))
+        old = [StoredState(key, "GCounter", b"old") for key in ("a", "ab", "b")]
+        await replica.save_states(old)
+        new = StoredState("c", "GCounter", b"")
+        await replica.save_states([StoredState.absent("a"), new, StoredState.absent("never saved")], checkpoint=1)
+        assert replica.checkpoint == 1
+        for key in ("a", "never saved"):
+            assert await replica.load_state(key) in (None, StoredState.absent(key))
+        assert await _present_states(replica) == [*old[1:], new]
+        again = StoredState("a", "ORSet", b"again")
+        await replica.save_states([again, StoredState.absent("b")])
+        assert await replica.load_state("a") == again
+        assert await _present_states(replica) == [again, old[1], new]
+
     async def test_forgotten_operations_are_in_states_only(self, replica: ReplicaStore) -> None:
         await replica.receive(entries_of("paris~1", 1, 2))
         await replica.receive([log_entry("rome~1", 1, "events", [events()]), *entries_of("rome~1", 2, 3)])
@@ -450,6 +470,22 @@ class DurableReplicaContract:
             new = await store.append_replicated(append_of("s", b"2", kind="replicated"), writing_of())
             assert (new.records[0].version, len(new.concurrent)) == ({"berlin": 2}, 1)
             assert store.vector["berlin~1"] == 3
+        finally:
+            await store.aclose()
+
+    async def test_a_deleted_state_does_not_return_after_opening_again(
+        self, tmp_path: Path, anyio_backend: object
+    ) -> None:
+        store = await self.open_store(tmp_path)
+        kept = StoredState("b", "GCounter", b"kept")
+        await store.receive(entries_of("paris~1", 1))
+        await store.save_states([StoredState("a", "GCounter", b"old"), kept])
+        await store.save_states([StoredState.absent("a")], checkpoint=1)
+        await store.aclose()
+        store = await self.open_store(tmp_path)
+        try:
+            assert await store.load_state("a") in (None, StoredState.absent("a"))
+            assert (await _present_states(store), store.checkpoint) == ([kept], 1)
         finally:
             await store.aclose()
 

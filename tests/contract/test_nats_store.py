@@ -10,6 +10,7 @@ from calliope.testing import (
     DurableReplicaStoreContract,
     SearchingStoreContract,
 )
+from tests.contract.deleted_states import DurablyDeletesStates
 from tests.nats import new_journal, server, url_of_journal
 
 
@@ -26,7 +27,11 @@ def nats_url() -> Iterator[str]:
 
 
 class TestNatsStore(
-    DurableEventStoreContract, DurableRemovingStoreContract, DurableReplicaStoreContract, SearchingStoreContract
+    DurableEventStoreContract,
+    DurableRemovingStoreContract,
+    DurableReplicaStoreContract,
+    SearchingStoreContract,
+    DurablyDeletesStates,
 ):
     @pytest.fixture(autouse=True)
     def _a_journal_for_each_folder(self, nats_url: str):

@@ -9,6 +9,7 @@ from calliope.testing import (
     DurableReplicaStoreContract,
     SearchingStoreContract,
 )
+from tests.contract.deleted_states import DurablyDeletesStates
 from tests.postgres import new_schema, url_of_schema
 
 
@@ -19,7 +20,11 @@ def anyio_backend(request: pytest.FixtureRequest) -> str:
 
 
 class TestPostgresStore(
-    DurableEventStoreContract, DurableRemovingStoreContract, DurableReplicaStoreContract, SearchingStoreContract
+    DurableEventStoreContract,
+    DurableRemovingStoreContract,
+    DurableReplicaStoreContract,
+    SearchingStoreContract,
+    DurablyDeletesStates,
 ):
     tail_rounds = 5  # the server can announce a commit before the writer has published it
 

@@ -9,10 +9,15 @@ from calliope.testing import (
     DurableReplicaStoreContract,
     SearchingStoreContract,
 )
+from tests.contract.deleted_states import DurablyDeletesStates
 
 
 class TestSqliteStore(
-    DurableEventStoreContract, DurableReplicaStoreContract, DurableRemovingStoreContract, SearchingStoreContract
+    DurableEventStoreContract,
+    DurableReplicaStoreContract,
+    DurableRemovingStoreContract,
+    SearchingStoreContract,
+    DurablyDeletesStates,
 ):
     async def open_store(self, folder: Path) -> SqliteStore:
         return await SqliteStore.open(folder / "journal.db")

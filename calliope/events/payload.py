@@ -8,24 +8,18 @@ of a subclass in a field that declares the base class.
 """
 
 from collections.abc import Callable
-from contextlib import suppress
-from datetime import datetime
 from typing import Any, NamedTuple
 
 import msgspec
 
-from calliope.errors import EventEncodingError
 from calliope.event import EventDefinition, definition_of
+from calliope.events.pydantic_models import dumper_of, is_pydantic, validator_of
 from calliope.events.upcasting import upcasted
-from calliope.events.values.changes import first_change
-from calliope.events.values.complaints import reason_of
+from calliope.events.values.accepting import accepting_encoder
 from calliope.events.values.keys import decode_untyped
-from calliope.events.values.nesting import TOO_DEEP, is_too_deep
-from calliope.events.values.offsets import decode_data, may_have_offsets, with_offsets
-from calliope.events.values.proofs import payload_proof_for, proof_for
+from calliope.events.values.offsets import may_have_offsets, times_from_text
 from calliope.events.values.untyped import is_partly_untyped
-from calliope.limits import NESTING_MAX
-from calliope.stores.record import Decode, StoredType, encode_plain
+from calliope.stores.record import Decode, StoredType, decode_plain
 
 Encode = Callable[[Any], bytes]
 
@@ -61,51 +55,13 @@ def checked_encoder(payload_type: Any, bytes_max: int) -> Encode:
 
     It raises `EventEncodingError` if an object cannot be encoded, would be different when it is read, or is too large.
     """
-    decode = current_decoder(payload_type).one
-    to_data = _pydantic_data if _is_pydantic(payload_type) else None
-    is_proved = proof_for(payload_type)
-    is_exact = payload_proof_for(payload_type)
-    is_untyped = is_partly_untyped(payload_type)
-
-    def is_read_unchanged(value: Any, payload: bytes) -> bool:
-        return is_exact(value) and is_exact(read := decode(payload)) and encode_plain(read) == payload
-
-    def encode(value: Any) -> bytes:
-        try:
-            payload = encode_plain(value if to_data is None else to_data(value))
-            is_sure = is_proved(value) and not (is_untyped and may_have_offsets(payload))
-            if len(payload) <= bytes_max and not is_sure and not is_read_unchanged(value, payload):
-                payload = _tried(value, payload, decode, to_data)
-        except EventEncodingError:
-            raise
-        except Exception as error:
-            raise EventEncodingError(value, reason_of(error, value, encode_plain)) from error
-        if len(payload) > bytes_max:
-            raise EventEncodingError(value, f"it has {len(payload)} bytes, at most {bytes_max} are allowed")
-        return payload
-
-    return encode
-
-
-def _tried(value: Any, payload: bytes, decode: Decode, to_data: Callable[[Any], Any] | None) -> bytes:
-    """Return a payload that is read as the same value: the given one, or one with the UTC offsets of times."""
-    if len(payload) > NESTING_MAX and is_too_deep(value):
-        raise EventEncodingError(value, TOO_DEEP)
-    change = first_change(value, decode(payload))
-    if change is None:
-        return payload
-    if isinstance(change.value, datetime) and isinstance(change.read, datetime):
-        payload = encode_plain(with_offsets(value if to_data is None else to_data(value)))
-        with suppress(msgspec.ValidationError):  # offsets with seconds, as before 1900, have no text
-            change = first_change(value, decode(payload))
-        if change is None:
-            return payload
-    raise EventEncodingError(value, str(change))
+    to_data = dumper_of(payload_type) if is_pydantic(payload_type) else None
+    return accepting_encoder(payload_type, to_data, current_decoder(payload_type).one, bytes_max)
 
 
 def current_decoder(payload_type: Any) -> Decoder:
     """Return the decoder for payloads of the current schema version."""
-    if _is_pydantic(payload_type):
+    if is_pydantic(payload_type):
         return Decoder.from_plain(_converter(payload_type))
     decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(payload_type)
     array_decoder: msgspec.msgpack.Decoder[list[Any]] = msgspec.msgpack.Decoder(list[payload_type])
@@ -122,8 +78,10 @@ def _with_times_anywhere(decode: Decode, payload_type: Any) -> Decode:
 
     def decode_times(payload: bytes) -> Any:
         if may_have_offsets(payload):
-            with suppress(msgspec.ValidationError):  # a text that looks like such a time is in a field of type str
-                return msgspec.convert(decode_data(payload), payload_type)
+            try:
+                return msgspec.convert(times_from_text(decode_plain(payload)), payload_type)
+            except msgspec.ValidationError:  # a text that looks like such a time is in a field of type str
+                pass
         return decode(payload)
 
     return decode_times
@@ -138,17 +96,6 @@ def decoder_from(payload_type: Any, definition: EventDefinition, from_version: i
 
 
 def _converter(payload_type: Any) -> Callable[[Any], Any]:
-    if _is_pydantic(payload_type):
-        # A strict model would reject dates, UUIDs and decimals, because they are stored as text.
-        return lambda data: payload_type.model_validate(data, strict=False)
+    if is_pydantic(payload_type):
+        return validator_of(payload_type)
     return lambda data: msgspec.convert(data, payload_type)
-
-
-def _pydantic_data(model: Any) -> Any:
-    """Return the data from which a model is validated: with aliases, without computed fields."""
-    return model.model_dump(by_alias=True, round_trip=True, warnings=False)
-
-
-def _is_pydantic(payload_type: Any) -> bool:
-    """Recognise a pydantic model by its methods, because pydantic is optional and may not be installed."""
-    return hasattr(payload_type, "model_validate") and hasattr(payload_type, "model_dump")

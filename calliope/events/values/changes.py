@@ -52,7 +52,7 @@ def first_change(value: Any, read: Any) -> Change | None:
     while waiting:  # without paths, because they take longer than the comparison and are rarely needed
         part, read_part = waiting.pop()
         if type(part) not in _FLAT or type(part) is not type(read_part) or part != read_part:
-            pairs = _compared(part, read_part)
+            pairs = compared(part, read_part)
             if pairs is None:
                 return _located(value, read)
             waiting += pairs
@@ -63,7 +63,7 @@ def _located(value: Any, read: Any) -> Change | None:
     waiting = [Change("", value, read)]
     while waiting:
         change = waiting.pop()
-        pairs = _compared(change.value, change.read)
+        pairs = compared(change.value, change.read)
         if pairs is None:
             return change
         if pairs:
@@ -72,7 +72,7 @@ def _located(value: Any, read: Any) -> Change | None:
     return None
 
 
-def _compared(value: Any, read: Any) -> list[tuple[Any, Any]] | None:
+def compared(value: Any, read: Any) -> list[tuple[Any, Any]] | None:
     """Return the pairs of parts that must still be compared, or None if the two values already differ."""
     if value is read:
         return []
@@ -92,7 +92,7 @@ def _elements(collection: Any) -> Iterable[Any]:
 
 
 def _steps(value: Any) -> list[str]:
-    """Return the path from a value to each of its parts, in the order of `_compared`."""
+    """Return the path from a value to each of its parts, in the order of `compared`."""
     if (names := field_names(type(value))) is not None:
         return [f".{name}" for name in names]
     if isinstance(value, dict):

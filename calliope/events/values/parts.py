@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import MISSING, fields, is_dataclass
 from functools import lru_cache
+from keyword import iskeyword
 from typing import Any
 
 import msgspec
@@ -27,6 +28,12 @@ def _field_names(value_class: Any) -> tuple[str, ...] | None:
 
 
 field_names: Callable[[Any], tuple[str, ...] | None] = lru_cache(CLASSES_REMEMBERED_MAX)(_field_names)
+
+
+def field_expression(variable: str, field_name: str) -> str:
+    """Return the source text that reads a field of a variable. No field name can be mistaken for other code."""
+    is_name = field_name.isascii() and field_name.isidentifier() and not iskeyword(field_name)
+    return f"{variable}.{field_name}" if is_name else f"getattr({variable}, {field_name!r})"
 
 
 def required_names(value_class: Any) -> frozenset[str]:

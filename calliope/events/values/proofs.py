@@ -4,23 +4,23 @@ A class of plain fields (`sku: str`, `price: Decimal | None`, `lines: list[Line]
 exactly the type that its field declares, the same value will be read. So such events are accepted without decoding
 them. A value without such a proof is not an error: it is decoded once and compared (`changes.py`).
 
-If decoding runs code of a class, such as `__post_init__`, the types only prove that the payload describes the object
-exactly. The object must be decoded. But if that gives an object with such a proof and the same payload, both are the
-same, and nothing needs to be compared.
+A class whose code runs while it is decoded, such as `__post_init__`, has no proof: that code can change any value.
 """
 
-from collections.abc import Callable, Iterable
-from datetime import UTC, date, datetime, timedelta
+from collections.abc import Callable
+from dataclasses import is_dataclass
+from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Flag
 from functools import reduce
-from keyword import iskeyword
 from operator import call
 from typing import Any, NamedTuple
 from uuid import UUID
 
 from msgspec import inspect
 
+from calliope.events.values.offsets import is_in_minutes
+from calliope.events.values.parts import field_expression
 from calliope.limits import NESTING_MAX
 
 Proof = Callable[[Any], bool]
@@ -53,35 +53,43 @@ class _Known(NamedTuple):
 
     Attributes:
         can_have_proof: tells which classes can have a proof.
+        is_time: the proof for a datetime that has a time zone.
         proofs: the proof of each class, by the id of its description. Classes that refer to each other are on too many
             paths to make a proof for each path.
     """
 
     can_have_proof: Callable[[type], bool]
+    is_time: Proof
     proofs: dict[int, Proof | None]
 
 
 def proof_for(payload_type: Any) -> Proof:
     """Return the proof for a class or another type. If the type cannot be analysed, the proof always returns False."""
-    return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, {}))
+    return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, _is_in_utc, {}))
+
+
+def offsets_proof_for(payload_type: Any) -> Proof:
+    """Return the proof for values that are stored by way of `with_offsets`, so their times can be in any time zone."""
+    return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, _keeps_its_offset, {}))
 
 
 def payload_proof_for(payload_type: Any) -> Proof:
     """Return the proof that a payload describes its value exactly, whatever code of a class runs when it is decoded."""
-    return _proof_of_type(payload_type, _Known(_stores_all_fields, {}))
+    return _proof_of_type(payload_type, _Known(_stores_all_fields, _is_in_utc, {}))
 
 
 def _proof_of_type(payload_type: Any, known: _Known) -> Proof:
     if payload_type is Any:
-        return _is_plain
+        return _plain_proof(known.is_time)
     try:
         described = inspect.type_info(payload_type)
     except Exception:  # such as a pydantic model, which msgspec does not know
-        return _proves_nothing
-    return _proof(described, known) or _proves_nothing
+        return proves_nothing
+    return _proof(described, known) or proves_nothing
 
 
-def _proves_nothing(value: Any) -> bool:
+def proves_nothing(value: Any) -> bool:
+    """Return False. It is the proof of a type whose values must all be tried."""
     return False
 
 
@@ -97,14 +105,14 @@ def _proof(described: inspect.Type, known: _Known) -> Proof | None:
         return lambda value: type(value) in types
     match described:
         case inspect.AnyType():
-            return _is_plain
+            return _plain_proof(known.is_time)
         case inspect.DateTimeType(tz=None):
-            return _is_in_utc_or_nowhere
+            return _time_proof(known.is_time)
         case inspect.LiteralType(values=values):
             listed = frozenset(value for value in values if type(value) in (str, int))
             return lambda value: type(value) in (str, int) and value in listed
         case inspect.UnionType(types=members) if any(isinstance(member, inspect.AnyType) for member in members):
-            return _is_plain  # msgspec then decodes as if no type were declared
+            return _plain_proof(known.is_time)  # msgspec then decodes as if no type were declared
         case inspect.UnionType(types=members):
             return _union_proof(members, known)
         case inspect.ListType(item_type=item, min_length=None, max_length=None):
@@ -140,8 +148,15 @@ def _exact_types(described: inspect.Type) -> frozenset[type] | None:
 
 
 def _is_filled_by_decoding_alone(cls: type) -> bool:
-    """Return whether decoding only sets the fields and runs no code of the class; attrs classes may convert values."""
-    return not hasattr(cls, "__post_init__") and not hasattr(cls, "__attrs_attrs__")
+    """Return whether decoding only sets the fields and runs no code of the class."""
+    if hasattr(cls, "__post_init__"):
+        return False
+    if not hasattr(cls, "__attrs_attrs__"):
+        return True
+    if is_dataclass(cls) or hasattr(cls, "__attrs_pre_init__") or hasattr(cls, "__attrs_post_init__"):
+        return False
+    has_code = any(each.validator or each.converter or each.on_setattr for each in cls.__attrs_attrs__)
+    return not has_code and _stores_all_fields(cls)
 
 
 def _stores_all_fields(cls: type) -> bool:
@@ -157,7 +172,7 @@ def _object_proof(cls: type, fields: tuple[inspect.Field, ...], known: _Known) -
     names: dict[str, Any] = {"cls": cls, "is_float_as_int": _is_float_as_int}
     conditions = ["type(value) is cls"]
     for number, field in enumerate(fields):
-        part, test, types = _expression_for(field.name), f"test_{number}", _exact_types(field.type)
+        part, test, types = field_expression("value", field.name), f"test_{number}", _exact_types(field.type)
         names[test] = types or _proof(field.type, known)
         if names[test] is None:
             return None
@@ -167,12 +182,6 @@ def _object_proof(cls: type, fields: tuple[inspect.Field, ...], known: _Known) -
             conditions.append(f"type({part}) in {test}" if types else f"{test}({part})")
     proof: Proof = eval(f"lambda value: {' and '.join(conditions)}", names)
     return proof
-
-
-def _expression_for(field_name: str) -> str:
-    """Return the source text that reads a field of `value`. No name can be mistaken for other code."""
-    is_name = field_name.isascii() and field_name.isidentifier() and not iskeyword(field_name)
-    return f"value.{field_name}" if is_name else f"getattr(value, {field_name!r})"
 
 
 def _is_float_as_int(value: Any) -> bool:
@@ -205,6 +214,12 @@ def _elements_proof(container: type, item: inspect.Type, known: _Known) -> Proof
 
 
 def _dict_proof(key: inspect.Type, item: inspect.Type, known: _Known) -> Proof | None:
+    is_time = known.is_time
+    if isinstance(item, inspect.AnyType) and key in (inspect.AnyType(), inspect.StrType()):
+        key_types = _exact_types(key) or _PLAIN
+        return lambda value: type(value) is dict and _has_plain_parts(value, is_time, NESTING_MAX, key_types)
+    if is_time is not _is_in_utc and not _exact_types(key):
+        return None  # in the hour that comes twice, times of two zones can be different keys and be read as one
     are_keys_proved, are_items_proved = _all_proof(key, known), _all_proof(item, known)
     if are_keys_proved is None or are_items_proved is None:
         return None
@@ -217,33 +232,41 @@ def _all_proof(item: inspect.Type, known: _Known) -> Proof | None:
     if types is not None:
         return lambda values: types.issuperset(map(type, values))
     if isinstance(item, inspect.AnyType):
-        return _are_plain
+        is_time = known.is_time
+        return lambda values: _has_plain_parts(list(values), is_time, NESTING_MAX, _PLAIN)
     proof = _proof(item, known)
     return None if proof is None else lambda values: all(map(proof, values))
 
 
-def _is_in_utc_or_nowhere(value: Any) -> bool:
-    return type(value) is datetime and (value.tzinfo is None or value.tzinfo is UTC)
+def _time_proof(is_time: Proof) -> Proof:
+    return lambda value: type(value) is datetime and ((zone := value.tzinfo) is UTC or zone is None or is_time(value))
 
 
-def _is_plain(value: Any) -> bool:
-    """Return whether a value is plain data: numbers, text, bytes, None, or lists and dicts of them, not too deep."""
-    return type(value) in _PLAIN or _are_plain((value,))
+def _is_in_utc(at: datetime) -> bool:
+    return at.tzinfo is UTC
 
 
-def _are_plain(values: Iterable[Any]) -> bool:
-    for _ in range(NESTING_MAX):
-        inner: list[Any] = []
-        for value in values:
-            if type(value) in _PLAIN:
-                continue
-            if type(value) is list:
-                inner += value
-            elif type(value) is dict and _PLAIN.issuperset(map(type, value)):
-                inner += value.values()
-            else:
+def _keeps_its_offset(at: datetime) -> bool:
+    """Return whether a time has an offset that can be stored. In the first and last year, it may not exist in UTC."""
+    offset = None if at.tzinfo is None else at.tzinfo.utcoffset(at)
+    return offset is not None and is_in_minutes(offset) and MINYEAR < at.year < MAXYEAR
+
+
+def _plain_proof(is_time: Proof) -> Proof:
+    return lambda value: type(value) in _PLAIN or _has_plain_parts(value, is_time, NESTING_MAX - 1, _PLAIN)
+
+
+def _has_plain_parts(value: Any, is_time: Proof, levels: int, key_types: frozenset[type]) -> bool:
+    """Return whether a value is a time, or a list or dict of plain data and times that has at most `levels` levels."""
+    kind = type(value)
+    if kind is dict and levels:
+        for key in value:  # for the usual few keys, faster than `issuperset` or `all`
+            if type(key) not in key_types:
                 return False
-        if not inner:
-            return True
-        values = inner
-    return False
+        value = value.values()
+    elif kind is not list or not levels:
+        return kind is datetime and is_time(value)
+    for part in value:
+        if type(part) not in _PLAIN and not _has_plain_parts(part, is_time, levels - 1, _PLAIN):
+            return False
+    return True

@@ -10,10 +10,9 @@ import pydantic
 import pytest
 
 from calliope import Journal
-from calliope.events.payload import encode_plain
 from calliope.events.shapes import NO_SHAPE, shape_of
 from calliope.stores.protocol import StoredSnapshot
-from calliope.stores.record import StoredType
+from calliope.stores.record import StoredType, encode_plain
 
 pytestmark = pytest.mark.anyio
 

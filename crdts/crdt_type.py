@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Self, cast
 
 from crdts.causality.clock import Clock, Dormant, Session
 from crdts.causality.operation import Operation
-from crdts.causality.packed_dots import FIRST, NO_REPLICAS, Decoder, Encoder, Join, Seen, Stable
+from crdts.causality.packed_dots import FIRST, Decoder, Encoder, Join, Seen, Stable
 from crdts.causality.wire import expect
 from crdts.errors import MalformedOperationError
 from crdts.shortening import shortened
@@ -129,9 +129,8 @@ class CrdtType(ABC):
             operation = Operation(clock.replica_id, counter, past, clock.type_name, action, argument)
             if clock.listener is not None:
                 clock.listener(operation)
-            table = clock.table
-            if table is not NO_REPLICAS:
-                table.dot = counter * FIRST
+            if clock.keeps_dots:
+                clock.table.dot = counter * FIRST
         if action == "clear":
             self._clear(argument, operation)
         else:

@@ -43,10 +43,9 @@ class _Additions(Crdt, Generic[E]):
             TypeError: The value cannot be an element.
             ValueError: NaN, an int beyond 64 bits, text that UTF-8 cannot encode.
         """
-        key: Any = element
-        if type(key) is not str or not key.isascii():
-            key = identify(key)
-        return self._prepare("add", key)
+        if type(element) is str and element.isascii():  # type: ignore[attr-defined] # mypy does not narrow E
+            return self._prepare("add", element)
+        return self._prepare("add", identify(element))
 
     def __contains__(self, element: object) -> bool:
         return identify(element) in self._adds

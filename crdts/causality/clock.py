@@ -35,10 +35,22 @@ class Clock:
         listener: A function that is called with every operation that the object prepares.
         stable: The version that `Crdt.stabilize` was given so far.
         table: The numbers of the replicas, and the operation that is taking effect.
+        keeps_dots: Whether the table is the object's own. Objects without dots in their state share one.
         time: Returns the time for local changes; None if there is no clock.
     """
 
-    __slots__ = ("_others", "counter", "listener", "past", "replica_id", "stable", "table", "time", "type_name")
+    __slots__ = (
+        "_others",
+        "counter",
+        "keeps_dots",
+        "listener",
+        "past",
+        "replica_id",
+        "stable",
+        "table",
+        "time",
+        "type_name",
+    )
 
     depth: ClassVar = 0  # not inside a map
 
@@ -49,6 +61,7 @@ class Clock:
         self.listener: Listener | None = None
         self.stable = NOTHING_SEEN
         self.table = table
+        self.keeps_dots = table is not NO_REPLICAS
         self.time: Time | None = None
         self.past: VersionVector | None = NOTHING_SEEN
         self._others = NOTHING_SEEN.to_dict()
@@ -56,7 +69,7 @@ class Clock:
     def rely_on(self, stable: VersionVector) -> None:
         """Record the version that `Crdt.stabilize` was given."""
         self.stable = stable
-        if self.table is not NO_REPLICAS:
+        if self.keeps_dots:
             self.table.stable = stable
 
     @property

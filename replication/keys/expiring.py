@@ -194,8 +194,15 @@ class Expiring:
         if self._has_asked or self._agreement is None or self._cluster is None:
             return
         self._has_asked = True
-        with suppress(QuorumTimeoutError):
+        try:
             await self._agreement.caught_up(2, CATCHING_UP_SECONDS)
+        except QuorumTimeoutError as error:
+            _log.warning(
+                "could not fetch newer expiry times from another replica within %g seconds; keys that expired while "
+                "this replica was switched off are deleted now, even if another replica has set a later time: %s",
+                CATCHING_UP_SECONDS,
+                error,
+            )
 
     async def _delete(self, due: _Due) -> None:
         """Delete a key and its time, unless it has another time by now."""

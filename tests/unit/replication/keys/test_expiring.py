@@ -104,7 +104,7 @@ class LatePeers(Peers):
 
 
 @pytest.mark.parametrize("is_connected", [True, False])
-async def test_after_a_start_a_replica_asks_another_one_before_it_deletes_keys(is_connected):
+async def test_after_a_start_a_replica_asks_another_one_before_it_deletes_keys(is_connected, caplog):
     async with two_replicas() as (a, b):
         Wall(a), Wall(b, START + 5)
         for key in ("renewed", "over"):
@@ -121,6 +121,9 @@ async def test_after_a_start_a_replica_asks_another_one_before_it_deletes_keys(i
         peers.decided.set()
         await anyio.wait_all_tasks_blocked()
         assert await names(a) == (["renewed"] if is_connected else [])
+    warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+    assert len(warnings) == (0 if is_connected else 1)
+    assert all("deleted now, even if another replica has set a later time" in warning for warning in warnings)
 
 
 async def test_a_time_that_is_set_during_the_deletion_stays():

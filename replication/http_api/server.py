@@ -18,6 +18,7 @@ from replication.http_api.bodies import BODY_BYTES_MAX
 from replication.http_api.cluster import cluster_routes
 from replication.http_api.feeds import FEEDS, Feeds
 from replication.http_api.keys import key_routes
+from replication.http_api.keys.conditional import CONDITIONAL, ConditionalChanges
 from replication.http_api.keys.observed import OBSERVED, ObservedValues
 from replication.http_api.node_key import NODE
 from replication.http_api.page.routes import add_page
@@ -75,7 +76,7 @@ def application(
         page: what the web page shows and may change.
     """
     app = guarded(token, on_asked, is_beyond_limit)
-    app[NODE], app[OBSERVED] = node, ObservedValues()
+    app[NODE], app[OBSERVED], app[CONDITIONAL] = node, ObservedValues(), ConditionalChanges()
     for routes in (cluster_routes.routes, key_routes.routes, stream_routes.routes):
         app.add_routes(routes)
     add_page(app, node.journal, page)

@@ -20,6 +20,7 @@ from replication.http_api.node_key import NODE
 from replication.http_api.pages import page
 from replication.http_api.parameters import flag_in, limit_in, name_in, number_in, text_in
 from replication.http_api.plain_values import from_json
+from replication.http_api.preconditions import if_match_in
 from replication.http_api.records import record_as_json
 from replication.http_api.taking import (
     AFTER,
@@ -27,6 +28,7 @@ from replication.http_api.taking import (
     AFTER_OR_NOW,
     EVENT_TYPE,
     FEED,
+    IF_STREAM_EXISTS,
     KIND,
     LIMIT,
     PREFIX,
@@ -71,7 +73,7 @@ async def list_events(request: web.Request) -> web.Response:
 
 @routes.post("/streams/{stream}/events")
 @routes.post("/stream/events")
-@takes(body=EventRequest, is_named=True)
+@takes(body=EventRequest, is_named=True, headers=(IF_STREAM_EXISTS,))
 async def append_event(request: web.Request) -> web.Response:
     """Append an event. The answer has its position, and events that were written concurrently."""
     asked = await body_of(request, EventRequest)
@@ -84,6 +86,7 @@ async def append_event(request: web.Request) -> web.Response:
             )
         stream = _stream(node, stream_id, kind)
         event = UntypedEvent(asked.type, from_json(asked.data), asked.schema_version)
+        await _check_match(request, stream)
         await _observe(stream, asked)
         with _in_trace_of(request):
             reply = await stream.persist(
@@ -214,6 +217,16 @@ def _stream(node: Node, stream_id: str, kind: StreamKind) -> Stream:
 
 async def _length(stream: Stream) -> int:
     return await (stream.version() if isinstance(stream, EventStream) else stream.sequence_number())
+
+
+async def _check_match(request: web.Request, stream: Stream) -> None:
+    condition = if_match_in(request)
+    if condition is None:
+        return
+    if not condition.is_star:
+        raise RefusedRequestError(412, 'a stream has no ETag for If-Match; send "expected_version" in the body instead')
+    if not await _length(stream):
+        raise RefusedRequestError(412, f"there is no stream {name_in(request)!r:.100}, but If-Match requires one")
 
 
 async def _observe(stream: Stream, asked: EventRequest) -> None:

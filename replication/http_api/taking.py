@@ -17,6 +17,7 @@ from replication.http_api.parameters import (
     check_parameters,
     name_parameter,
 )
+from replication.http_api.preconditions import refuse_unchecked_conditions
 
 Response = TypeVar("Response", bound=web.StreamResponse)
 
@@ -88,7 +89,8 @@ OBSERVED = Parameter(
     "observed", 'Whether to name the version of each value, for a change with "observed".', {"type": "boolean"}
 )
 ETAG = Parameter("ETag", 'The version of the value, for "observed" and If-Match.', _TEXT)
-IF_MATCH = Parameter("If-Match", "Apply the operation only if the value has this version; otherwise answer 412.", _TEXT)
+IF_MATCH = Parameter("If-Match", "Answer 412 unless the key has this version; with *, unless the key exists.", _TEXT)
+IF_STREAM_EXISTS = Parameter("If-Match", "With *, answer 412 unless the stream has events.", _TEXT)
 REPLICAS = Parameter(
     "replicas",
     "How many replicas take part, this node included.",
@@ -109,16 +111,18 @@ def takes(
     headers: tuple[Parameter, ...] = (),
     answer_headers: tuple[Parameter, ...] = (),
 ) -> Callable[[Callable[[web.Request], Awaitable[Response]]], Callable[[web.Request], Awaitable[Response]]]:
-    """Declare what a route accepts, and make it refuse other parameters; see `Taken`."""
+    """Declare what a route accepts, and make it refuse other parameters and conditions; see `Taken`."""
 
     def decorate(handler: Callable[[web.Request], Awaitable[Response]]) -> Callable[[web.Request], Awaitable[Response]]:
         names = [parameter.name for parameter in parameters]
         repeatable = [parameter.name for parameter in parameters if parameter.is_repeatable]
+        header_names = [header.name for header in headers]
 
         @wraps(handler)
         async def checked(request: web.Request) -> Response:
             named = name_parameter(request) if is_named else ()
             check_parameters(request, *named, *names, repeatable=repeatable)
+            refuse_unchecked_conditions(request, header_names)
             return await handler(request)
 
         taken = Taken(parameters, body, is_named, answers, headers, answer_headers)

@@ -1,18 +1,18 @@
 """`/keys`: the CRDT keys of a node."""
 
-from collections.abc import Callable
-from functools import partial
 from typing import Any, cast
 
 from aiohttp import web
 
 from calliope.flow import Source
 from crdts import Crdt, InsufficientRightsError
+from replication.core.agreement import Replicas
 from replication.http_api.answers import RefusedRequestError, answer, encoded, refusing
 from replication.http_api.bodies import OperationRequest, body_of
 from replication.http_api.feeds import feed
+from replication.http_api.keys.conditional import CONDITIONAL
 from replication.http_api.keys.observed import OBSERVED, ObservedValues, names_an_item, version_of
-from replication.http_api.keys.operations import change_of, lack_of_rights, type_named
+from replication.http_api.keys.operations import Change, change_of, lack_of_rights, type_named
 from replication.http_api.node_key import NODE
 from replication.http_api.pages import page
 from replication.http_api.parameters import (
@@ -24,6 +24,7 @@ from replication.http_api.parameters import (
     timeout_in,
 )
 from replication.http_api.plain_values import as_json
+from replication.http_api.preconditions import IfMatch, if_match_in
 from replication.http_api.taking import (
     AFTER_NAME,
     CRDT_TYPE,
@@ -57,7 +58,7 @@ async def list_keys(request: web.Request) -> web.Response:
 
 @routes.get("/keys/{key}")
 @routes.get("/key")
-@takes(CRDT_TYPE, REPLICAS, TIMEOUT, VERSION, is_named=True, answer_headers=(ETAG,))
+@takes(CRDT_TYPE, REPLICAS, TIMEOUT, VERSION, is_named=True, headers=(IF_MATCH,), answer_headers=(ETAG,))
 async def show_key(request: web.Request) -> web.Response:
     """Return the value of a key; first fetch it from several replicas, or wait for a version, if asked to.
 
@@ -76,6 +77,8 @@ async def show_key(request: web.Request) -> web.Response:
             found = await node.replicator.get(key, crdt_type, replicas, timeout)
     if found is None:
         raise RefusedRequestError(404, f"there is no key {key!r}")
+    if (condition := if_match_in(request)) is not None:
+        condition.check_version(key, version_of(found))
     response = answer(_shown(key, found))
     response.etag = request.app[OBSERVED].add(key, found, len(cast(bytes, response.body)))
     return response
@@ -88,23 +91,21 @@ async def update_key(request: web.Request) -> web.Response:
     """Apply an operation to a key. Other nodes can wait for the `version` in the answer.
 
     With `observed`, an index means the item that it named in that version. With an `If-Match` header, the status is 412
-    if the key has changed since.
+    if the key has changed since, or if the header is `*` and the key does not exist.
     """
-    node, key = request.app[NODE], name_in(request)
+    node, key, condition = request.app[NODE], name_in(request), if_match_in(request)
     asked = await body_of(request, OperationRequest)
     crdt_type, change = change_of(asked.type, asked.method, asked.arguments, offsets=asked.offsets)
-    replicas = asked.replicas if asked.expires_after is None else 1  # the time is set even if the quorum fails
+    # The quorum comes last: the time is set even if the quorum fails, and the next conditional change need not wait.
+    replicas = asked.replicas if asked.expires_after is None and condition is None else 1
     with refusing():
-        if asked.observed is None:
-            checked = partial(_checked_change, request, key, asked, change)
-            token = await node.replicator.update(key, crdt_type, checked, replicas=replicas, timeout=asked.timeout)
+        if condition is None:
+            token = await _update(request, key, asked, crdt_type, change, replicas)
         else:
-            value = await _observed(request, key, crdt_type, asked.observed.removeprefix("W/").strip('"'))
-            change(value)
-            try:
-                token = await node.replicator.update(key, value, replicas=replicas, timeout=asked.timeout)
-            except InsufficientRightsError as error:  # they were spent after the observed version
-                raise lack_of_rights(error) from None
+            async with request.app[CONDITIONAL].turn(key):
+                if condition.is_star:
+                    await _required(node, key)
+                token = await _update(request, key, asked, crdt_type, change, replicas)
         if asked.expires_after is not None:
             await node.replicator.expire(key, asked.expires_after)
         if replicas != asked.replicas:
@@ -118,13 +119,14 @@ async def update_key(request: web.Request) -> web.Response:
 @takes(REPLICAS, TIMEOUT, is_named=True, headers=(IF_MATCH,))
 async def delete_key(request: web.Request) -> web.Response:
     """Clear the value of a key. With an `If-Match` header, the status is 412 if the key has changed since."""
-    node, key = request.app[NODE], name_in(request)
+    node, key, condition = request.app[NODE], name_in(request), if_match_in(request)
     replicas, timeout = replicas_in(request), timeout_in(request)
     with refusing():
-        if request.if_match is None:
+        if condition is None:
             token = await node.replicator.delete(key, replicas=replicas, timeout=timeout)
         else:
-            token = await _delete_if_unchanged(request, key)
+            async with request.app[CONDITIONAL].turn(key):
+                token = await _delete_if_unchanged(node, key, condition)
             if replicas != 1:
                 await node.wait_until_held(replicas, timeout)
     return answer({"key": key, "version": str(token)})
@@ -141,35 +143,56 @@ async def follow_key(request: web.Request) -> web.StreamResponse:
     return await feed(request, source.map(lambda update: (None, _updated(update, observed))))
 
 
-def _checked_change(
-    request: web.Request, key: str, asked: OperationRequest, change: Callable[[Crdt], object], value: Crdt
-) -> None:
-    """Change the current value, unless the client may have meant an earlier one."""
-    _check_match(request, key, value)
-    if request.if_match is None and names_an_item(asked):
-        request.app[OBSERVED].check_item(key, value, asked, _connection(request))
+async def _update(
+    request: web.Request, key: str, asked: OperationRequest, crdt_type: type[Crdt], change: Change, replicas: Replicas
+) -> VersionToken:
+    """Change the observed value, or the current one unless the client may have meant an earlier one."""
+    replicator, condition = request.app[NODE].replicator, if_match_in(request)
+    versions = None if condition is None or condition.is_star else condition
+
+    def check(current: Crdt) -> None:
+        if versions is not None:
+            versions.check_version(key, version_of(current))
+
+    def check_and_change(current: Crdt) -> None:
+        check(current)
+        if versions is None and names_an_item(asked):
+            request.app[OBSERVED].check_item(key, current, asked, _connection(request))
+        change(current)
+
+    if asked.observed is None:
+        return await replicator.update(key, crdt_type, check_and_change, replicas=replicas, timeout=asked.timeout)
+    if versions is not None:
+        await replicator.update(key, crdt_type, check)  # unlike `get`, this sees changes that are not yet durable
+    value = await _observed(request, key, crdt_type, asked.observed.removeprefix("W/").strip('"'))
     change(value)
+    try:
+        return await replicator.update(key, value, replicas=replicas, timeout=asked.timeout)
+    except InsufficientRightsError as error:  # they were spent after the observed version
+        raise lack_of_rights(error) from None
 
 
-def _check_match(request: web.Request, key: str, value: Crdt) -> None:
-    if request.if_match is not None and not {"*", version_of(value)} & {tag.value for tag in request.if_match}:
-        raise RefusedRequestError(412, f"key {key!r:.100} has changed: it is no longer at the version in If-Match")
-
-
-async def _delete_if_unchanged(request: web.Request, key: str) -> VersionToken:
+async def _delete_if_unchanged(node: Node, key: str, condition: IfMatch) -> VersionToken:
     """Compare the version and clear the value in one update, so that no change can come in between."""
 
     def clear(value: Crdt) -> None:
-        _check_match(request, key, value)
+        condition.check_version(key, version_of(value))
         value.clear()
 
-    replicator = request.app[NODE].replicator
-    found = await replicator.find(key)
+    found = await _required(node, key)
+    if condition.is_star:
+        return await node.replicator.delete(key)
+    token = await node.replicator.update(key, type(found), clear)
+    await node.replicator.expire(key, None)
+    return token
+
+
+async def _required(node: Node, key: str) -> Crdt:
+    """Return the value of a key that `If-Match` requires to exist."""
+    found = await node.replicator.find(key)
     if found is None:
         raise RefusedRequestError(412, f"there is no key {key!r:.100}, so it is not at the version in If-Match")
-    token = await replicator.update(key, type(found), clear)
-    await replicator.expire(key, None)
-    return token
+    return found
 
 
 async def _observed(request: web.Request, key: str, crdt_type: type[Crdt], version: str) -> Crdt:

@@ -1,0 +1,56 @@
+"""The header `If-Match` (RFC 9110, section 13.1.1): a request is carried out only if its target has a certain version.
+
+A weak tag, `W/"…"`, counts as the tag itself, although the RFC asks for a strong comparison: a proxy that compresses
+answers adds the `W/`, and the tag still names exactly one version.
+"""
+
+import re
+from collections.abc import Collection
+from typing import NamedTuple
+
+from aiohttp import web
+
+from replication.http_api.answers import RefusedRequestError
+
+_TAG = re.compile(r'"([^"]*)"')
+
+
+class IfMatch(NamedTuple):
+    """The condition of a request.
+
+    Attributes:
+        is_star: whether it is `*`: the target must exist, in any version.
+        versions: otherwise, the versions of which the target must have one.
+    """
+
+    is_star: bool
+    versions: frozenset[str]
+
+    def check_version(self, key: str, version: str) -> None:
+        """Refuse the request with status 412 unless the version of a key meets the condition."""
+        if self.is_star or version in self.versions:
+            return
+        if not self.versions:
+            raise RefusedRequestError(412, "If-Match names no version; send the ETag with its quotation marks, or *")
+        raise RefusedRequestError(412, f"key {key!r:.100} has changed: it is no longer at the version in If-Match")
+
+
+def if_match_in(request: web.Request) -> IfMatch | None:
+    """Return the condition of a request, or None if it has none.
+
+    `request.if_match` would ignore an empty header and all lines but the first, and mistake the tag `"*"` for `*`.
+    """
+    lines = request.headers.getall("If-Match", None)
+    if lines is None:
+        return None
+    text = ",".join(lines)
+    return IfMatch(text.strip() == "*", frozenset(_TAG.findall(text)))
+
+
+def refuse_unchecked_conditions(request: web.Request, checked: Collection[str]) -> None:
+    """Refuse a change with a condition that its route does not check, because the client relies on that condition."""
+    if request.method in ("GET", "HEAD"):
+        return
+    for name in ("If-Match", "If-None-Match"):
+        if name in request.headers and name not in checked:
+            raise RefusedRequestError(400, f"this route does not support the header {name}; nothing was changed")

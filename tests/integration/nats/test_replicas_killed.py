@@ -136,7 +136,7 @@ def test_processes_killed_at_any_point_leave_nothing_half_done() -> None:
 def test_processes_that_write_while_the_server_and_the_node_are_killed_lose_and_double_nothing(tmp_path: Path) -> None:
     with own_server() as server:
         url = url_of_journal(server.url, new_journal(), timeout=PATIENCE_SECONDS)
-        acknowledged, held, replicas = written_while_killed(server, url, tmp_path)
+        acknowledged, held, replicas = written_while_killed(server, url, tmp_path, events_min=4)
     check_clerks(held, acknowledged)
     check_nothing_lost_nothing_twice(held, replicas)
 

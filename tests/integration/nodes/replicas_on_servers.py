@@ -129,10 +129,21 @@ def heard(pipe: Connection) -> str:
     return str(pipe.recv())
 
 
+def heard_from_now_on(pipes: Sequence[Connection], count: int) -> list[str]:
+    """Wait until each clerk has received `count` further acknowledgements; return these events and the earlier ones."""
+    events = []
+    for pipe in pipes:
+        while pipe.poll():
+            events.append(heard(pipe))
+    return events + [heard(pipe) for pipe in pipes for _ in range(count)]
+
+
 def written_while_killed(
-    server: KilledServer, url: str, tmp_path: Path
+    server: KilledServer, url: str, tmp_path: Path, *, events_min: int
 ) -> tuple[set[str], dict[str, Any], list[ReplicaProcess]]:
     """Let a node and three processes write while the server and the node are killed in turn.
+
+    Each process writes at least `events_min` events before each of the four kills, and after the last one.
 
     Returns:
         The acknowledged events of the processes, the final contents of all replicas, and the replicas.
@@ -143,9 +154,10 @@ def written_while_killed(
         for replica in replicas:
             assert replica.told("write", 0.02) is None
         with clerks(url, ("anna", "ben", "cleo")) as pipes:
-            acknowledged.update(map(heard, pipes))
             for kill in range(4):
-                time.sleep(random.uniform(0.2, 0.8))
+                acknowledged.update(heard_from_now_on(pipes, events_min))
+                berlin.until_acknowledged(1)
+                time.sleep(random.uniform(0, 0.3))  # so that the kill does not always follow an acknowledgement
                 if kill % 2:
                     berlin.kill()
                     berlin.start([lisbon])
@@ -153,6 +165,7 @@ def written_while_killed(
                 else:
                     server.kill()
                     server.start()
+            acknowledged.update(heard_from_now_on(pipes, events_min))
             for pipe in pipes:
                 pipe.send("end")
             for pipe in pipes:

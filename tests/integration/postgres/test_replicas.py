@@ -357,7 +357,7 @@ async def test_a_transaction_that_fails_deletes_no_state(url: str) -> None:
 def test_processes_that_write_while_the_server_and_the_node_are_killed_lose_and_double_nothing(tmp_path: Path) -> None:
     with own_server() as server:
         url = f"{url_of_schema(server.url, new_schema())}&timeout={PATIENCE_SECONDS:g}"
-        acknowledged, held, replicas = written_while_killed(server, url, tmp_path)
+        acknowledged, held, replicas = written_while_killed(server, url, tmp_path, events_min=12)
         logs = of(
             url,
             "SELECT replica_log.number - floor, count(log_entry.number) FILTER (WHERE log_entry.number > floor)"

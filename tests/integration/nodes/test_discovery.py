@@ -14,6 +14,9 @@ from replication.connections.discovery import Discovery
 
 pytestmark = pytest.mark.anyio
 
+SECONDS = 120.0
+"""A timeout that only serves to end a hanging test."""
+
 ELSEWHERE = """
 import sys, anyio
 from replication.connections.discovery import Discovery
@@ -49,7 +52,7 @@ class Heard:
         self.changed.set()
 
     async def until(self, condition) -> None:
-        with anyio.fail_after(15):
+        with anyio.fail_after(SECONDS):
             while not condition():
                 self.changed = anyio.Event()
                 await self.changed.wait()
@@ -64,14 +67,14 @@ async def test_a_replica_of_the_cluster_in_another_process_is_found_and_lost_and
         peer = elsewhere(free_cluster, "paris", "127.0.0.1:7402")
         try:
             await heard.until(lambda: heard.found)
-            with anyio.fail_after(15):
+            with anyio.fail_after(SECONDS):
                 assert await anyio.to_thread.run_sync(peer.stdout.readline) == "127.0.0.1:7401\n"
             peer.stdin.close()
             await heard.until(lambda: heard.lost)
         finally:
             for process in (stranger, peer):
                 process.stdin.close()
-                assert process.wait(10) == 0
+                assert process.wait(SECONDS) == 0
                 process.stdout.close()
         group.cancel_scope.cancel()
     assert heard.found == heard.lost == ["127.0.0.1:7402"]

@@ -42,7 +42,7 @@ from tests.integration.nodes.hostile import (
     told_in_greeting,
 )
 
-SECONDS = 30.0
+SECONDS = 120.0
 """A timeout that only serves to end a hanging test."""
 
 pytestmark = pytest.mark.anyio
@@ -72,7 +72,9 @@ class Watched:
         (line,) = [record.getMessage() for record in self._caplog.records if reason in record.getMessage()]
         assert of in line
         async with friend_of(node) as friend:
-            await friend.replicator.update("works", GCounter, lambda count: count.increment(), replicas=2)
+            await friend.replicator.update(
+                "works", GCounter, lambda count: count.increment(), replicas=2, timeout=SECONDS
+            )
             await node.replicator.wait_until("works", lambda count: count.value == 1, timeout=SECONDS)
 
     def check_nothing_sent(self) -> None:
@@ -162,7 +164,7 @@ LIES: dict[str, tuple[Lie, str]] = {
 
 async def written_by(node: Node, friend: Node) -> tuple[LogEntry, LogEntry]:
     """Return the last entries of `node` and `friend`, as `node` stores them."""
-    await friend.replicator.update("cart", ORSet, lambda cart: cart.add(DATA), replicas=2)
+    await friend.replicator.update("cart", ORSet, lambda cart: cart.add(DATA), replicas=2, timeout=SECONDS)
     page = await node.journal.store.read_log(have=NOTHING, after=0, bytes_max=2**20)
     entries = {entry.log_id.partition("~")[0]: entry for entry in page.entries}
     return entries[node.replica_id], entries[friend.replica_id]

@@ -1,6 +1,7 @@
 import asyncio
 import socket
 from contextlib import suppress
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -10,7 +11,7 @@ from replication.transports.framing import FRAME_BYTES_MAX
 from replication.transports.protocol import Connection
 from replication.transports.strangers import STRANGERS_MAX
 from replication.transports.websocket import PATH
-from tests.integration.nodes.websocket_ends import dialling, listening, transport
+from tests.integration.nodes.websocket_ends import PATIENT, SECONDS, dialling, impatient, listening, transport
 
 SECRET = "Schlüssel"
 within = asyncio.timeout
@@ -26,7 +27,11 @@ pytestmark = pytest.mark.anyio
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 async def test_messages_of_all_sizes_arrive_in_order_both_ways(secret):
-    async with listening(secret=secret) as berlin, dialling(secret=secret, listen="127.0.0.1:0") as paris, within(20):
+    async with (
+        listening(secret=secret) as berlin,
+        dialling(secret=secret, listen="127.0.0.1:0") as paris,
+        within(SECONDS),
+    ):
         await paris.start(berlin.accept)
         connection = await paris.connect(berlin.transport.address)
         messages = [b"", b"x", b"y" * FRAME_BYTES_MAX, b"z" * (20 * FRAME_BYTES_MAX), *(b"%d" % n for n in range(5000))]
@@ -51,7 +56,7 @@ async def test_messages_of_all_sizes_arrive_in_order_both_ways(secret):
     ids=["no key", "wrong key", "another cluster", "our id"],
 )
 async def test_a_peer_with_other_settings_is_rejected_on_both_sides_and_gets_no_data(arguments, reason, caplog):
-    async with listening(secret=SECRET) as berlin, dialling(**arguments) as stranger, within(10):
+    async with listening(secret=SECRET) as berlin, dialling(**arguments) as stranger, within(SECONDS):
         for _ in range(3):
             with pytest.raises(PeerRefusedError, match=reason):
                 await stranger.connect(berlin.transport.address)
@@ -61,7 +66,7 @@ async def test_a_peer_with_other_settings_is_rejected_on_both_sides_and_gets_no_
 
 
 async def test_a_replica_that_connects_to_itself_learns_this_without_an_error_in_the_log(caplog):
-    async with listening(secret=SECRET) as berlin, within(10):
+    async with listening(secret=SECRET) as berlin, within(SECONDS):
         with pytest.raises(PeerRefusedError) as refused:
             await berlin.transport.connect(berlin.transport.address)
         assert refused.value.is_ourselves
@@ -71,7 +76,7 @@ async def test_a_replica_that_connects_to_itself_learns_this_without_an_error_in
 async def test_an_address_without_a_listener_counts_as_a_lost_connection():
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
-        async with dialling() as paris, within(5):
+        async with dialling() as paris, within(SECONDS):
             with pytest.raises(ConnectionLostError, match="cannot connect to"):
                 await paris.connect(f"127.0.0.1:{taken.getsockname()[1]}")
 
@@ -82,7 +87,7 @@ async def test_a_server_that_accepts_but_never_greets_is_given_up():
         writer.close()
 
     server = await asyncio.start_server(silent, "127.0.0.1", 0)
-    async with server, dialling() as paris, within(5):
+    async with server, dialling(patience=impatient(greeting=0.2)) as paris, within(SECONDS):
         with pytest.raises(ConnectionLostError, match="no replica answered"):
             await paris.connect(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
 
@@ -109,7 +114,11 @@ async def test_an_address_in_use_cannot_be_listened_on():
 
 
 async def test_a_peer_that_listens_on_all_interfaces_is_reached_at_the_address_of_its_connection():
-    async with listening(secret=SECRET) as berlin, dialling(secret=SECRET, listen="0.0.0.0:0") as paris, within(5):
+    async with (
+        listening(secret=SECRET) as berlin,
+        dialling(secret=SECRET, listen="0.0.0.0:0") as paris,
+        within(SECONDS),
+    ):
         await paris.start(berlin.accept)
         connection = await paris.connect(berlin.transport.address)
         await connection.send(b"x")
@@ -118,7 +127,7 @@ async def test_a_peer_that_listens_on_all_interfaces_is_reached_at_the_address_o
 
 
 async def test_a_closed_connection_says_why_at_the_other_end():
-    async with listening() as berlin, dialling() as paris, within(5):
+    async with listening() as berlin, dialling() as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         await connection.aclose("löst sich auf" + "…" * 100)
         await connection.aclose()
@@ -130,7 +139,7 @@ async def test_a_closed_connection_says_why_at_the_other_end():
 
 
 async def test_closing_is_fast_and_ends_all_waiting():
-    async with listening() as berlin, within(5):
+    async with listening() as berlin, within(SECONDS):
         paris = transport("paris")
         connection = await paris.connect(berlin.transport.address)
         reading = asyncio.create_task(connection.receive())
@@ -142,17 +151,25 @@ async def test_closing_is_fast_and_ends_all_waiting():
 
 
 async def test_a_silent_connection_stays_while_the_other_end_is_alive():
-    async with listening() as berlin, dialling() as paris, within(5):
+    async with listening() as berlin, dialling() as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
+        await connection.send(b"hello")
+        await berlin.arrived.get()
         reading = asyncio.create_task(connection.receive())
-        await asyncio.sleep(1.0)  # more than twice the silence timeout
+        ends, now = (connection, berlin.connections[0]), asyncio.get_running_loop().time()
+        for end in ends:
+            end._loop = SimpleNamespace(time=lambda: now)
+        for _ in range(4):  # more than twice the silence timeout
+            now += 0.6 * PATIENT.silence
+            while any(end._reading_since != now for end in ends):  # noqa: ASYNC110 - a sign of life is no event
+                await asyncio.sleep(0.01)
         await berlin.connections[0].send(b"still here")
         assert await reading == b"still here"
         assert berlin.ended == []
 
 
 async def test_a_silent_peer_is_disconnected():
-    async with listening() as berlin, dialling() as paris, within(5):
+    async with listening(patience=impatient(silence=0.4)) as berlin, dialling() as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         connection._keeper.cancel()  # paris goes silent, as if its machine had failed
         await berlin.has_ended.wait()
@@ -160,7 +177,7 @@ async def test_a_silent_peer_is_disconnected():
 
 
 async def test_a_sender_waits_for_a_peer_that_does_not_read_and_gives_up_in_time():
-    async with listening(reads=False) as berlin, dialling() as paris, within(20):
+    async with listening(reads=False) as berlin, dialling(patience=impatient(sending=0.5)) as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         handed_over: list[None] = []
         with pytest.raises(ConnectionLostError, match=r"has not read for 0\.5 s"):
@@ -175,7 +192,7 @@ async def send_for_ever(connection: Connection, handed_over: list[None]) -> None
 
 
 async def test_a_cancelled_send_leaves_the_connection_usable():
-    async with listening(reads=False) as berlin, dialling() as paris, within(20):
+    async with listening(reads=False) as berlin, dialling() as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         sending = [asyncio.create_task(connection.send(bytes(FRAME_BYTES_MAX))) for _ in range(100)]
         await asyncio.sleep(0.05)
@@ -189,7 +206,7 @@ async def test_a_cancelled_send_leaves_the_connection_usable():
 
 
 async def test_browsers_and_other_paths_are_refused():
-    async with listening() as berlin, aiohttp.ClientSession() as browser, within(5):
+    async with listening() as berlin, aiohttp.ClientSession() as browser, within(SECONDS):
         url = f"http://{berlin.transport.address}"
         for path, headers in ((PATH, {"Origin": "https://evil.example"}), ("/", {})):
             with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
@@ -201,7 +218,7 @@ async def test_browsers_and_other_paths_are_refused():
 
 @pytest.mark.parametrize("garbage", [b"\x00" * 100, b"GET / HTTP/1.1\r\n", b"\x91" * 1000, b"x" * 4000])
 async def test_a_peer_with_an_invalid_greeting_is_disconnected(garbage):
-    async with listening(secret=SECRET) as berlin, aiohttp.ClientSession() as stranger, within(5):
+    async with listening(secret=SECRET) as berlin, aiohttp.ClientSession() as stranger, within(SECONDS):
         greeting = await stranger.ws_connect(f"http://{berlin.transport.address}{PATH}")
         await greeting.send_bytes(garbage)
         assert (await greeting.receive()).type is aiohttp.WSMsgType.CLOSE
@@ -211,7 +228,7 @@ async def test_a_peer_with_an_invalid_greeting_is_disconnected(garbage):
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 async def test_garbage_after_the_greeting_ends_the_connection(secret):
-    async with listening(secret=secret) as berlin, dialling(secret=secret) as paris, within(5):
+    async with listening(secret=secret) as berlin, dialling(secret=secret) as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         await connection._socket.send_bytes(b"\xff" * 1000)  # neither sealed nor of a legal length
         await berlin.has_ended.wait()
@@ -219,28 +236,39 @@ async def test_garbage_after_the_greeting_ends_the_connection(secret):
 
 
 async def test_a_frame_that_is_too_large_ends_the_connection():
-    async with listening() as berlin, dialling() as paris, within(5):
+    async with listening() as berlin, dialling() as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         await connection._socket.send_bytes(bytes(FRAME_BYTES_MAX + 1))
         await berlin.has_ended.wait()
 
 
 async def test_a_message_that_is_never_completed_closes_the_connection():
-    async with listening() as berlin, dialling() as paris, within(5):
+    async with listening(patience=impatient(message=0.3)) as berlin, dialling() as paris, within(SECONDS):
         connection = await paris.connect(berlin.transport.address)
         await connection._socket.send_bytes((50_000_000).to_bytes(4, "big"))
         await berlin.has_ended.wait()
-        assert "took over 1.0 s for one message" in berlin.ended[0]
+        assert "took over 0.3 s for one message" in berlin.ended[0]
 
 
 async def test_idle_connections_are_bounded_and_do_not_keep_out_a_peer():
-    async with listening(secret=SECRET) as berlin, dialling(secret=SECRET) as paris, within(20):
+    async with listening(secret=SECRET) as berlin, dialling(secret=SECRET) as paris, within(SECONDS):
         host, port = berlin.transport.address.split(":")
         idle = [await asyncio.open_connection(host, int(port)) for _ in range(1000)]
         assert len(berlin.transport._strangers) <= STRANGERS_MAX
         connection = await paris.connect(berlin.transport.address)
         await connection.send(b"served")
         assert await berlin.arrived.get() == b"served"
+        for reader, _ in idle[:-STRANGERS_MAX]:
+            with suppress(ConnectionResetError):
+                assert await reader.read() == b""
+        for _, writer in idle:
+            writer.close()
+
+
+async def test_idle_connections_are_closed_and_forgotten():
+    async with listening(secret=SECRET, patience=impatient(greeting=0.2)) as berlin, within(SECONDS):
+        host, port = berlin.transport.address.split(":")
+        idle = [await asyncio.open_connection(host, int(port)) for _ in range(STRANGERS_MAX)]
         for reader, writer in idle:
             with suppress(ConnectionResetError):
                 assert await reader.read() == b""
@@ -249,7 +277,7 @@ async def test_idle_connections_are_bounded_and_do_not_keep_out_a_peer():
 
 
 async def test_a_peer_that_sends_a_byte_a_second_is_disconnected():
-    async with listening(secret=SECRET) as berlin, within(5):
+    async with listening(secret=SECRET, patience=impatient(greeting=0.5)) as berlin, within(SECONDS):
         host, port = berlin.transport.address.split(":")
         _, writer = await asyncio.open_connection(host, int(port))
         with pytest.raises((ConnectionResetError, BrokenPipeError)):

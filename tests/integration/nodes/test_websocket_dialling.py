@@ -11,7 +11,7 @@ import pytest
 
 from replication.errors import ConnectionLostError
 from replication.transports.websocket import PATH
-from tests.integration.nodes.websocket_ends import dialling, listening
+from tests.integration.nodes.websocket_ends import SECONDS, dialling, listening
 
 within = asyncio.timeout
 
@@ -58,7 +58,7 @@ LISTENERS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
 @pytest.mark.parametrize("name", LISTENERS)
 async def test_an_answer_from_something_else_than_a_replica_is_a_lost_connection(name: str) -> None:
     answer, reason = LISTENERS[name]
-    async with answering(answer) as address, dialling() as paris, within(5):
+    async with answering(answer) as address, dialling() as paris, within(SECONDS):
         with pytest.raises(ConnectionLostError, match=reason):
             await paris.connect(address)
 
@@ -68,7 +68,7 @@ async def test_a_redirect_is_not_followed() -> None:
         sends_on = (
             f"HTTP/1.1 302 Found\r\nLocation: http://{berlin.transport.address}{PATH}\r\nContent-Length: 0\r\n\r\n"
         )
-        async with answering(lambda request: sends_on.encode()) as address, dialling() as paris, within(5):
+        async with answering(lambda request: sends_on.encode()) as address, dialling() as paris, within(SECONDS):
             with pytest.raises(ConnectionLostError, match="it redirects to"):
                 await paris.connect(address)
         assert berlin.connections == []

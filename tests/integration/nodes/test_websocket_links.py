@@ -5,7 +5,7 @@ from calliope.flow import Backoff
 from replication.connections.links import Links
 from replication.errors import ConnectionLostError
 from replication.transports.protocol import Connection
-from tests.integration.nodes.websocket_ends import transport
+from tests.integration.nodes.websocket_ends import SECONDS, transport
 
 pytestmark = pytest.mark.anyio
 
@@ -40,8 +40,11 @@ class Replica:
         self.history.append(what)
         self.changed.set()
 
+    def diallers(self) -> list[str]:
+        return [link.dialled_by for link in self.links._links.values()]
+
     async def until(self, condition) -> None:
-        with anyio.fail_after(10):
+        with anyio.fail_after(SECONDS):
             while not condition():
                 self.changed = anyio.Event()
                 await self.changed.wait()
@@ -54,7 +57,8 @@ async def test_two_peers_that_dial_each_other_at_once_keep_one_two_way_connectio
         await group.start(paris.links.run)
         paris.links.add(berlin.transport.address)
         berlin.links.add(paris.transport.address)
-        await anyio.sleep(0.5)  # many times as long as it takes to settle
+        for replica in (berlin, paris):  # both keep the connection that the smaller id opened
+            await replica.until(lambda replica=replica: replica.diallers() == ["berlin"])
         assert list(berlin.links.connections) == ["paris"]
         assert list(paris.links.connections) == ["berlin"]
         await berlin.links.connections["paris"].send(b"to paris")
@@ -63,7 +67,7 @@ async def test_two_peers_that_dial_each_other_at_once_keep_one_two_way_connectio
         await berlin.until(lambda: berlin.arrived == [b"to berlin"])
         closing_at = anyio.current_time()
         group.cancel_scope.cancel()
-    assert anyio.current_time() - closing_at < 3
+    assert anyio.current_time() - closing_at < SECONDS  # it did not wait for a limit of the transport
 
 
 async def test_a_peer_that_was_restarted_is_connected_again_at_its_address():
@@ -89,7 +93,7 @@ async def test_an_address_that_is_our_own_is_forgotten():
         await group.start(berlin.links.run)
         own = berlin.transport.address.replace("127.0.0.1", "localhost")  # an alias unknown to the node
         assert berlin.links.add(own)
-        with anyio.fail_after(5):
+        with anyio.fail_after(SECONDS):
             while berlin.links.addresses:  # noqa: ASYNC110 - no event announces this
                 await anyio.sleep(0.01)
         group.cancel_scope.cancel()

@@ -6,7 +6,7 @@ import pytest
 import trustme
 
 from replication.errors import ConnectionLostError, PeerRefusedError
-from tests.integration.nodes.websocket_ends import dialling, listening, transport
+from tests.integration.nodes.websocket_ends import SECONDS, dialling, impatient, listening, transport
 
 within = asyncio.timeout
 
@@ -47,7 +47,7 @@ async def test_two_replicas_with_certificates_of_one_authority_are_connected(aut
     async with (
         listening(tls_server=server_context(authority), secret=secret) as berlin,
         dialling(tls_client=client, secret=secret) as paris,
-        within(10),
+        within(SECONDS),
     ):
         connection = await paris.connect(berlin.transport.address)
         await connection.send(b"x" * 1_000_000)
@@ -61,7 +61,7 @@ async def test_a_client_without_a_certificate_is_rejected_and_the_log_says_who_a
     async with (
         listening(tls_server=server_context(authority)) as berlin,
         dialling(tls_client=client_context(authority)) as paris,
-        within(10),
+        within(SECONDS),
     ):
         with pytest.raises((ConnectionLostError, PeerRefusedError)):
             await paris.connect(berlin.transport.address)
@@ -74,7 +74,7 @@ async def test_a_client_with_a_certificate_of_another_authority_is_not_served(au
     async with (
         listening(tls_server=server_context(authority)) as berlin,
         dialling(tls_client=client) as paris,
-        within(10),
+        within(SECONDS),
     ):
         with pytest.raises((ConnectionLostError, PeerRefusedError)):
             await paris.connect(berlin.transport.address)
@@ -103,7 +103,7 @@ async def test_a_server_with_an_invalid_certificate_is_refused(authority, shown,
     async with (
         listening(tls_server=shown(authority)) as berlin,
         dialling(tls_client=client) as paris,
-        within(10),
+        within(SECONDS),
     ):
         with pytest.raises(PeerRefusedError, match=reason):
             await paris.connect(berlin.transport.address)
@@ -111,14 +111,15 @@ async def test_a_server_with_an_invalid_certificate_is_refused(authority, shown,
 
 
 async def test_a_peer_without_tls_is_rejected(authority):
-    async with listening(tls_server=server_context(authority)) as berlin, dialling() as paris, within(10):
+    async with listening(tls_server=server_context(authority)) as berlin, dialling() as paris, within(SECONDS):
         with pytest.raises(ConnectionLostError):
             await paris.connect(berlin.transport.address)
         assert berlin.connections == []
 
 
 async def test_an_unfinished_tls_handshake_times_out(authority):
-    async with listening(tls_server=server_context(authority)) as berlin, within(10):
+    patience = impatient(greeting=0.2)
+    async with listening(tls_server=server_context(authority), patience=patience) as berlin, within(SECONDS):
         host, port = berlin.transport.address.split(":")
         reader, writer = await asyncio.open_connection(host, int(port))
         assert await reader.read() == b""

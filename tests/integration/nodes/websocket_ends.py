@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from typing import Any
 
 from replication.errors import ConnectionLostError
@@ -10,7 +11,16 @@ from replication.transports.protocol import Connection
 from replication.transports.websocket import WebSocketTransport
 from replication.transports.websocket_connection import Patience
 
-SHORT = Patience(greeting=0.5, alive=0.1, silence=0.4, sending=0.5, message=1.0, closing=0.3)
+SECONDS = 60.0
+"""A timeout that only serves to end a hanging test."""
+
+PATIENT = Patience(greeting=600.0, alive=0.1, silence=600.0, sending=600.0, message=600.0, closing=0.3)
+"""No connection is given up before `SECONDS` have passed, however busy the machine is."""
+
+
+def impatient(**seconds: float) -> Patience:
+    """Return limits of which only the given ones can be reached in a test."""
+    return replace(PATIENT, **seconds)
 
 
 class Listening:
@@ -37,7 +47,7 @@ class Listening:
 
 
 def transport(replica_id: str, **arguments: Any) -> WebSocketTransport:
-    return WebSocketTransport(replica_id, **{"cluster": "shop", "patience": SHORT, **arguments})
+    return WebSocketTransport(replica_id, **{"cluster": "shop", "patience": PATIENT, **arguments})
 
 
 @asynccontextmanager

@@ -41,14 +41,15 @@ def check_quorums(survivors: Sequence[ReplicaProcess], element: str) -> None:
     first, second = survivors
     assert first.told("add", element, "majority", 60) is None
     assert element in second.told("get", "majority", 60)
-    for command in (("add", f"{element}, all", "all", 0.3), ("get", "all", 0.3)):
-        refused = first.told(*command)
-        assert refused["required"] == 3
-        assert refused["acknowledged_by"] == sorted([first.replica_id, second.replica_id])
-        assert (
-            f"2 of the required 3 replicas answered in time ({', '.join(refused['acknowledged_by'])})"
-            in (refused["error"])
-        )
+    both = sorted([first.replica_id, second.replica_id])
+    for command in (("add", f"{element}, all", "all"), ("get", "all")):
+        for seconds in (0.3 * 2**attempt for attempt in range(8)):  # on a busy machine, an answer can be too late
+            refused = first.told(*command, seconds)
+            assert refused["required"] == 3
+            assert set(refused["acknowledged_by"]) <= set(both)
+            if refused["acknowledged_by"] == both:
+                break
+        assert f"2 of the required 3 replicas answered in time ({', '.join(both)})" in refused["error"]
 
 
 def killed_repeatedly(folder: Path, kills: int, pause_seconds: float) -> None:

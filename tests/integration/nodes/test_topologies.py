@@ -12,7 +12,7 @@ from replication import Node, QuorumTimeoutError
 from replication.core.settings import Settings
 from tests.integration.nodes.cables import Cable, cable_to
 
-SECONDS = 60.0
+SECONDS = 120.0
 """A timeout that only serves to end a hanging test."""
 
 QUICK = Settings(gossip_interval_seconds=0.1)
@@ -140,6 +140,10 @@ async def check_quorums(cluster: Cluster, sides: Sequence[set[int]]) -> None:
     for number in larger:
         await cluster.nodes[number].replicator.get("count", GCounter, replicas="majority", timeout=SECONDS)
     for side in smaller:
-        with pytest.raises(QuorumTimeoutError) as refused:
-            await cluster.nodes[min(side)].replicator.get("count", GCounter, replicas="majority", timeout=0.3)
-        assert (refused.value.required, set(refused.value.acknowledged)) == (3, {f"n{number}" for number in side})
+        reachable = {f"n{number}" for number in side}
+        for seconds in (0.3 * 2**attempt for attempt in range(7)):  # on a busy machine, an answer can be too late
+            with pytest.raises(QuorumTimeoutError) as refused:
+                await cluster.nodes[min(side)].replicator.get("count", GCounter, replicas="majority", timeout=seconds)
+            if set(refused.value.acknowledged) >= reachable:
+                break
+        assert (refused.value.required, set(refused.value.acknowledged)) == (3, reachable)

@@ -34,6 +34,7 @@ from calliope.stores.record import Selection, StoredRecord
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.testing.snapshot_contract import snapshot_of
+from tests.integration.disturbing import pauses
 from tests.integration.nodes.cables import cable_to
 from tests.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
 
@@ -93,8 +94,8 @@ async def test_connections_that_are_cut_and_answers_that_are_lost_at_any_moment_
         other = await NatsStore.open(url_of_journal(running.url, name, timeout=PATIENCE_SECONDS))
 
         async def disturb() -> None:
-            while True:
-                await asyncio.sleep(random.uniform(0.02, 0.1))
+            for seconds in pauses(random, 0.02, 0.1, replies):
+                await asyncio.sleep(seconds)
                 cable.deafen()
                 await asyncio.sleep(random.uniform(0, 0.01))
                 cable.cut()

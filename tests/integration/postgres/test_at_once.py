@@ -26,6 +26,7 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
+from tests.integration.disturbing import pauses
 from tests.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
@@ -301,8 +302,8 @@ async def test_many_callers_in_turn_lose_and_double_nothing_though_connections_a
 
     async def disturb() -> None:
         with connected(url) as other:
-            while True:
-                await anyio.sleep(random.uniform(0, 0.05))
+            for seconds in pauses(random, 0, 0.05, replies):
+                await anyio.sleep(seconds)
                 other.execute(_TERMINATED)
 
     with anyio.fail_after(PATIENCE_SECONDS):

@@ -1,10 +1,12 @@
 """The PostgreSQL store after failed transactions, and after servers were unavailable, replaced or lost data."""
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 import anyio
 import anyio.to_thread
+import psutil
 import psycopg
 import pytest
 from psycopg.conninfo import conninfo_to_dict
@@ -52,6 +54,7 @@ async def until(condition: Callable[[], bool]) -> None:
 def locked(url: str, what: str = "SELECT FROM journal FOR UPDATE") -> Iterator[None]:
     """Hold a lock in the journal's schema, like a migration."""
     with PostgresAddress.parse(url).connect() as other, other.transaction():
+        other.execute("SET LOCAL lock_timeout = 0")  # the journal's listener may hold a lock for a moment
         other.execute(what.encode())
         yield
 
@@ -182,12 +185,23 @@ async def test_a_journal_is_read_on_a_standby_and_written_once_that_is_promoted(
     assert sorted(event.data for event in seen) == [1, 2, 3]
 
 
+def suspend_log_writer(url: str) -> None:
+    """Suspend the process that writes a server's log in the background, so that a crash certainly loses something."""
+    state = "SELECT pid, wait_event FROM pg_stat_activity WHERE backend_type = 'walwriter'"
+    with psycopg.connect(url, autocommit=True) as server:
+        while True:
+            for process_id, _ in server.execute(state).fetchall():
+                writer = psutil.Process(process_id)
+                writer.suspend()
+                while writer.status() != psutil.STATUS_STOPPED:
+                    time.sleep(0.001)
+                if str(server.execute(state).fetchall()[0][1]).lower() == "walwritermain":  # it holds no lock
+                    return
+                writer.resume()
+            time.sleep(0.01)
+
+
 async def test_after_a_crash_a_relaxed_journal_only_lacks_its_last_events(running: OwnServer) -> None:
-    """This server writes its log late, so that a crash certainly loses something."""
-    with psycopg.connect(running.url, autocommit=True) as server:
-        server.execute("ALTER SYSTEM SET wal_writer_delay TO '10s'")
-        server.execute("ALTER SYSTEM SET wal_writer_flush_after TO '1GB'")
-        server.execute("SELECT pg_reload_conf()")
     url = f"{url_of_schema(running.url, 'relaxed')}&timeout={PATIENCE_SECONDS:g}"
     with anyio.fail_after(PATIENCE_SECONDS):
         async with Journal.open(url, durability="relaxed") as journal, Journal.open(url, durability="relaxed") as other:
@@ -196,6 +210,7 @@ async def test_after_a_crash_a_relaxed_journal_only_lacks_its_last_events(runnin
             live = other.event_stream("a", UntypedEvent).live_query().map(lambda event: event.data)
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(live.run_for_each, heard.append)
+                suspend_log_writer(running.url)
                 for number in range(50):
                     await stream.persist(happened(number))
                 await until(lambda: len(heard) == 50)

@@ -1,7 +1,7 @@
 """The PostgreSQL store with servers, databases and roles that have other defaults than a new one."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 
 import anyio
 import psycopg
@@ -126,9 +126,19 @@ async def test_the_durability_decides_how_a_commit_is_waited_for(
 
 
 async def test_timeouts_of_a_role_end_no_connection_that_waits(postgres_url: str) -> None:
-    with database(postgres_url, "idle_session_timeout = '50ms'", "default_transaction_read_only = off") as url:
-        async with Journal.open(url) as journal:
-            pid = "SELECT pg_backend_pid()"
-            first = await journal.store._write(lambda connection: connection.execute(pid).fetchone())
-            await anyio.sleep(0.2)
-            assert await journal.store._write(lambda connection: connection.execute(pid).fetchone()) == first
+    def process_id(connection: psycopg.Connection) -> object:
+        return connection.execute("SELECT pg_backend_pid()").fetchone()
+
+    for milliseconds in (50 * 2**attempt for attempt in range(9)):
+        timeout = f"idle_session_timeout = {milliseconds}"
+        with database(postgres_url, timeout, "default_transaction_read_only = off") as url:
+            async with AsyncExitStack() as stack:
+                try:
+                    journal = await stack.enter_async_context(Journal.open(url))
+                except StorageError:  # on a busy machine, the session can end before its first statement
+                    continue
+                first = await journal.store._write(process_id)
+                await anyio.sleep(4 * milliseconds / 1000)
+                assert await journal.store._write(process_id) == first
+                return
+    pytest.fail("the journal never opened")

@@ -3,8 +3,8 @@
 import re
 import socket
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import aclosing, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sized
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from random import Random
 from typing import TypeVar
@@ -30,6 +30,7 @@ from calliope.stores.record import Selection, StoredRecord
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from replication.commands.application import application
+from tests.integration.disturbing import pauses
 from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
 
 pytestmark = pytest.mark.anyio
@@ -64,6 +65,12 @@ async def at_last(call: Callable[[], Awaitable[T]]) -> T:
                 return await call()
 
 
+@asynccontextmanager
+async def opened_at_last(url: str) -> AsyncIterator[Journal]:
+    async with AsyncExitStack() as stack:
+        yield await at_last(lambda: stack.enter_async_context(Journal.open(url)))
+
+
 def of(url: str, statement: str) -> None:
     """Run a statement without the store."""
     address = postgres_address.PostgresAddress.parse(url)
@@ -82,7 +89,7 @@ async def written(stores: list[PostgresStore], requests: int, random: Random, di
 
     with anyio.fail_after(PATIENCE_SECONDS):
         async with anyio.create_task_group() as disturbing:
-            disturbing.start_soon(disturb)
+            disturbing.start_soon(disturb, replies)
             async with anyio.create_task_group() as writing:
                 for number, store in enumerate(stores * 4):
                     writing.start_soon(write, store, number)
@@ -104,9 +111,9 @@ async def test_connections_that_are_lost_at_any_moment_lose_and_double_nothing(u
     stores = [await PostgresStore.open(url) for _ in range(2)]
     random, seen = Random(5), list[StoredRecord]()
 
-    async def terminate() -> None:
-        while True:
-            await anyio.sleep(random.uniform(0, 0.03))
+    async def terminate(replies: Sized) -> None:
+        for seconds in pauses(random, 0, 0.03, replies):
+            await anyio.sleep(seconds)
             await anyio.to_thread.run_sync(
                 of, url, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'calliope'"
                 " AND pid <> pg_backend_pid()"
@@ -155,11 +162,14 @@ async def test_a_server_killed_under_load_again_and_again_keeps_what_was_acknowl
         stores = [await PostgresStore.open(url) for _ in range(2)]
         random = Random(7)
 
-        async def kill() -> None:
+        def restart() -> None:
+            server.kill()
+            server.start()
+
+        async def kill(_: Sized) -> None:
             for _ in range(10):
                 await anyio.sleep(random.uniform(0.1, 0.5))
-                await anyio.to_thread.run_sync(server.kill)
-                await anyio.to_thread.run_sync(server.start)
+                await anyio.to_thread.run_sync(restart)  # in one step, so that cancelling leaves a running server
 
         replies = await written(stores, 300, random, kill)
         check_once_and_in_order(await everything(stores[0]), replies)
@@ -205,7 +215,7 @@ async def test_a_server_that_hangs_is_an_error_within_the_documented_time_and_is
     monkeypatch.setattr(postgres_address, "MARGIN_SECONDS", 0.5)
     with own_server() as server:
         url = f"{url_of_schema(server.url, new_schema())}&timeout=0.3&statement_timeout=0.3&connect_timeout=2"
-        async with Journal.open(url) as journal:
+        async with opened_at_last(url) as journal:
             stream = journal.event_stream("a", UntypedEvent)
             await at_last(lambda: stream.persist(UntypedEvent("Happened", 1), event_id="1"))
             assert len(await at_last(stream.query().run_collect)) == 1
@@ -407,7 +417,7 @@ async def test_a_server_that_accepts_and_never_answers_is_an_error_within_the_st
 
 
 async def test_a_statement_that_takes_too_long_is_an_error_and_the_next_one_works(url: str) -> None:
-    async with Journal.open(f"{url}&statement_timeout=0.2") as journal:
+    async with opened_at_last(f"{url}&statement_timeout=0.2") as journal:
         stream = journal.event_stream("a", UntypedEvent)
         await at_last(lambda: stream.persist(UntypedEvent("Happened", 1), event_id="1"))
         with psycopg.connect(postgres_address.PostgresAddress.parse(url).conninfo) as other:

@@ -40,9 +40,10 @@ def opened_page(url: str, patience_seconds: float, **options: Any) -> Iterator[A
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=FLAGS, timeout=patience)
         try:
             page = browser.new_page(**options)
+            page.set_default_timeout(patience)
             page.on("pageerror", lambda error: complaints.append(str(error)))
             page.on("console", lambda said: complaints.append(said.text) if _is_complaint(said) else None)
-            page.goto(url, timeout=patience)
+            page.goto(url)
             yield page
         finally:
             browser.close()

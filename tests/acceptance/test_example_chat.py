@@ -13,7 +13,8 @@ import pytest
 from tests.acceptance.examples_run import run_example
 
 ROOT = Path(__file__).parents[2]
-SECONDS = 30
+SECONDS = 120
+"""A timeout that only serves to end a hanging test."""
 
 SCRIPT = [
     ("ada", "does anybody have a table for the sines?", []),

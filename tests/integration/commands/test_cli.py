@@ -201,14 +201,15 @@ class TestImport:
         text, events = big_log(15_000)
         arguments = ["import", shell.write("log.csv", text), "--into", "j.db", *COLUMNS]
         chance = random.Random(kills)
-        unfinished = 0
+        tried, unfinished, longest_seconds = 0, 0, 0.1
         with ForkServer("replication.cli", "replication.commands.import_log") as program:
-            for _ in range(kills):
+            while tried < kills or (not unfinished and tried < kills + 10):
+                tried += 1
                 before = size_of_log(shell)
                 with program.start(*arguments, folder=shell.folder) as process:
                     while process.poll() is None and size_of_log(shell) == before:
                         time.sleep(0.005)  # until it writes
-                    time.sleep(chance.uniform(0, 0.1))
+                    time.sleep(chance.uniform(0, longest_seconds))
                     process.kill()
                 assert shell.run("verify", "j.db").returncode == 0
                 found = shell.events()
@@ -217,8 +218,10 @@ class TestImport:
                 if found == events:  # start again: a kill of an import that has nothing to write proves nothing
                     for file in shell.folder.glob("j.db*"):
                         file.unlink()
+                    if not unfinished:  # the machine is too fast for these pauses
+                        longest_seconds /= 2
 
-        print(f"{unfinished} of {kills} kills interrupted the import")
+        print(f"{unfinished} of {tried} kills interrupted the import")
         assert unfinished > 0
         shell.succeed(*arguments)
         assert shell.events() == events

@@ -154,8 +154,8 @@ def test_a_copy_killed_at_any_moment_resumes_without_gaps_or_duplicates(tmp_path
     random, whole = Random(11), said(source)
     interrupted = 0
     with ForkServer("replication.cli", "replication.commands.copy") as program:
-        for _ in range(40):
-            interrupted += is_killed_after(random.uniform(0, 1.0), program, source, target)
+        for longest_seconds in (0.1, *[1.0] * 39):  # a fast machine copies everything within a second
+            interrupted += is_killed_after(random.uniform(0, longest_seconds), program, source, target)
             held = said(target) if target.exists() else []
             assert held == whole[: len(held)]
             if len(held) == len(whole):

@@ -71,7 +71,7 @@ async def test_rows_are_visible_once_the_position_is_reached(journal, view):
     await stream.persist(counted(1, 2))
     async with projection.running():
         reply = await stream.persist(Counted(3))
-        await projection.wait_for(reply.position, timeout=10)
+        await projection.wait_for(reply.position, timeout=120)
 
         assert await numbers(view) == [1, 2, 3]
     assert await view.offset("numbers") == 3
@@ -94,9 +94,9 @@ async def test_a_parked_projection_continues_after_its_event_is_skipped(journal,
     await journal.event_stream("a", Counted).persist(counted(1, 2, 3, 4))
     async with projection.running():
         with pytest.raises(ProjectionParkedError):
-            await projection.wait_for(4, timeout=10)
+            await projection.wait_for(4, timeout=120)
         await projection.skip(3)
-        await projection.wait_for(4, timeout=10)
+        await projection.wait_for(4, timeout=120)
 
     assert await numbers(view) == [1, 2, 4]
 
@@ -191,8 +191,8 @@ async def test_two_runners_of_one_projection_count_each_event_once(journal, view
         one, other = inserting(journal, view, batch=5), inserting(journal, other_view, batch=3)
         async with one.running(), other.running():
             reply = await stream.persist(counted(*range(100, 200)))
-            await one.wait_for(reply.position, timeout=30)
-            await other.wait_for(reply.position, timeout=30)
+            await one.wait_for(reply.position, timeout=120)
+            await other.wait_for(reply.position, timeout=120)
 
     assert await numbers(view) == list(range(200))
 
@@ -216,8 +216,8 @@ async def test_several_projections_fill_one_file(journal, tmp_path):
         async with rows.running(), totals.running():
             for number in range(20):
                 reply = await stream.persist(Counted(number))
-            await rows.wait_for(reply.position, timeout=10)
-            await totals.wait_for(reply.position, timeout=10)
+            await rows.wait_for(reply.position, timeout=120)
+            await totals.wait_for(reply.position, timeout=120)
 
         assert await numbers(rows_view) == list(range(20))
         assert (await total_view.fetch("SELECT sum(n) AS n FROM total"))[0].n == sum(range(20))
@@ -232,19 +232,19 @@ async def test_rebuilding_one_projection_of_a_file_does_not_stop_the_others(jour
         projection, totals = inserting(journal, view, batch=50), Projection("totals", journal, total_view)
         totals.on(Counted)(lambda record, rows: rows.write("INSERT INTO total VALUES (:n)", n=record.data.n))
         async with projection.running(), totals.running():
-            await projection.wait_for(500, timeout=30)
+            await projection.wait_for(500, timeout=120)
             async with view.reading() as connection:
                 await connection.exec_driver_sql("SELECT count(*) FROM number")  # a reader that holds the old view
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(projection.rebuild)
                     for number in range(500, 600):
                         reply = await stream.persist(Counted(number))
-                        await projection.wait_for(reply.position, timeout=30)
+                        await projection.wait_for(reply.position, timeout=120)
                         assert (await view.fetch("SELECT max(n) AS n FROM number"))[0].n >= number
                 old = (await connection.exec_driver_sql("SELECT count(*) FROM number")).scalar_one()
             reply = await stream.persist(Counted(600))
-            await projection.wait_for(reply.position, timeout=30)
-            await totals.wait_for(reply.position, timeout=30)
+            await projection.wait_for(reply.position, timeout=120)
+            await totals.wait_for(reply.position, timeout=120)
 
             assert old == 500
             assert await numbers(view) == list(range(601))
@@ -348,7 +348,7 @@ async def test_a_view_that_was_deleted_is_filled_again_by_the_same_projection(jo
     projection = inserting(journal, view)
     for _ in range(2):
         async with view, projection.running():
-            await projection.wait_for(reply.position, timeout=10)
+            await projection.wait_for(reply.position, timeout=120)
             assert await numbers(view) == [1, 2]
         for path in tmp_path.glob("v.db*"):
             path.unlink()
@@ -356,9 +356,16 @@ async def test_a_view_that_was_deleted_is_filled_again_by_the_same_projection(jo
 
 async def test_a_rebuild_that_is_cancelled_leaves_the_old_view_and_nothing_else(journal, view, tmp_path):
     await journal.event_stream("a", Counted).persist(counted(*range(200)))
-    projection = inserting(journal, view, batch=3)
-    await projection.catch_up()
-    with anyio.move_on_after(0.05) as scope:
+    await inserting(journal, view).catch_up()
+    projection = Projection("numbers", journal, view, batch=3)
+
+    @projection.on(Counted)
+    async def count(record: RecordedEvent[Counted], rows: SqlTransaction) -> None:
+        await rows.execute("INSERT INTO number (n) VALUES (:n)", n=record.data.n)
+        if record.data.n == 10:
+            scope.cancel()
+
+    with anyio.CancelScope() as scope:
         await projection.rebuild()
 
     assert await numbers(view) == list(range(200))
@@ -402,7 +409,7 @@ async def test_a_projection_that_waits_is_idle(journal, view):
     projection = inserting(journal, view)
     reply = await journal.event_stream("a", Counted).persist(Counted(1))
     async with projection.running():
-        await projection.wait_for(reply.position, timeout=10)
+        await projection.wait_for(reply.position, timeout=120)
         await anyio.wait_all_tasks_blocked()
         status = await projection.status()
 
@@ -416,7 +423,7 @@ async def test_a_view_that_is_ahead_of_its_journal_is_rebuilt(tmp_path):
                 projection = inserting(journal, view)
                 reply = await journal.event_stream("a", Counted).persist(counted(*stored))
                 async with projection.running():
-                    await projection.wait_for(reply.position, timeout=30)
+                    await projection.wait_for(reply.position, timeout=120)
                 assert await numbers(view) == list(stored)
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from itertools import groupby
 from pathlib import Path
@@ -71,7 +71,16 @@ def stored_of(records: list[RecordedEvent[Claimed]]) -> dict[str, str]:
     return stored
 
 
-async def both_execute(path: Path | str, commands: int) -> None:
+async def both_execute(new_journal: Callable[[str], Path | str], commands: int) -> None:
+    """Repeat until the processes worked at the same time; on a busy machine, one can finish before the other starts."""
+    for _ in range(5):
+        if await turns_of_both(new_journal(new_schema()), commands) > 2:
+            return
+    pytest.fail("the processes never worked at the same time")
+
+
+async def turns_of_both(path: Path | str, commands: int) -> int:
+    """Let two processes execute commands, and check the journal; return how many turns they took to write."""
     async with commanding(path, "one", commands) as one, commanding(path, "other", commands) as other:
         begin(one, other)
         told = [line for lines in await asyncio.gather(lines_of(one), lines_of(other)) for line in lines]
@@ -81,30 +90,29 @@ async def both_execute(path: Path | str, commands: int) -> None:
     assert sorted(accepted) == sorted(stored_of(records).values())
     assert 0 < len(accepted) < len(told)
     check_streams(records)
-    turns = len(list(groupby(records, key=lambda record: record.data.command.partition("-")[0])))
-    assert turns > 2, "the processes were to work at the same time"
     async with Journal.open(path) as journal:
         repository = Repository(journal, RAFFLE, Claimed, state_type=Raffle)
         for number in range(AGGREGATES):
             stream_id = f"raffle-{number}"
             claimed = sum(record.stream_id == stream_id for record in records)
             assert (await repository.load(stream_id)).state == Raffle(claimed)
+    return len(list(groupby(records, key=lambda record: record.data.command.partition("-")[0])))
 
 
 @pytest.mark.soak
 async def test_the_events_of_every_accepted_command_are_stored_once(tmp_path: Path) -> None:
-    await both_execute(tmp_path / "journal.db", 500)
+    await both_execute(tmp_path.joinpath, 500)
 
 
 @pytest.mark.soak
 async def test_five_thousand_commands_each_on_a_hundred_aggregates(tmp_path: Path) -> None:
-    await both_execute(tmp_path / "journal.db", 5_000)
+    await both_execute(tmp_path.joinpath, 5_000)
 
 
 @pytest.mark.soak
 async def test_processes_share_a_journal_in_postgresql() -> None:
     with server(waits_for_disk=False) as url:
-        await both_execute(url_of_schema(url, new_schema()), 300)
+        await both_execute(lambda name: url_of_schema(url, name), 300)
 
 
 async def test_commands_that_a_killed_process_executed_are_recognised(tmp_path: Path) -> None:

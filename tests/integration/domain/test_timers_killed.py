@@ -25,7 +25,9 @@ Program = subprocess.Popen[str] | Fork
 Start = Callable[..., Program]
 
 WORKLOAD = "tests.integration.domain.timers_workload"
-FINISH_SECONDS = 60
+FINISH_SECONDS = 300
+"""A timeout that only serves to end a hanging test."""
+
 LAST = (Counted, TimerFired, JobSucceeded)
 
 

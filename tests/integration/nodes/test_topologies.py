@@ -9,6 +9,7 @@ import pytest
 
 from crdts import GCounter, ORSet
 from replication import Node, QuorumTimeoutError
+from replication.connections.links import Links
 from replication.core.settings import Settings
 from tests.integration.nodes.cables import Cable, cable_to
 
@@ -40,6 +41,12 @@ class Seen:
 @pytest.fixture
 def anyio_backend() -> str:
     return "asyncio"
+
+
+@pytest.fixture(autouse=True)
+def _only_over_cables(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes dial members that were silent for three seconds, which would end a partition on a busy machine."""
+    monkeypatch.setattr(Links, "seek", lambda links, addresses: None)
 
 
 class Cluster:

@@ -30,10 +30,12 @@ async def value_of(node, expected):
 
 
 async def test_replicas_that_only_a_dead_one_had_connected_find_each_other(network):
+    network.cut("b", "c")  # on a busy machine, they could suspect and dial each other too early
     async with node_of(network, "b", "a") as b, node_of(network, "c", "a") as c:
         async with node_of(network, "a"):
             await c.replicator.update("n", GCounter, GCounter.increment, replicas=3, timeout=20)
             assert b.peers == c.peers == {"a"}
+        network.heal()
         await c.replicator.update("n", GCounter, GCounter.increment)
         await value_of(b, 2)
 

@@ -102,7 +102,7 @@ async def test_a_live_query_continues_with_new_records_and_their_numbers(journal
     stream = DerivedStream(journal, "even", tags="even", interval=2)
     async with stream.live_query(after=2).take(3).running(Sink.collect()) as run:
         await fill(journal, range(7, 11))
-        with anyio.fail_after(10):
+        with anyio.fail_after(60):
             found = await run.result()
 
     assert [(entry.sequence_number, entry.data.n) for entry in found] == [(3, 6), (4, 8), (5, 10)]

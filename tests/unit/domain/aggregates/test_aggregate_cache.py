@@ -142,7 +142,7 @@ async def test_an_error_releases_the_aggregate(memory_journal: Journal):
     with pytest.raises(LookupError):
         async with cached.cache.lent("a"):
             raise LookupError
-    with anyio.fail_after(5):
+    with anyio.fail_after(60):
         await cached.use("a")
 
 

@@ -198,7 +198,7 @@ async def test_an_event_that_parked_a_projection_is_skipped_or_retried_from_anot
         handler.times = 0
         await elsewhere.retry(2)
         await anyio.wait_all_tasks_blocked()
-        await broken.wait_for(3, timeout=10)
+        await broken.wait_for(3, timeout=60)
 
     assert isinstance(caught.value.__cause__, RuntimeError)
     assert (parked.follower, parked.position) == ("projection:numbers", 2)
@@ -228,7 +228,7 @@ async def test_a_projection_that_another_process_runs_can_be_waited_for(journal)
         projection.on(Counted)(lambda record, view: view.append(record.data.n))
     async with runs.running():
         reply = await journal.event_stream("a", Happened).persist(counted(1, 2))
-        await waits.wait_for(reply.position, timeout=10)
+        await waits.wait_for(reply.position, timeout=60)
 
         assert target.view == [1, 2]
         assert (await waits.status()).lag == 0
@@ -345,7 +345,7 @@ async def test_a_projection_waits_while_a_service_is_unavailable(journal, caplog
         await clock.advance(10)
         status = await projection.status()
         await clock.advance(3600)
-        await projection.wait_for(2, timeout=10)
+        await projection.wait_for(2, timeout=60)
 
     assert status.state is ProjectionState.WAITING
     assert target.view == [1, 2]

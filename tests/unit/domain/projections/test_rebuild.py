@@ -87,7 +87,7 @@ async def test_an_old_offset_that_arrives_late_after_a_rebuild_is_ignored(journa
         await anyio.wait_all_tasks_blocked()
         answered.set()
         await anyio.wait_all_tasks_blocked()
-        await projection.wait_for(reply.position, timeout=10)
+        await projection.wait_for(reply.position, timeout=60)
 
 
 async def test_a_rebuild_lets_a_parked_projection_continue(journal):

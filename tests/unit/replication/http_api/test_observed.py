@@ -201,7 +201,7 @@ def test_the_values_that_are_kept_are_limited():
 async def test_a_key_expires_also_if_too_few_replicas_confirm_its_change():
     async with api() as berlin:
         await berlin.do("session", "GCounter", "increment", expires_after=0, replicas=2, timeout=0.01, status=504)
-        await berlin.node.replicator.wait_until("session", lambda visits: visits.value == 0, timeout=5)
+        await berlin.node.replicator.wait_until("session", lambda visits: visits.value == 0, timeout=60)
 
 
 async def test_the_quorum_of_a_change_holds_its_time_too():

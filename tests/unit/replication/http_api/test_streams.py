@@ -115,6 +115,7 @@ async def test_an_append_is_answered_when_the_requested_number_of_replicas_hold_
             assert await texts(lisbon) == await texts(berlin)
         again = {**SAID, "event_id": "e-1"}
         await lisbon.post("/streams/room/events", **again)
+        await lisbon.node.wait_until_held(2, timeout=30)  # so berlin's answer cannot be too late
         refused = await lisbon.post("/streams/room/events", 504, **again, replicas=3, timeout=0.01)
         assert (refused["required"], set(refused["acknowledged"])) == (3, {"berlin", "lisbon"})
         first = await lisbon.post("/streams/room/events", **again, replicas=2)

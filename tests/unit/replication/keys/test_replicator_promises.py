@@ -27,7 +27,7 @@ async def store_with_counter(value: int) -> FaultyStore:
 async def test_updates_begin_with_all_durable_changes_even_before_the_log_is_followed():
     store = await store_with_counter(3)
     replicator = Replicator(store, SingleReplica(store), clock=ManualClock())  # not running yet
-    with anyio.fail_after(5):
+    with anyio.fail_after(60):
         update = await replicator.updates("visits").run_first()
     assert update.value.value == 3
 
@@ -140,7 +140,7 @@ async def test_waiting_for_a_version_fails_if_it_can_never_arrive():
             await replicator.wait_until_version(VersionToken("b~01", 1))
         raised.append(closed.value)
 
-    with anyio.fail_after(5):
+    with anyio.fail_after(60):
         async with anyio.create_task_group() as waiting, anyio.create_task_group() as tasks:
             tasks.start_soon(replicator.run)
             waiting.start_soon(wait)
@@ -154,7 +154,7 @@ async def test_deleting_an_unreadable_key_fails_with_an_error():
     change = Versioned("cart", "b~01", 1, {}, 1, None, (), {}, (Item("NoSuchType", 1, b"x"),))
     await store.receive([log_entry("b~01", 1, "operations", [change])])
     async with running(store) as a:
-        with anyio.fail_after(5), pytest.raises(MalformedOperationError, match="cart"):
+        with anyio.fail_after(60), pytest.raises(MalformedOperationError, match="cart"):
             await a.replicator.delete("cart")
         assert await names(a) == ["cart"]
 

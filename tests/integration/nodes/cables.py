@@ -74,12 +74,16 @@ async def _pump(
     bytes_a_second: float | None,
 ) -> None:
     """Forward data that is not lost, until one of the sides closes the connection; then close the other."""
+    loop = asyncio.get_running_loop()
+    late_seconds = 0.0  # a busy machine wakes up late; shorter pauses make up for it, so that the speed stays the same
     with suppress(OSError):
         while chunk := await reader.read(65536):
             if lost():
                 continue
             if bytes_a_second is not None:
-                await asyncio.sleep(len(chunk) / bytes_a_second)
+                due = loop.time() + len(chunk) / bytes_a_second - late_seconds
+                await asyncio.sleep(due - loop.time())
+                late_seconds = loop.time() - due
             writer.write(chunk)
             await writer.drain()
     writer.close()

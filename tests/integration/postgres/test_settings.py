@@ -126,8 +126,8 @@ async def test_the_durability_decides_how_a_commit_is_waited_for(
 
 
 async def test_timeouts_of_a_role_end_no_connection_that_waits(postgres_url: str) -> None:
-    def process_id(connection: psycopg.Connection) -> object:
-        return connection.execute("SELECT pg_backend_pid()").fetchone()
+    def session(connection: psycopg.Connection) -> object:
+        return connection.execute("SELECT pg_backend_pid(), current_setting('idle_session_timeout')").fetchone()
 
     for milliseconds in (50 * 2**attempt for attempt in range(9)):
         timeout = f"idle_session_timeout = {milliseconds}"
@@ -137,8 +137,8 @@ async def test_timeouts_of_a_role_end_no_connection_that_waits(postgres_url: str
                     journal = await stack.enter_async_context(Journal.open(url))
                 except StorageError:  # on a busy machine, the session can end before its first statement
                     continue
-                first = await journal.store._write(process_id)
+                first = await journal.store._write(session)
                 await anyio.sleep(4 * milliseconds / 1000)
-                assert await journal.store._write(process_id) == first
+                assert await journal.store._write(session) == (first[0], "0")
                 return
     pytest.fail("the journal never opened")

@@ -98,12 +98,28 @@ async def settle() -> None:
     if in_trio():
         await anyio.wait_all_tasks_blocked()
         return
-    current = asyncio.current_task()
+    loop, current = asyncio.get_running_loop(), asyncio.current_task()
     waiting_turns = 0
     while waiting_turns < _WAITING_TURNS:
         await asyncio.sleep(0)  # asyncio has no event for "all tasks are waiting"
-        is_waiting = not any(task is not current and _is_runnable(task) for task in asyncio.all_tasks())
-        waiting_turns = waiting_turns + 1 if is_waiting else 0
+        waiting_turns = 0 if _can_another_task_run(loop, current) else waiting_turns + 1
+
+
+def _can_another_task_run(loop: asyncio.AbstractEventLoop, current: asyncio.Task[object] | None) -> bool:
+    """Look at the callbacks that are due, because `all_tasks` walks every task in memory, finished ones too.
+
+    Each task that can run has such a callback. Only asyncio's own loops show them.
+    """
+    due = getattr(loop, "_ready", None)
+    if due is not None:
+        handles = tuple(due)  # other threads may add to it
+        if not handles:
+            return False
+        for handle in handles:
+            task = getattr(handle._callback, "__self__", None)  # noqa: SLF001 - asyncio has no public way
+            if isinstance(task, asyncio.Task) and task is not current and not task.done() and _is_runnable(task):
+                return True
+    return any(task is not current and _is_runnable(task) for task in asyncio.all_tasks())
 
 
 def _is_runnable(task: asyncio.Task[object]) -> bool:

@@ -6,9 +6,10 @@ usually its kind; its other choices come from the seed. Hypothesis shrinks a fai
 removes their steps and leaves the choices of all other steps as they were.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from hashlib import shake_128
-from typing import TypeVar
+from random import Random
+from typing import Self, TypeVar
 
 from hypothesis import strategies as st
 
@@ -77,6 +78,18 @@ class Plan:
         firsts = firsts[: steps_min + (length * (len(firsts) - steps_min + 1) >> 8)]
         self.steps = [Choices(bytes((first, index)) + seed) for index, first in enumerate(firsts) if first]
         self.rest = Choices(seed)
+
+    @classmethod
+    def at_random(cls, random: Random, steps_max: int) -> Self:
+        """Return a plan like those of `plans(0, steps_max)`, without Hypothesis."""
+        return cls(random.randbytes(SEED_BYTES + 1 + steps_max), 0)
+
+    def without_one_step(self) -> Iterator[Self]:
+        """Yield this plan without its last step, without the step before it, and so on."""
+        drawn, steps_min = self._arguments
+        for place in reversed(range(SEED_BYTES + 1, len(drawn))):
+            if drawn[place]:
+                yield type(self)(drawn[:place] + b"\0" + drawn[place + 1 :], steps_min)
 
     def __repr__(self) -> str:
         return f"Plan{self._arguments}"

@@ -2,17 +2,17 @@
 
 from collections.abc import Callable
 from functools import cache
+from random import Random
 from typing import Any
 
-import hypothesis
-from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis import settings
 from hypothesis import strategies as st
 
 from crdts.testing import Cluster, Command, check_convergence
 from crdts.testing.convergence import _WEIGHTS
 from crdts.testing.laws import check_laws, check_settled
 from crdts.testing.steps import Draw, Steps
-from tests.property.choices import Choices, Plan, plans
+from tests.property.choices import Choices, Plan
 from tests.property.crdt_subjects import Commands, Subject
 
 KINDS = [kind for kind, weight in _WEIGHTS.items() for _ in range(weight)]
@@ -55,21 +55,32 @@ def check_plans(
     shrinks: bool = True,
     seed: int | None = None,
 ) -> None:
-    """Check stories that Hypothesis draws as a whole. This is the fast way."""
+    """Check random stories. This is the fast way: an example of Hypothesis costs a sixth of an average story.
 
-    @settings(
-        max_examples=examples,
-        deadline=None,
-        database=None,  # its key would be this function for every type
-        report_multiple_bugs=False,
-        phases=[Phase.generate, Phase.shrink] if shrinks else [Phase.generate],
-        suppress_health_check=list(HealthCheck),
-    )
-    @given(plans(0, steps_max))
-    def run(plan: Plan) -> None:
+    Without a seed, the profile of Hypothesis decides whether every run tells the same stories.
+    """
+    random = Random(0 if seed is None and settings().derandomize else seed)
+    for _ in range(examples):
+        plan = Plan.at_random(random, steps_max)
+        if failure := _failure(subject, plan, replicas):
+            raise _shrunk(subject, plan, replicas, failure) if shrinks else failure
+
+
+def _failure(subject: Subject, plan: Plan, replicas: int) -> Exception | None:
+    try:
         walk(subject, plan, replicas)
+    except Exception as failure:
+        failure.add_note(f"Repeat it with walk(subject, {plan!r}, {replicas}).")
+        return failure
+    return None
 
-    (run if seed is None else hypothesis.seed(seed)(run))()
+
+def _shrunk(subject: Subject, plan: Plan, replicas: int, failure: Exception) -> Exception:
+    """Remove steps as long as the story still fails, and return the last failure."""
+    for shorter in plan.without_one_step():
+        if still := _failure(subject, shorter, replicas):
+            return _shrunk(subject, shorter, replicas, still)
+    return failure
 
 
 def check_as_a_user(subject: Subject, **arguments: Any) -> None:

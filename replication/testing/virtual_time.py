@@ -44,8 +44,12 @@ class VirtualTime:
 
     def run_until(self, until: float) -> None:
         """Run all actions that are due until a certain time, and set the time to it."""
-        while self.run_next(until):
-            pass
+        actions = self._actions
+        while actions and actions[0][0] <= until:  # as `run_next`, which would cost a call for each action
+            self.now, _, action, arguments = heappop(actions)
+            self.steps += 1
+            action(*arguments)
+        self.now = max(self.now, until)
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ class EffectQueue:
         """Iterate over everything that is not stored yet."""
         yield from self._underway
         for step in self._waiting:
-            if isinstance(step, Persist):
+            if type(step) is not Send and isinstance(step, Persist):  # most are messages, and unions are slow
                 yield step
 
     def add(self, effects: Effects) -> None:
@@ -74,8 +74,11 @@ class EffectQueue:
         if effects.persist or (self._sends_waiting and effects.send):
             self._sends_waiting += len(effects.send)
             self._waiting += (*effects.persist, *effects.send, *effects.read, *effects.refuse, *effects.announce)
-        elif effects.send or effects.read or effects.refuse or effects.announce:
-            for action in (*effects.send, *effects.read, *effects.refuse, *effects.announce):
+            return
+        for send in effects.send:
+            self._act(send)
+        if effects.read or effects.refuse or effects.announce:
+            for action in (*effects.read, *effects.refuse, *effects.announce):
                 self._act(action)
 
     def forget(self, peer: str) -> None:
@@ -91,7 +94,7 @@ class EffectQueue:
         """
         while self._waiting:
             step = self._waiting.popleft()
-            if isinstance(step, Persist):
+            if type(step) is not Send and isinstance(step, Persist):
                 self._underway = [step]
                 return self._joined(step) if isinstance(step, Receive) else step
             self._sends_waiting -= isinstance(step, Send)

@@ -78,6 +78,9 @@ class Matrix:
             for vector, members in list(self._groups.items()):
                 if members & bits:
                     self._keep(members & ~bits, vector)
+                    bits &= ~members
+                    if not bits:
+                        break
 
     def renumber(self, renumber: Callable[[int], int]) -> None:
         """Change the numbers of all members, and forget members that get no new number."""

@@ -103,7 +103,8 @@ class Tally:
 
     def announce_all(self, effects: Effects) -> None:
         """Announce all fulfilled waits and inquiries."""
-        self.announce(self._quorums.logs, effects)
+        if self._quorums.waits or self._quorums.inquiries:
+            self.announce(self._quorums.logs, effects)
 
     def announce_answered(self, effects: Effects) -> None:
         """Announce the fulfilled inquiries."""

@@ -1,6 +1,7 @@
 """mypy and pyright accept the examples of all documents and users' programs, and find each mistake on its line."""
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -12,6 +13,14 @@ from tests.architecture.test_readme import BLOCKS, ROOT
 
 USER_CODE = Path(__file__).parent / "typed_user_code.py"
 PIPELINES = ROOT / "tests" / "unit" / "flow" / "typed_pipelines.py"
+
+MYPY_SETTINGS = """
+[mypy]
+# Only optional features of other libraries import these. Reading them would take a third of the time.
+[mypy-IPython.*,matplotlib.*,matplotlib_inline.*,numpy.*,pandas.*,PIL.*]
+follow_imports = skip
+follow_imports_for_stubs = True
+"""
 
 WITHOUT_A_TYPE = """
 from calliope import Journal
@@ -61,9 +70,10 @@ def mistakes_in(report: str) -> set[tuple[str, int]]:
 EXPECTED = {("mistakes.py", number) for number, line in enumerate(MISTAKES.splitlines(), 1) if "# mistake" in line}
 
 
-@pytest.mark.soak(seconds=50)
-def test_mypy_accepts_what_is_right_and_finds_each_mistake(programs: Path, tmp_path_factory: pytest.TempPathFactory):
-    options = ["--strict", "--config-file", "", "--cache-dir", str(tmp_path_factory.mktemp("cache"))]
+@pytest.mark.soak(seconds=30)
+def test_mypy_accepts_what_is_right_and_finds_each_mistake(programs: Path):
+    (programs / "mypy.ini").write_text(MYPY_SETTINGS)
+    options = ["--strict", "--config-file", str(programs / "mypy.ini"), "--cache-dir", os.devnull]
     command = [sys.executable, "-m", "mypy", *options, str(programs)]  # one run: mypy mostly reads the library
 
     report = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout

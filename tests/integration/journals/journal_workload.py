@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass
 from itertools import count
+from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
 from calliope import Journal, RecordedEvent
@@ -30,6 +31,11 @@ class Step:
     request: int
     index: int
     size: int
+
+
+_STEP_IN_STREAM = attrgetter(
+    "stream_id", "data.__class__", "data.run", "data.caller", "data.request", "data.index", "data.size"
+)
 
 
 class Acknowledgement(NamedTuple):
@@ -141,15 +147,16 @@ async def _check_tags(journal: Journal, log: list[RecordedEvent[Step]]) -> None:
 
 def _check_requests(log: list[RecordedEvent[Step]], *, doubles: bool) -> None:
     """Check that no request is incomplete or repeated."""
+    steps = list(map(_STEP_IN_STREAM, log))  # tuples are made and compared much faster than dataclasses
     place = 0
     seen: Counter[tuple[int, int, int]] = Counter()
-    while place < len(log):
-        first = log[place].data
-        whole = [Step(first.run, first.caller, first.request, index, first.size) for index in range(first.size)]
-        assert [record.data for record in log[place : place + first.size]] == whole
-        assert len({record.stream_id for record in log[place : place + first.size]}) == 1
-        seen[first.run, first.caller, first.request] += 1
-        place += first.size
+    while place < len(steps):
+        stream_id, _, run, caller, request, _, size = steps[place]
+        whole = [(stream_id, Step, run, caller, request, index, size) for index in range(size)]
+        assert whole
+        assert steps[place : place + size] == whole
+        seen[run, caller, request] += 1
+        place += size
     for key, times in seen.items():
         assert times == 1 or (doubles and event_id(*key) is None), f"request {key} was written {times} times"
 

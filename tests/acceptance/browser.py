@@ -14,7 +14,18 @@ except ImportError:  # `opened_page` reports it
 
 CHROMIUM = Path("/usr/bin/chromium")
 
+UNUSED_FEATURES = (
+    # Even without a window, Chromium renders its own controls as web pages, which takes a CPU second at each start.
+    "InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxAimPopup,WebUIOmniboxPopup,WebUIReloadButton",
+    "SpareRendererForSitePerProcess",
+    # This list replaces that of Playwright, so it repeats the features that use the network or disturb automation.
+    "AimEnabled,LensOverlay,MediaRouter,NetworkTimeServiceQuerying,OptimizationHints,PreconnectToSearch,Translate",
+    "AvoidCorsURLLoaderRestartOnRedirect,AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose",
+    "HttpsFirstBalancedModeAutoEnable,HttpsUpgrades,PaintHolding,ThirdPartyStoragePartitioning",
+)
+
 FLAGS = (
+    f"--disable-features={','.join(UNUSED_FEATURES)}",
     "--headless",
     "--no-sandbox",
     "--disable-gpu",

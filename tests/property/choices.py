@@ -4,13 +4,16 @@ A draw costs about 30 microseconds whatever its size, and a nested strategy draw
 steps cost. So Hypothesis draws only a seed, a length, and one byte for each step. This byte is the step's first choice,
 usually its kind; its other choices come from the seed. Hypothesis shrinks a failure by setting bytes to 0, which
 removes their steps and leaves the choices of all other steps as they were.
+
+`check_at_random` needs no draw at all, for stories that cost little more than an example of Hypothesis (0.9 ms).
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from hashlib import shake_128
 from random import Random
-from typing import Self, TypeVar
+from typing import TypeVar
 
+import hypothesis
 from hypothesis import strategies as st
 
 T = TypeVar("T")
@@ -79,18 +82,6 @@ class Plan:
         self.steps = [Choices(bytes((first, index)) + seed) for index, first in enumerate(firsts) if first]
         self.rest = Choices(seed)
 
-    @classmethod
-    def at_random(cls, random: Random, steps_max: int) -> Self:
-        """Return a plan like those of `plans(0, steps_max)`, without Hypothesis."""
-        return cls(random.randbytes(SEED_BYTES + 1 + steps_max), 0)
-
-    def without_one_step(self) -> Iterator[Self]:
-        """Yield this plan without its last step, without the step before it, and so on."""
-        drawn, steps_min = self._arguments
-        for place in reversed(range(SEED_BYTES + 1, len(drawn))):
-            if drawn[place]:
-                yield type(self)(drawn[:place] + b"\0" + drawn[place + 1 :], steps_min)
-
     def __repr__(self) -> str:
         return f"Plan{self._arguments}"
 
@@ -99,3 +90,52 @@ def plans(steps_min: int, steps_max: int) -> st.SearchStrategy[Plan]:
     """Return a strategy for stories of `steps_min` to `steps_max` steps, at most 255. Shrinking removes steps."""
     length = SEED_BYTES + 1 + steps_max
     return st.binary(min_size=length, max_size=length).map(lambda drawn: Plan(drawn, steps_min))
+
+
+def check_at_random(
+    check: Callable[[Plan], None],
+    steps_min: int,
+    steps_max: int,
+    *,
+    examples: int,
+    shrinks: bool = True,
+    seed: int | None = None,
+) -> None:
+    """Check plans like those of `plans`. A failure loses steps as long as it still fails, and is raised with its notes.
+
+    Without a seed, the profile of Hypothesis decides whether every run checks the same plans.
+    """
+    random = Random(0 if seed is None and hypothesis.settings().derandomize else seed)
+
+    def failure_of(drawn: bytes) -> Exception | None:
+        _notes.clear()
+        plan = Plan(drawn, steps_min)
+        try:
+            check(plan)
+        except Exception as failure:
+            failure.add_note("\n".join([repr(plan), *_notes]))
+            return failure
+        return None
+
+    def shrunk(drawn: bytes, failure: Exception) -> Exception:
+        for place in reversed(range(SEED_BYTES + 1, len(drawn))):
+            shorter = drawn[:place] + b"\0" + drawn[place + 1 :]
+            if shorter != drawn and (still := failure_of(shorter)) is not None:
+                return shrunk(shorter, still)
+        return failure
+
+    for _ in range(examples):
+        drawn = random.randbytes(SEED_BYTES + 1 + steps_max)
+        if (failure := failure_of(drawn)) is not None:
+            raise shrunk(drawn, failure) if shrinks else failure
+
+
+def note(line: str) -> None:
+    """Add a line to the report of a failure, under Hypothesis or `check_at_random`."""
+    if hypothesis.currently_in_test_context():
+        hypothesis.note(line)
+    else:
+        _notes.append(line)
+
+
+_notes: list[str] = []

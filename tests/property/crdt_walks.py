@@ -1,18 +1,16 @@
 """Two ways to walk through random stories of a CRDT. Both take the steps and make the checks of `crdts.testing`."""
 
 from collections.abc import Callable
-from functools import cache
-from random import Random
+from functools import cache, partial
 from typing import Any
 
-from hypothesis import settings
 from hypothesis import strategies as st
 
 from crdts.testing import Cluster, Command, check_convergence
 from crdts.testing.convergence import _WEIGHTS
 from crdts.testing.laws import check_laws, check_settled
 from crdts.testing.steps import Draw, Steps
-from tests.property.choices import Choices, Plan
+from tests.property.choices import Choices, Plan, check_at_random
 from tests.property.crdt_subjects import Commands, Subject
 
 KINDS = [kind for kind, weight in _WEIGHTS.items() for _ in range(weight)]
@@ -55,32 +53,9 @@ def check_plans(
     shrinks: bool = True,
     seed: int | None = None,
 ) -> None:
-    """Check random stories. This is the fast way: an example of Hypothesis costs a sixth of an average story.
-
-    Without a seed, the profile of Hypothesis decides whether every run tells the same stories.
-    """
-    random = Random(0 if seed is None and settings().derandomize else seed)
-    for _ in range(examples):
-        plan = Plan.at_random(random, steps_max)
-        if failure := _failure(subject, plan, replicas):
-            raise _shrunk(subject, plan, replicas, failure) if shrinks else failure
-
-
-def _failure(subject: Subject, plan: Plan, replicas: int) -> Exception | None:
-    try:
-        walk(subject, plan, replicas)
-    except Exception as failure:
-        failure.add_note(f"Repeat it with walk(subject, {plan!r}, {replicas}).")
-        return failure
-    return None
-
-
-def _shrunk(subject: Subject, plan: Plan, replicas: int, failure: Exception) -> Exception:
-    """Remove steps as long as the story still fails, and return the last failure."""
-    for shorter in plan.without_one_step():
-        if still := _failure(subject, shorter, replicas):
-            return _shrunk(subject, shorter, replicas, still)
-    return failure
+    """Check stories that are drawn as a whole. This is the fast way."""
+    check = partial(walk, subject, replicas=replicas)
+    check_at_random(check, 0, steps_max, examples=examples, shrinks=shrinks, seed=seed)
 
 
 def check_as_a_user(subject: Subject, **arguments: Any) -> None:

@@ -6,7 +6,7 @@ import tracemalloc
 
 import msgpack
 import pytest
-from hypothesis import HealthCheck, given, note, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from crdts.causality.operation import Operation
@@ -15,7 +15,7 @@ from crdts.errors import CausalityError, MalformedOperationError
 from crdts.testing import Cluster
 from crdts.testing.rendering import rendered
 from crdts.text import Text
-from tests.property.choices import plans
+from tests.property.choices import check_at_random, note, plans
 from tests.property.crdt_subjects import SUBJECTS
 from tests.property.crdt_walks import ChosenSteps
 
@@ -24,7 +24,6 @@ TYPES = {subject.crdt_type.__name__: subject.crdt_type for subject in SUBJECTS.v
 types = pytest.mark.parametrize("crdt_type", TYPES.values(), ids=TYPES.keys())
 patiently = settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
 sparingly = settings(patiently, max_examples=12)
-for_long = settings(patiently, max_examples=700)
 
 # Values that may trip a decoder; each can replace any part of a valid message.
 NASTY = [
@@ -171,12 +170,13 @@ def test_damaged_states_are_rejected_or_usable(subject, plan):
 
 @subjects
 @pytest.mark.soak
-@for_long
-@given(plan=plans(1, 8))
-def test_thousands_of_damaged_operations_and_states_are_rejected_or_usable(subject, plan):
-    cluster = honest(subject, plan)
-    check_damaged_state(cluster, plan.rest)
-    check_damaged_operation(cluster, plan.rest)  # the last check, because it changes a replica
+def test_thousands_of_damaged_operations_and_states_are_rejected_or_usable(subject):
+    def check(plan):
+        cluster = honest(subject, plan)
+        check_damaged_state(cluster, plan.rest)
+        check_damaged_operation(cluster, plan.rest)  # the last check, because it changes a replica
+
+    check_at_random(check, 1, 8, examples=700)
 
 
 @types

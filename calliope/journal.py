@@ -87,6 +87,7 @@ class Journal:
         self._clock = clock
         self._entered = False
         self._opened: EventStore | None = None
+        self._replica_store: ReplicaStore | None = None
         self._names = NamesInUse()
         self._codecs: dict[Any, EventCodec[Any]] = {}
         self._across: dict[Any, AcrossStreams[Any]] = {}
@@ -357,13 +358,15 @@ class Journal:
             TypeError, ValueError: an id or the type is invalid, or the store does not support replicated streams.
         """
         store = self._store
-        if not isinstance(store, ReplicaStore):
-            raise TypeError(f"{type(store).__name__} does not support replicated streams")
+        if store is not self._replica_store:  # on Python 3.11, checking a protocol costs more than making the handle
+            if not isinstance(store, ReplicaStore):
+                raise TypeError(f"{type(store).__name__} does not support replicated streams")
+            self._replica_store = store
         key = ("replicated", event_type)
         codec = self._codecs.get(key) or EventCodec(event_type, self._names, self.keyring, self._writing_keys)
         self._codecs[key] = codec
         reader = None if self._open_archive is None else self._reader
-        return ReplicatedEventStream(store, stream_id, codec, self._clock, replica_id, reader)
+        return ReplicatedEventStream(self._replica_store, stream_id, codec, self._clock, replica_id, reader)
 
     def records(
         self,

@@ -90,7 +90,7 @@ async def test_a_shop_lives_for_some_days(tmp_path: Path) -> None:
     await live(tmp_path, seed=7, days=6)
 
 
-@pytest.mark.soak(seconds=70)
+@pytest.mark.soak(seconds=50)
 async def test_a_shop_lives_for_a_year(tmp_path: Path) -> None:
     shop = await live(tmp_path, seed=1, days=365)
     assert shop.incidents.keys() > {"restart", "kill", "outage", "restore", "upgrade"}

@@ -38,6 +38,11 @@ test: $(VENV)/.ready  ## the tests that finish within five minutes on two cores
 
 soak: lowest long  ## all slower tests
 
+# glibc keeps freed memory instead of returning it, so that large buffers cause fewer page faults.
+long lowest: export MALLOC_MMAP_THRESHOLD_ = 33554432
+long lowest: export MALLOC_TRIM_THRESHOLD_ = 134217728
+long lowest: export MALLOC_TOP_PAD_ = 16777216
+
 long: $(VENV)/.ready  ## many examples, long simulations, kill and damage sweeps
 	$(BIN)/python -m pytest -n $(WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
 

@@ -49,9 +49,10 @@ class LogTail:
         """Add the durable entries that directly follow `position`, and wake the waiting readers."""
         if not entries:
             return
-        self._positions += [place for place, _ in entries]
-        self._entries += [entry for _, entry in entries]
-        self._byte_count += sum([len(entry.body) for _, entry in entries])
+        for place, entry in entries:
+            self._positions.append(place)
+            self._entries.append(entry)
+            self._byte_count += len(entry.body)
         self.position = entries[-1][0]
         if self._byte_count > LOG_TAIL_BYTES_MAX:
             self._forget_oldest()

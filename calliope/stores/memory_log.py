@@ -55,10 +55,10 @@ class MemoryLog:
         head = self.state.position
         entries: list[LogEntry] = []
         positions: list[int] = []
-        byte_count = 0
+        byte_count, held = 0, have.to_dict()
         for position in range(max(after, self._first_lacking(have) - 1) + 1, head + 1):
             entry = self._entries[position - 1]
-            if entry is None or entry.number <= have[entry.log_id]:
+            if entry is None or entry.number <= held.get(entry.log_id, 0):
                 continue
             byte_count += len(entry.body)
             if entries and byte_count > bytes_max:
@@ -107,11 +107,11 @@ class MemoryLog:
 
     def _first_lacking(self, have: VersionVector) -> int:
         """Return the first log position whose entry may be missing in `have`."""
-        first = len(self._entries) + 1
+        first, held = len(self._entries) + 1, have.to_dict()
         for log_id, numbers in self._numbers.items():
-            index = bisect_right(numbers, have[log_id])
-            if index < len(numbers):
-                first = min(first, self._positions[log_id][index])
+            number = held.get(log_id, 0)
+            if number < numbers[-1]:
+                first = min(first, self._positions[log_id][bisect_right(numbers, number)])
         return first
 
     def _held(self, log_id: str, number: int) -> LogEntry | None:

@@ -49,7 +49,11 @@ class LogState:
             if jumped_through > numbers.get(entry.log_id, 0):
                 floor = floor.merge(VersionVector({entry.log_id: jumped_through}))
             numbers[entry.log_id] = entry.number
-        return replace(self, position=self.position + len(entries), vector=VersionVector.wrap(numbers), floor=floor)
+        position, vector = self.position + len(entries), VersionVector.wrap(numbers)
+        # Every commit comes here, and `replace` is slow.
+        return type(self)(
+            self.log_id, self.first_log_id, position, self.checkpoint, self.forgotten_through, vector, floor
+        )
 
     def installing(self, vector: VersionVector) -> Self:
         """Return the state after a snapshot was installed: the journal has everything up to `vector`."""

@@ -129,7 +129,7 @@ from crdts.shortening import shortened
 TIDIED_MAX = 10_000
 """How many removed things one operation forgets by default."""
 
-__all__ = ["Crdt", "check_nothing", "checked_replica_id", "crdt_type"]
+__all__ = ["Crdt", "check_nothing", "checked_replica_id", "crdt_type", "version_in"]
 
 
 class _State(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -460,6 +460,15 @@ def checked_replica_id(replica_id: object) -> None:
         replica_id.encode()
     except UnicodeEncodeError:
         raise ValueError(f"the replica id {shortened(replica_id, 100)} has a lone surrogate") from None
+
+
+def version_in(data: bytes) -> VersionVector:
+    """Return the version of a state that `Crdt.to_bytes` encoded. Its type may be unknown here.
+
+    Raises:
+        MalformedOperationError: These are not the bytes of a state.
+    """
+    return VersionVector.wrap(decode(_state, data).version)
 
 
 def _stable_part(version: VersionVector, stable: dict[str, int] | bool) -> VersionVector:  # noqa: FBT001 - decoded

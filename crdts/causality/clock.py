@@ -8,7 +8,7 @@ The values inside an `ORMap` have no clock of their own. While `ORMap.update` ch
 rejects new operations.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, ClassVar, NoReturn, final
 
 from crdts.causality.operation import Operation
@@ -148,6 +148,15 @@ class Clock:
         for replica_id, counter in version.items():
             if counter > self.seen(replica_id):
                 self._advance(replica_id, counter)
+
+    def drop(self, replica_ids: Collection[str]) -> None:
+        """Count no operation of some replicas as seen any more; see `crdts.forgetting`."""
+        if self.replica_id in replica_ids:
+            self.counter = 0
+        self._others = {other: counter for other, counter in self._others.items() if other not in replica_ids}
+        self.past = None
+        if self.stable:
+            self.rely_on(self.stable.meet(self.version))
 
     def _advance(self, replica_id: str, counter: int) -> None:
         if replica_id == self.replica_id:

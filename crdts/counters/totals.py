@@ -1,6 +1,6 @@
 """The numbers behind a counter: each replica's total, and how much of it `clear` has undone."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from crdts.causality.operation import Operation
@@ -37,6 +37,22 @@ class Totals:
         elif amount:
             self.others = {**self.others, replica_id: self.others.get(replica_id, 0) + amount}
 
+    def of(self, replica_id: str, own_id: str) -> int:
+        """Return the total of a replica."""
+        return self.own if replica_id == own_id else self.others.get(replica_id, 0)
+
+    def undo_through(self, replica_id: str, total: int, own_id: str) -> None:
+        """Undo a replica's increments up to a total, including those that were not seen here."""
+        self.add(replica_id, max(0, total - self.of(replica_id, own_id)), own_id)
+        self.undo(_encoded({replica_id: total}))
+
+    def drop(self, replica_ids: Collection[str], own_id: str) -> None:
+        """Remove the totals of some replicas."""
+        if own_id in replica_ids:
+            self.own = 0
+        self.others = {other: total for other, total in self.others.items() if other not in replica_ids}
+        self.undone = {other: total for other, total in self.undone.items() if other not in replica_ids}
+
     def by_replica(self, own_id: str) -> dict[str, int]:
         """Return the totals that are not zero."""
         return {own_id: self.own, **self.others} if self.own else self.others
@@ -58,8 +74,7 @@ class Totals:
     def raise_to(self, plain: tuple[Any, Any], own_id: str) -> None:
         """Join the `dump` of another counter. Both numbers only grow, so the join takes their maximum."""
         for replica_id, total in _decoded(plain[0]).items():
-            have = self.own if replica_id == own_id else self.others.get(replica_id, 0)
-            self.add(replica_id, max(0, total - have), own_id)
+            self.add(replica_id, max(0, total - self.of(replica_id, own_id)), own_id)
         self.undo(plain[1])
 
 

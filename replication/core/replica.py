@@ -129,6 +129,25 @@ class ReplicaCore:
         return self.stable if self.are_all_upgraded else NOTHING_SEEN
 
     @property
+    def forgettable(self) -> VersionVector:
+        """The stable version if all replicas can forget keys; else nothing."""
+        return self.stable if self._parts.members.do_all_forget else NOTHING_SEEN
+
+    @property
+    def snapshot_cut(self) -> VersionVector | None:
+        """While a snapshot is applied: the version that all of its states contain. Otherwise None."""
+        return self._parts.takeover.cut
+
+    @property
+    def has_forgotten_keys(self) -> bool:
+        """Whether peers that cannot forget keys are refused."""
+        return self._parts.has_forgotten_keys
+
+    def refuse_old_releases(self) -> None:
+        """Refuse peers that cannot forget keys from now on."""
+        self._parts.has_forgotten_keys = True
+
+    @property
     def are_all_upgraded(self) -> bool:
         """Whether all members understand the operations that 0.2.0 added."""
         return self._parts.members.do_all_tidy

@@ -103,6 +103,8 @@ class PersistLane:
     async def _persist(self, persist: Persist) -> None:
         match persist:
             case Receive():
+                if persist.snapshot is not None:
+                    await self._replicator.end_states()
                 with span("receive", {}, entries=len(persist.entries)):
                     await self._store.receive(persist.entries, snapshot=persist.snapshot)
                 self._follow()
@@ -136,3 +138,4 @@ class PersistLane:
                     await self._merge([state])
             else:
                 logger.error("a state of a snapshot is left out: %s", error)
+                await self._replicator.leave_out_state(states[0].key)

@@ -4,10 +4,10 @@ A checkpoint stores the state of each key that has newer operations, in chunks. 
 up to which the stored states contain everything. A crash between chunks does no harm: some states then contain more
 than that position says, and ignore the operations that they receive again.
 
-A checkpoint is due when the operations take too much memory, and when no operation has arrived for a while. A large
-state is not rewritten for a small change. Its operations stay in memory and the checkpoint stops before them, until
-there are many of them or `PASSED_OVER_MAX` checkpoints of a full memory have skipped them. So a restart reads no more
-of the log than what arrives in that time.
+A checkpoint is due when the operations take too much memory, when none has arrived for a second, and after five
+seconds at the latest. A large state is not rewritten for a small change. Its operations stay in memory and the
+checkpoint stops before them, until there are many of them or `PASSED_OVER_MAX` checkpoints of a full memory have
+skipped them. So a restart reads no more of the log than what arrives in that time.
 
 Operations at or below the stable version, which all replicas hold, are deleted from the log once states contain them.
 """
@@ -34,6 +34,10 @@ from replication.keys.states.large_states import encoded
 
 CHECKPOINT_IDLE_SECONDS = 1.0
 """How long no operation must have arrived before a checkpoint that memory does not require."""
+
+BUSY_PAUSES_MAX = 5
+"""After this many such times, a checkpoint is written although operations keep arriving. Only a checkpoint finds out
+what can be tidied or forgotten."""
 
 CHUNK_STATES = 512
 """How many states one commit stores at most."""
@@ -142,7 +146,7 @@ class Checkpoints:
     async def _run_when_idle(self) -> None:
         while True:
             await self._keys.stirred.wait()
-            while True:
+            for _ in range(BUSY_PAUSES_MAX):
                 self._keys.stirred = anyio.Event()
                 await self._clock.sleep(CHECKPOINT_IDLE_SECONDS)
                 if not self._keys.stirred.is_set():
@@ -168,7 +172,9 @@ class Checkpoints:
         foldable = self._foldable()
         for key in due:
             state = await self._look(key)
-            if state is None or not (everything or self._is_due(state, left_bytes)):
+            if state is not None and state.late:  # only its operations tell the next start, so they stay for now
+                self._note(state)
+            if state is None or not (everything or (self._is_due(state, left_bytes) and not state.late)):
                 left.append(key)
                 left_bytes += behind.bytes_of(key)
                 self._passed_over[key] += is_full

@@ -5,16 +5,18 @@ log tail ──► keys ──► watches ──► updates, wait_until         
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import anyio
 
 from calliope.errors import JournalClosedError
 from calliope.stores.replica_store import ReplicaStore
-from crdts import Crdt
+from crdts import Crdt, MalformedOperationError
 from replication.keys.key_space import KeySpace
 from replication.keys.names import KeyNames
 from replication.keys.shared_time import SharedTime
+from replication.keys.states.key_state import known_type
 from replication.keys.states.plain_functions import check_has_run
 from replication.keys.updates import PrefixUpdatesInlet, UpdatesInlet
 from replication.keys.version_token import VersionToken
@@ -45,14 +47,22 @@ class Following:
             return None
         return handed_out(typed.shown, key, self._time, self._keys.owners)
 
+    def _empty(self, key: str, type_name: str) -> Crdt | None:
+        """Return the value of a key that was deleted and forgotten; None if the key exists or the type is unknown."""
+        state = self._keys.cache.peek(key)
+        with suppress(MalformedOperationError):
+            if state is None or state.is_empty:
+                return handed_out(known_type(type_name)(self._keys.log_id), key, self._time, self._keys.owners)
+        return None
+
     def inlet(self, key: str) -> UpdatesInlet:
         """Return an inlet that yields the value of a key, then its newest value after changes."""
-        return UpdatesInlet(self._keys.watches, key, self.value)
+        return UpdatesInlet(self._keys.watches, key, self.value, self._empty)
 
     def prefix_inlet(self, prefix: str) -> PrefixUpdatesInlet:
         """Return an inlet that yields the values of all keys with a prefix, then newest values after changes."""
         names = KeyNames(self._store, self._keys, prefix)
-        return PrefixUpdatesInlet(self._keys.watches, prefix, names, self.value)
+        return PrefixUpdatesInlet(self._keys.watches, prefix, names, self.value, self._empty)
 
     async def until(self, key: str, predicate: Callable[[Any], object], timeout: float | None) -> Any:
         """Wait until a predicate is true of the value of a key, and return the value; see `Replicator.wait_until`."""

@@ -24,11 +24,13 @@ from crdts import CrdtError
 from crdts.causality.operation import action_of
 from crdts.causality.owners import ONE_ID_EACH
 from crdts.causality.version_vector import NOTHING_SEEN
+from replication.keys.forgotten import NOTICE, Forgotten
 from replication.keys.log_stretches import LogStretches
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX, Behind, OperationsBehind
 from replication.keys.quarantine import Quarantine
 from replication.keys.shared_time import SharedTime
 from replication.keys.states.cache import KeyCache
+from replication.keys.states.endings import FORGETS, endings_in, forgets_itself, forgetting_in
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import LARGE_BYTES, decoded
 from replication.keys.states.loads import Loads
@@ -53,6 +55,7 @@ class KeySpace:
         quarantine: counts operations that cannot be read.
         behind_bytes_max: how many bytes of operations may wait for a checkpoint.
         time: learns from the changes whether the clock of this machine is ahead.
+        forgotten: knows whether keys were forgotten.
 
     Attributes:
         behind: the operations that stored states may lack.
@@ -73,9 +76,11 @@ class KeySpace:
         quarantine: Quarantine,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
         time: SharedTime | None = None,
+        forgotten: Forgotten | None = None,
     ) -> None:
         self.store = store
         self.cache = cache
+        self.forgotten = forgotten or Forgotten(store)
         self.behind = OperationsBehind()
         self.watches = Watches()
         self.quarantine = quarantine
@@ -98,6 +103,8 @@ class KeySpace:
         Raises:
             JournalError: the log cannot be read, or a necessary checkpoint failed.
         """
+        if not self.forgotten.is_loaded:
+            await self.forgotten.load()
         head = self.store.log_tail.position
         while self.position < head:
             if self.store.log_tail.covers(self.position):
@@ -133,6 +140,11 @@ class KeySpace:
         found = self.cache.peek(key)
         return await self._loaded(key) if found is None else found
 
+    @property
+    def has_stored_deletions(self) -> bool:
+        """Whether `scan` has found the state of a deleted key."""
+        return self._stored_keys.has_deleted
+
     async def scan(self) -> None:
         """Find out which keys have stored states. Until this is complete, the store is searched for every new key."""
         try:
@@ -151,7 +163,9 @@ class KeySpace:
             StorageFullError, StorageError: the old states may still be stored.
         """
         for state in states:
-            self._stored_keys.add(state.key)
+            if not state.is_absent:
+                self._stored_keys.add(state.key)
+        await self.forgotten.save()
         await self.store.save_states(states, checkpoint=position)
         self.loads.replace([state.key for state in states])
 
@@ -166,7 +180,9 @@ class KeySpace:
             log_id = self.log_id
             with self.loads.begun() as replaced:
                 stored = await self.store.load_state(key)
-                state = KeyState(key, log_id) if stored is None else await self._decoded(log_id, stored)
+                state = (
+                    KeyState(key, log_id) if stored is None or stored.is_absent else await self._decoded(log_id, stored)
+                )
             self.renew()
             found = self.cache.peek(key)
             if found is not None:
@@ -184,6 +200,8 @@ class KeySpace:
     def _caught_up(self, state: KeyState) -> KeyState:
         for behind in self.behind.of(state.key):
             self._apply(state, behind)
+        if self.forgotten.is_known:
+            state.expect_forgetting()
         return state
 
     async def _follow_tail(self) -> None:
@@ -217,7 +235,7 @@ class KeySpace:
             self.quarantine.add(entry.log_id, entry.number, "", error)
             return
         for change in changes:
-            self._add(Behind(position, entry.log_id, entry.number, change))
+            self._add(Behind(position, entry.log_id, entry.number, change, self.forgotten.is_known))
         if changes:
             self.stirred.set()
         if self.behind.byte_count > self._behind_bytes_max:
@@ -233,14 +251,18 @@ class KeySpace:
         if self._time is not None:
             self._time.follow(behind.change, self.log_id)
         key = behind.change.stream_id
+        if FORGETS in behind.change.metadata or key == NOTICE:
+            self.forgotten.follow(behind.change)
         state = self.cache.peek(key)
         if state is not None:
             self._apply(state, behind)
             self.cache.changed(state)
         if self.watches.has(key) and _changes_value(behind.change):
-            self.watches.notify(key, behind.log_id)
+            self.watches.notify(key, behind.log_id, behind.change.items[0].type_name)
 
     def _apply(self, state: KeyState, behind: Behind) -> None:
+        if behind.follows_forgetting and not state.expects_forgetting:
+            state.expect_forgetting()
         try:
             state.apply(behind.change, behind.log_id, behind.number)
         except CrdtError as error:
@@ -258,6 +280,9 @@ class KeySpace:
 def _changes_value(change: Versioned) -> bool:
     """Return whether readers can see a change: they do not see that something removed was forgotten."""
     try:
+        if FORGETS in change.metadata:
+            operation = forgetting_in(change)
+            return not forgets_itself(operation, endings_in(operation))
         return any(action_of(item.payload) != "tidy" for item in change.items)
     except CrdtError:  # it was set aside
         return True

@@ -4,11 +4,13 @@ The current state of a key is its stored state plus these operations. The replic
 key is not in the cache.
 """
 
+import re
 from collections.abc import Iterator
 
 import msgspec
 
 from calliope.stores.versioned import Versioned
+from replication.keys.states.endings import FORGET
 
 OPERATIONS_BEHIND_BYTES_MAX = 16 * 1024 * 1024
 """About how many bytes of operations wait for a checkpoint. At twice this size, reading the log waits for a
@@ -20,8 +22,8 @@ CHANGE_BYTES = 600
 ITEM_BYTES = 140
 """About how many bytes of memory an operation takes in addition to its payload."""
 
-_CLEAR = b"clear"
-"""The action of an operation that deletes its key, as it is encoded. Other operations may contain these bytes too."""
+_SILENT = re.compile(f"clear|tidy|{FORGET}".encode())
+"""Finds the actions after which a key may not exist. Other encoded operations may contain these bytes too."""
 
 
 class Behind(msgspec.Struct, frozen=True, gc=False):
@@ -32,12 +34,14 @@ class Behind(msgspec.Struct, frozen=True, gc=False):
         log_id: the log that contains its entry.
         number: the number of the entry in that log.
         change: the change.
+        follows_forgetting: whether a key had been forgotten before this change arrived.
     """
 
     position: int
     log_id: str
     number: int
     change: Versioned
+    follows_forgetting: bool = False
 
     @property
     def byte_count(self) -> int:
@@ -81,8 +85,8 @@ class OperationsBehind:
         return self._changes.get(key, [])
 
     def may_delete(self, key: str) -> bool:
-        """Return False if certainly none of the changes of a key deletes it."""
-        return any(_CLEAR in item.payload for behind in self.of(key) for item in behind.change.items)
+        """Return False if each of the changes of a key certainly makes it exist."""
+        return any(_SILENT.search(item.payload) for behind in self.of(key) for item in behind.change.items)
 
     def bytes_of(self, key: str) -> int:
         """Return about how many bytes of memory the changes of a key take."""

@@ -4,7 +4,7 @@ States contain only the latest value. An earlier one is built again from the fir
 them must be in the log. Checkpoints delete old operations that every replica holds.
 """
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from typing import TypeVar
@@ -13,9 +13,10 @@ from anyio.lowlevel import checkpoint
 
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import Versioned
-from crdts import CausalityError, Crdt, Dot, Operation, VersionVector
+from crdts import CausalityError, Crdt, Dot, Operation, VersionVector, forgetting
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.errors import VersionNotKeptError
+from replication.keys.states.endings import ANEW, FORGETS, ending_before, endings_in, forgetting_in
 
 PAGE_BYTES = 1024 * 1024
 """How much of the log to read at once."""
@@ -25,7 +26,9 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 C = TypeVar("C", bound=Crdt)
 
 
-async def past_value(store: ReplicaStore, key: str, current: C, until: VersionVector | datetime) -> C:
+async def past_value(
+    store: ReplicaStore, key: str, current: C, until: VersionVector | datetime, *, has_forgotten_keys: bool = False
+) -> C:
     """Return the value that a key had at a version, or at a time.
 
     Args:
@@ -34,35 +37,88 @@ async def past_value(store: ReplicaStore, key: str, current: C, until: VersionVe
         current: its current value.
         until: the `version` of an earlier value, or a time with an offset. The writers' clocks say when changes were
             made.
+        has_forgotten_keys: whether the key may have been deleted and forgotten.
 
     Raises:
         VersionNotKeptError: the log lacks some of the operations, or this replica has not received them yet.
     """
-    value = type(current)(current.replica_id)
-    first: dict[str, int] = {}
-    stamp = (until - EPOCH) // timedelta(microseconds=1) if isinstance(until, datetime) else 0
-    async with aclosing(changes_of(store, key)) as changes:
-        async for change in changes:
-            for operation in operations_of(change, value.type_name):
-                first.setdefault(operation.replica_id, operation.counter)
-                if isinstance(until, datetime):
-                    is_wanted = change.timestamp <= stamp
-                else:
-                    is_wanted = operation.counter <= until[operation.replica_id]
-                if is_wanted:
-                    _apply(value, operation, key)
-    if any(first.get(replica_id) != 1 for replica_id in current.version):
+    async with aclosing(changes_of(store, key)) as logged:
+        changes = [change async for change in logged if change.items[0].type_name == current.type_name]
+    beginners = {change.writer for change in changes if change.counter == 1 or ANEW in change.metadata}
+    if not beginners.issuperset(current.version):
         raise VersionNotKeptError(key)
-    if not isinstance(until, datetime) and value.version != until:
+    value = type(current)(current.replica_id)
+    try:
+        if isinstance(until, datetime):
+            stamp = (until - EPOCH) // timedelta(microseconds=1)
+            _replay_to_time(value, changes, stamp)
+            is_kept = not has_forgotten_keys or bool(value.version) or await _reaches_back(store, stamp)
+        else:
+            _replay_to_version(value, changes, until, has_forgotten_keys=has_forgotten_keys)
+            is_kept = value.version == until
+    except CausalityError as error:
+        raise VersionNotKeptError(key) from error
+    if not is_kept:
         raise VersionNotKeptError(key)
     return value
 
 
-def _apply(value: Crdt, operation: Operation, key: str) -> None:
-    try:
-        value.apply(operation)
-    except CausalityError as error:
-        raise VersionNotKeptError(key) from error
+def _replay_to_time(value: Crdt, changes: list[Versioned], stamp: int) -> None:
+    """Apply the changes up to a time. Forgetting changes no value, so operations that forget are only counted."""
+    for change in changes:
+        if change.timestamp <= stamp:
+            _replay(value, change, operations_of(change, value.type_name), ())
+
+
+def _replay_to_version(
+    value: Crdt, changes: list[Versioned], until: VersionVector, *, has_forgotten_keys: bool
+) -> None:
+    """Apply the operations within a version. The clears that preceded forgetting are not within it any more."""
+    first = {c.writer: c.counter for c in changes if ANEW in c.metadata and c.counter <= until[c.writer]}
+    for change in changes:
+        if FORGETS in change.metadata:
+            endings = endings_in(forgetting_in(change))
+            if not any(0 < until[name] <= last.counter for name, last in endings.items()):  # else it came later
+                forgetting.forget(value, {name: last for name, last in endings.items() if name in until})
+        if change.counter >= first.get(change.writer, 1):
+            wanted = [each for each in operations_of(change, value.type_name) if each.counter <= until[change.writer]]
+            if wanted and has_forgotten_keys and change.writer not in value.version and change.counter > 1:
+                _check_was_forgotten(change, changes)
+                forgetting.resume(value, change.writer, ending_before(change))
+            _replay(value, change, wanted, change.observed if has_forgotten_keys else ())
+
+
+def _check_was_forgotten(change: Versioned, changes: list[Versioned]) -> None:
+    """Check that the operations of a writer before a change were forgotten, not only deleted from the log."""
+    endings = [endings_in(forgetting_in(each)).get(change.writer) for each in changes if FORGETS in each.metadata]
+    if ANEW not in change.metadata and not any(last and last.counter == change.counter - 1 for last in endings):
+        raise CausalityError("earlier operations are missing", {change.writer: change.counter - 1})
+
+
+def _replay(value: Crdt, change: Versioned, operations: list[Operation], may_lack: Collection[str]) -> None:
+    """Apply some operations of a change, although they may have seen forgotten operations of some writers."""
+    if operations and ANEW in change.metadata:
+        forgetting.resume(value, change.writer, ending_before(change))
+    version = value.version
+    forgotten = {writer: change.observed[writer] for writer in may_lack if writer not in version}
+    with forgetting.having_seen(value, forgotten, operations if forgotten else ()):
+        for operation in operations:
+            if FORGETS in change.metadata:
+                forgetting.count(value, operation)
+            else:
+                value.apply(operation)
+
+
+async def _reaches_back(store: ReplicaStore, stamp: int) -> bool:
+    """Return whether the log has all operations since a time. Before that, a forgotten key may have existed."""
+    position, is_complete = 0, not store.floor
+    while not is_complete:
+        page = await store.read_log(have=NOTHING_SEEN, after=position, bytes_max=PAGE_BYTES)
+        for entry in page.entries:
+            if entry.kind == "operations":
+                return all(change.timestamp <= stamp for change in entry.changes)
+        position, is_complete = page.through, page.complete
+    return not store.floor
 
 
 async def changes_of(store: ReplicaStore, key: str, after: int = 0) -> AsyncGenerator[Versioned, None]:

@@ -23,6 +23,7 @@ from calliope.streams.event_stream import MicrosecondClock, system_clock
 from crdts import Crdt, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Agreement, Replicas
+from replication.core.forgetting import ForgettingCluster
 from replication.core.quorums.quorum import checked_replicas
 from replication.keys.arguments import (
     check_change,
@@ -38,6 +39,7 @@ from replication.keys.arguments import (
 from replication.keys.checkpoints import Checkpoints
 from replication.keys.expiring import Expiring
 from replication.keys.following import Following
+from replication.keys.forgotten import Forgotten
 from replication.keys.key_space import KeySpace
 from replication.keys.log_stretches import LOG_KEPT_BYTES
 from replication.keys.names import KeyNames
@@ -47,10 +49,11 @@ from replication.keys.quarantine import Quarantine
 from replication.keys.shared_time import SharedTime
 from replication.keys.snapshots import ExportedStates, KeySnapshots
 from replication.keys.states.cache import CACHED_BYTES_MAX, CACHED_KEYS_MAX, KeyCache
-from replication.keys.states.key_state import known_type
+from replication.keys.states.key_state import KeyState, known_type
 from replication.keys.updates import Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.committing import Committing
+from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.inheriting import Cluster, Inheriting
 from replication.keys.writes.local_changes import handed_out
 from replication.keys.writes.tidying import Tidying
@@ -66,6 +69,16 @@ C = TypeVar("C", bound=Crdt)
 
 def _nothing() -> VersionVector:
     return NOTHING_SEEN
+
+
+class _NeverForgetting:
+    """The cluster of a replicator that has none."""
+
+    forgettable = NOTHING_SEEN
+    snapshot_cut = None
+
+    def refuse_old_releases(self) -> None:
+        """Do nothing."""
 
 
 class Replicator:
@@ -88,6 +101,8 @@ class Replicator:
         tidied: returns the version that all replicas hold, if all of them know `Crdt.tidy`. What was removed within
             this version is forgotten. By default nothing is.
         cluster: knows the members, which can own rights of bounded counters. By default rights belong to single logs.
+        forgetting: says when deleted keys can be forgotten, and which snapshot is being applied. By default this
+            replica forgets only the keys that another replica tells it to.
         cached_keys_max: how many keys stay in memory.
         cached_bytes_max: about how many bytes of states stay in memory.
         behind_bytes_max: about how many bytes of operations wait for a checkpoint.
@@ -104,6 +119,7 @@ class Replicator:
         foldable: Callable[[], VersionVector] = _nothing,
         tidied: Callable[[], VersionVector] = _nothing,
         cluster: Cluster | None = None,
+        forgetting: ForgettingCluster | None = None,
         cached_keys_max: int = CACHED_KEYS_MAX,
         cached_bytes_max: int = CACHED_BYTES_MAX,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
@@ -115,16 +131,24 @@ class Replicator:
         cache = KeyCache(cached_keys_max, cached_bytes_max)
         self._quarantine = Quarantine(clock.now)
         self._time = SharedTime(wall_clock, clock.now)
-        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time)
+        others = forgetting or _NeverForgetting()
+        forgotten = Forgotten(store, others.refuse_old_releases)
+        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time, forgotten)
         self._committing = Committing(store, self._keys, wall_clock)
-        self._updating = Updating(store, self._keys, self._committing, self._time)
+        self._updating = Updating(store, self._keys, self._committing, self._time, lambda: others.snapshot_cut)
         self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
         self._tidying = Tidying(self._updating, clock, tidied)
-        self._checkpoints = Checkpoints(
-            store, self._keys, agreement, clock, foldable, self._tidying.note, log_kept_bytes
-        )
+        self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
+        self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
         self._keys.relief = self._checkpoints.checkpoint
-        self._snapshots = KeySnapshots(store, self._keys, self._checkpoints)
+        self._snapshots = KeySnapshots(
+            store,
+            self._keys,
+            self._checkpoints,
+            lambda: others.snapshot_cut,
+            self._forgetting.search,
+            self._forgetting.repeat,
+        )
         self._following = Following(store, self._keys, self._time)
         self._expiring = Expiring(store, self._updating, self._following, self._time, clock, agreement, cluster)
 
@@ -193,7 +217,8 @@ class Replicator:
             TypeError, ValueError: an argument is invalid.
         """
         checked_until(until)
-        return await past_value(self._store, key, await self.get(key, crdt_type), until)
+        current = await self.get(key, crdt_type)
+        return await past_value(self._store, key, current, until, has_forgotten_keys=self._keys.forgotten.is_known)
 
     @overload
     async def update(
@@ -264,7 +289,8 @@ class Replicator:
     async def delete(self, key: str, *, replicas: Replicas = 1, timeout: float = 5.0) -> VersionToken:
         """Clear everything that this replica knows of a key. `keys` lists the key again only after another update.
 
-        Concurrent updates survive on all replicas. The key keeps its type.
+        Concurrent updates survive on all replicas. Soon after all members hold the deletion, nothing is left of the
+        key. Until then it keeps its type.
 
         Raises:
             MalformedOperationError: this replica cannot read the value, for example because its type is unknown here.
@@ -373,9 +399,10 @@ class Replicator:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._committing.run)
                 tasks.start_soon(self._checkpoints.run)
-                tasks.start_soon(self._keys.scan)
+                tasks.start_soon(self._scan)
                 tasks.start_soon(self._expiring.run)
                 tasks.start_soon(self._tidying.run)
+                tasks.start_soon(self._forgetting.run)
                 if self._inheriting is not None:
                     tasks.start_soon(self._inheriting.run)
                 await self._follow()
@@ -411,12 +438,30 @@ class Replicator:
         """
         await self._snapshots.merge(states)
 
+    async def leave_out_state(self, key: str) -> None:
+        """Record durably that the state of a key in a snapshot could not be merged."""
+        await self._snapshots.leave_out(key)
+
+    async def end_states(self) -> None:
+        """Note that all states of a snapshot are merged. Call it before the entries of the snapshot are stored."""
+        await self._snapshots.finish()
+
     async def install(self, vector: VersionVector) -> None:
         """Record durably that this replica holds everything up to a version, whose states were merged."""
+        await self.end_states()
         await self._store.install_snapshot(vector)
         self._following.announce()
 
     # Implementation.
+
+    async def _scan(self) -> None:
+        await self._keys.scan()
+        if self._keys.has_stored_deletions:
+            self._forgetting.search()
+
+    def _note(self, state: KeyState) -> None:
+        self._tidying.note(state)
+        self._forgetting.note(state)
 
     async def _follow(self) -> None:
         tail = self._store.log_tail

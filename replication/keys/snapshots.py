@@ -2,18 +2,27 @@
 
 The states of a page contain everything that the log contained when the page was made. So they also contain everything
 up to the cut at which the snapshot began.
+
+A forgotten writer leaves no trace in a state, and a forgotten key has no state. So before two states are merged, each
+side forgets the writers that the other side lacks although it holds all their entries. Only a snapshot
+that contains `NOTICE` counts as lacking anything. If its source forgot its first key later, log entries say so.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from anyio.lowlevel import checkpoint
 
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.stores.replica_store import ReplicaStore, StoredState
+from crdts import VersionVector
+from crdts.forgetting import Ending, ending_of
 from replication.errors import MalformedStateError
 from replication.keys.checkpoints import Checkpoints
+from replication.keys.forgotten import NOTICE, is_deleted
 from replication.keys.key_space import KeySpace
+from replication.keys.states.endings import Endings, left_out
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import decoded, encoded, merged
 
@@ -44,6 +53,22 @@ class ExportedStates(NamedTuple):
     complete: bool
 
 
+class _Joined(NamedTuple):
+    """The result of a merge.
+
+    Attributes:
+        stored: the merged state.
+        theirs: the other replica's state.
+        forgotten: the writers of our state that were forgotten before the merge, by type.
+        cleared: what `_forget` returned for each of the two states.
+    """
+
+    stored: StoredState
+    theirs: KeyState
+    forgotten: dict[str, Endings]
+    cleared: list[dict[str, Endings]]
+
+
 class KeySnapshots:
     """Exports states, and merges those of other replicas.
 
@@ -51,9 +76,25 @@ class KeySnapshots:
         store: the store of the journal.
         keys: the keys of the journal.
         checkpoints: the checkpoints of the journal.
+        snapshot_cut: returns the cut of the snapshot that is being applied, or None.
+        search: called when deleted keys were merged.
+        repeat: called with a key and, by type, how far its writers are cleared by writers that are forgotten now.
     """
 
-    def __init__(self, store: ReplicaStore, keys: KeySpace, checkpoints: Checkpoints) -> None:
+    def __init__(
+        self,
+        store: ReplicaStore,
+        keys: KeySpace,
+        checkpoints: Checkpoints,
+        snapshot_cut: Callable[[], VersionVector | None] = lambda: None,
+        search: Callable[[], None] = lambda: None,
+        repeat: Callable[[str, dict[str, Endings]], None] = lambda _key, _cleared: None,
+    ) -> None:
+        self._snapshot_cut = snapshot_cut
+        self._search = search
+        self._repeat = repeat
+        self._compared_through: str | None = None  # None: no snapshot with forgotten keys is being applied
+        self._missing: set[str] = set()  # after a failed save, the store may no longer list keys that the cache has
         self._store = store
         self._keys = keys
         self._checkpoints = checkpoints
@@ -82,18 +123,67 @@ class KeySnapshots:
             theirs[state.key] = await _checked(self._keys.log_id, state), state
             await _turn(number)
         await self._keys.reach()
+        if NOTICE in theirs:
+            self._keys.forgotten.learn()
+        if NOTICE in theirs and self._snapshot_cut() is not None:
+            await self._checkpoints.checkpoint(everything=True)  # a start must not apply forgotten operations again
+            self._compared_through = NOTICE
+        if theirs:
+            await self._forget_missing(theirs.keys(), through=max(theirs))
+        await self._merge(list(theirs.values()))
+
+    async def leave_out(self, key: str) -> None:
+        """Record that a key may lack operations of any writer of the snapshot, and that these are not forgotten."""
+        state = KeyState(key, self._keys.log_id)
+        state.entries = dict(self._snapshot_cut() or {})
+        state.unread.add(left_out(key))
+        with suppress(MalformedStateError):  # the state here is damaged, so nothing is concluded from it
+            await self.merge([state.store()])
+
+    async def finish(self) -> None:
+        """Forget the keys after the last one of a snapshot whose states are all merged."""
+        await self._keys.reach()
+        await self._forget_missing((), through=None)
+        self._compared_through = None
+
+    async def _forget_missing(self, present: Container[str], through: str | None) -> None:
+        """Merge an empty state into each key that the snapshot lacks, up to a key or to the end."""
+        while self._compared_through is not None and (through is None or self._compared_through < through):
+            page = await self._store.states(after=self._compared_through, limit=PAGE_STATES, bodies=False)
+            keys = [stored.key for stored in page if through is None or stored.key <= through]
+            self._missing.update(key for key in keys if key not in present)
+            missing = sorted(self._missing)
+            await self._merge([(KeyState(key, self._keys.log_id), StoredState.absent(key)) for key in missing])
+            self._missing.clear()
+            if len(keys) < PAGE_STATES:
+                self._compared_through = through or self._compared_through
+                return
+            self._compared_through = keys[-1]
+
+    async def _merge(self, theirs: Sequence[tuple[KeyState, StoredState]]) -> None:
         async with self._checkpoints.lock:
             joined = []
-            for number, (read, stored) in enumerate(theirs.values(), 1):
-                joined.append(await self._joined(read, stored))
+            for number, (read, stored) in enumerate(theirs, 1):
+                if (each := await self._joined(read, stored)) is not None:
+                    joined.append(each)
                 await _turn(number)
-            await self._keys.save(joined)
-            for key, (read, _) in theirs.items():
-                shown = self._keys.cache.peek(key)
+            if joined:
+                await self._keys.save([each.stored for each in joined])
+            for each in joined:
+                shown = self._keys.cache.peek(each.stored.key)
                 if shown is not None:
-                    shown.merge(read)
+                    _forget(shown, each.forgotten)
+                    if self._keys.forgotten.is_known:  # this replica may have forgotten the key during the save
+                        _forget(each.theirs, _forgotten_by(shown, self._store.vector, each.theirs))
+                        shown.expect_forgetting()
+                    shown.merge(each.theirs)
                     self._keys.cache.changed(shown)
-        self._keys.watches.notify_all(theirs.keys())
+        for each in joined:
+            self._keys.watches.notify(each.stored.key, None, min(each.forgotten, default=""))
+            for cleared in each.cleared:
+                self._repeat(each.stored.key, cleared)
+        if any(is_deleted(each.stored) for each in joined):
+            self._search()
 
     async def _page(self, after_key: str, bytes_max: int) -> ExportedStates:
         found: list[StoredState] = []
@@ -109,17 +199,68 @@ class KeySnapshots:
                 if byte_count >= bytes_max:
                     return ExportedStates(found, after_key, complete=False)
                 state = await encoded(await self._keys.look(key)) if key in self._keys.behind else by_key[key]
-                found.append(state)
-                byte_count += len(state.body) + len(key)
+                if not state.is_absent:
+                    found.append(state)
+                    byte_count += len(state.body) + len(key)
                 after_key = key
             if is_last:
                 return ExportedStates(found, after_key, complete=True)
 
-    async def _joined(self, theirs: KeyState, stored: StoredState) -> StoredState:
-        ours = await self._keys.look(theirs.key)
+    async def _joined(self, theirs: KeyState, stored: StoredState) -> _Joined | None:
+        """Return the join of another replica's state and ours; None if ours stays as it is."""
+        try:
+            ours = await self._keys.look(theirs.key)
+        except MalformedStateError:
+            if stored.is_absent:  # readers of the key get the error
+                return None
+            raise
+        cut = self._snapshot_cut()
+        by_them = by_us = dict[str, Endings]()
+        if cut is not None and self._compared_through is not None:
+            by_them = _forgotten_by(theirs, cut, ours)
+        if self._keys.forgotten.is_known:
+            by_us = _forgotten_by(ours, self._store.vector, theirs)
+        for endings in (*by_them.values(), *by_us.values()):
+            self._keys.forgotten.cover(endings)
+        cleared = [_forget(theirs, by_us)]
+        if stored.is_absent and not by_them:
+            return None
         if ours.is_empty:
-            return theirs.store() if theirs.unread or theirs.opaque else theirs.stored_as(stored.body)
-        return await merged(ours.copy(), theirs)
+            is_unchanged = not (theirs.unread or theirs.opaque or by_us)
+            return _Joined(theirs.stored_as(stored.body) if is_unchanged else theirs.store(), theirs, {}, cleared)
+        ours = ours.copy()
+        cleared.append(_forget(ours, by_them))
+        return _Joined(await merged(ours, theirs), theirs, by_them, cleared)
+
+
+def _forgotten_by(other: KeyState, held: VersionVector, state: KeyState) -> dict[str, Endings]:
+    """Return, by type, the writers of a state that another replica has forgotten.
+
+    Args:
+        other: the state of the same key at the other replica.
+        held: the entries whose operations the other replica has applied.
+        state: the state.
+    """
+    candidates = [writer for writer, number in state.entries.items() if number <= held[writer]]
+    found: dict[str, Endings] = {}
+    for type_name, version in state.versions().items() if candidates else ():
+        typed = state.types.get(type_name)
+        endings = {
+            writer: Ending(version[writer], () if typed is None else ending_of(typed.shown, writer).totals)
+            for writer in candidates
+            if writer in version and other.has_forgotten(type_name, writer)
+        }
+        if endings:
+            found[type_name] = endings
+    return found
+
+
+def _forget(state: KeyState, forgotten: dict[str, Endings]) -> dict[str, Endings]:
+    """Forget writers, and return how far the remaining writers of these types are cleared, if any are."""
+    for type_name, endings in forgotten.items():
+        state.forget(type_name, endings)
+    cleared = {name: typed.cleared_endings() for name, typed in state.types.items() if name in forgotten}
+    return {name: endings for name, endings in cleared.items() if endings}
 
 
 async def check_states(states: Sequence[StoredState]) -> None:

@@ -7,6 +7,7 @@ background task fills it page by page.
 """
 
 from calliope.stores.replica_store import ReplicaStore
+from replication.keys.forgotten import is_deleted
 
 PAGE_KEYS = 1_000
 """How many keys to read at once."""
@@ -39,11 +40,15 @@ class _Layer:
 
 
 class StoredKeys:
-    """The keys that may have a stored state."""
+    """The keys that may have a stored state.
+
+    Attributes:
+        has_deleted: whether `scan` has found the state of a deleted key that can be forgotten.
+    """
 
     def __init__(self) -> None:
         self._layers = [_Layer(FIRST_LAYER_BITS)]
-        self._is_complete = False
+        self._is_complete = self.has_deleted = False
 
     def add(self, key: str) -> None:
         """Add a key that has a stored state."""
@@ -68,6 +73,7 @@ class StoredKeys:
             page = await store.states(after=after, limit=PAGE_KEYS, bodies=False)
             for state in page:
                 self.add(state.key)
+            self.has_deleted = self.has_deleted or any(map(is_deleted, page))
             if len(page) < PAGE_KEYS:
                 break
             after = page[-1].key

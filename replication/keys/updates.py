@@ -18,6 +18,16 @@ C_co = TypeVar("C_co", bound=Crdt, covariant=True, default=Crdt)
 REMEMBERED_MAX = 1024
 """Of how many keys a stream remembers the value that it yielded last."""
 
+ValueOf = Callable[[str], Awaitable[Crdt | None]]
+"""Returns the value of a key, or None."""
+
+Empty = Callable[[str, str], Crdt | None]
+"""Returns the empty value of a key and a type, for a reader that comes to a deleted key after it was forgotten."""
+
+
+def _no_value(_key: str, _type_name: str) -> None:
+    return None
+
 
 @dataclass(frozen=True, slots=True)
 class Update(Generic[C_co]):
@@ -41,7 +51,8 @@ class Update(Generic[C_co]):
 class UpdatesInlet:
     """Yields the current value of a key, then its newest value after changes. A slow reader skips values in between."""
 
-    def __init__(self, watches: Watches, key: str, value_of: Callable[[str], Awaitable[Crdt | None]]) -> None:
+    def __init__(self, watches: Watches, key: str, value_of: ValueOf, empty: Empty = _no_value) -> None:
+        self._empty = empty
         self._yielded = _Yielded()
         self._watches = watches
         self._key = key
@@ -60,6 +71,8 @@ class UpdatesInlet:
             await self._watch.wait()
             value = await self._value_of(self._key)
             origin = self._watch.caught_up()
+            if value is None:
+                value = self._empty(self._key, self._watch.type_name)
             if value is not None:
                 return (self._yielded.update(self._key, value, origin),)
 
@@ -76,8 +89,9 @@ class PrefixUpdatesInlet:
     """
 
     def __init__(
-        self, watches: Watches, prefix: str, names: KeyNames, value_of: Callable[[str], Awaitable[Crdt | None]]
+        self, watches: Watches, prefix: str, names: KeyNames, value_of: ValueOf, empty: Empty = _no_value
     ) -> None:
+        self._empty = empty
         self._yielded = _Yielded()
         self._watches = watches
         self._prefix = prefix
@@ -95,6 +109,8 @@ class PrefixUpdatesInlet:
             if is_hidden(key, self._prefix):
                 continue
             value = await self._value_of(key)
+            if value is None:
+                value = self._empty(key, self._watch.type_name)
             if value is not None:
                 return (self._yielded.update(key, value, origin),)
 

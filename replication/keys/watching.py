@@ -16,17 +16,19 @@ class Watch:
 
     Attributes:
         origin: the log with the latest change; None: the change arrived with the states of another replica.
+        type_name: the type that the latest change was made to.
     """
 
     def __init__(self) -> None:
         self.origin: str | None = None
+        self.type_name = ""
         self._changed = False
         self._closed = False
         self._wakeup = anyio.Event()
 
-    def notify(self, origin: str | None) -> None:
+    def notify(self, origin: str | None, type_name: str = "") -> None:
         """Report a change of the key."""
-        self.origin = origin
+        self.origin, self.type_name = origin, type_name
         self._changed = True
         self._wakeup.set()
 
@@ -58,17 +60,21 @@ class PrefixWatch:
 
     Args:
         prefix: the beginning of the keys.
+
+    Attributes:
+        type_name: the type that the change was made to which `changed` returned last.
     """
 
     def __init__(self, prefix: str) -> None:
         self.prefix = prefix
-        self._changed: dict[str, str | None] = {}
+        self.type_name = ""
+        self._changed: dict[str, tuple[str | None, str]] = {}
         self._closed = False
         self._wakeup = anyio.Event()
 
-    def notify(self, key: str, origin: str | None) -> None:
+    def notify(self, key: str, origin: str | None, type_name: str = "") -> None:
         """Report a change of a key."""
-        self._changed[key] = origin
+        self._changed[key] = origin, type_name
         self._wakeup.set()
 
     def close(self) -> None:
@@ -88,7 +94,8 @@ class PrefixWatch:
             self._wakeup = anyio.Event()
             await self._wakeup.wait()
         key = next(iter(self._changed))
-        return key, self._changed.pop(key)
+        origin, self.type_name = self._changed.pop(key)
+        return key, origin
 
 
 class Watches:
@@ -133,13 +140,13 @@ class Watches:
         """Return whether a key is watched."""
         return key in self._watches or key.startswith(self._beginnings)
 
-    def notify(self, key: str, origin: str | None) -> None:
+    def notify(self, key: str, origin: str | None, type_name: str = "") -> None:
         """Notify the watches of a key."""
         for watch in self._watches.get(key, ()):
-            watch.notify(origin)
+            watch.notify(origin, type_name)
         for prefix_watch in self._prefixes:
             if key.startswith(prefix_watch.prefix):
-                prefix_watch.notify(key, origin)
+                prefix_watch.notify(key, origin, type_name)
 
     def notify_all(self, keys: Collection[str]) -> None:
         """Notify the watches of several keys."""

@@ -29,6 +29,7 @@ import msgspec
 from calliope.limits import checked_text
 from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX
+from replication.core.forgetting import TOO_OLD
 from replication.errors import MalformedMessageError, PeerRefusedError
 from replication.transports.seal import Seal
 
@@ -46,6 +47,8 @@ REASON_BYTES_MAX = 400
 _MAGIC = "calliope"
 _CHALLENGE_BYTES = 32
 _PROOF_BYTES = 32
+_FORGETS = b"\xf0gets"
+"""The beginning of the instance of a release that can forget keys. Earlier releases accept no new field."""
 
 Role = Literal["dialler", "listener"]
 
@@ -88,7 +91,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     replica_id: str
     cluster: str
     secret: bytes | None = None
-    instance: bytes = msgspec.field(default_factory=lambda: secrets.token_bytes(16))
+    instance: bytes = msgspec.field(default_factory=lambda: _FORGETS + secrets.token_bytes(16 - len(_FORGETS)))
 
 
 def identity(replica_id: str, cluster: str, secret: str | bytes | None) -> Identity:
@@ -118,12 +121,22 @@ class Handshake:
         role: whether this replica opened the connection or accepted it.
         address: where this replica listens, or empty.
         challenge: 32 random bytes; passed in tests only.
+        has_forgotten_keys: whether to refuse releases that cannot forget keys.
 
     Attributes:
         peer: the greeting of the peer once everything is proven; None before.
     """
 
-    def __init__(self, identity: Identity, role: Role, address: str = "", challenge: bytes | None = None) -> None:
+    def __init__(
+        self,
+        identity: Identity,
+        role: Role,
+        address: str = "",
+        challenge: bytes | None = None,
+        *,
+        has_forgotten_keys: bool = False,
+    ) -> None:
+        self._has_forgotten_keys = has_forgotten_keys
         self._identity = identity
         self._role: Role = role
         own = Greeting(
@@ -212,6 +225,8 @@ class Handshake:
             raise PeerRefusedError(theirs.address, "only one of the two has a secret")
         if hmac.compare_digest(theirs.challenge, self._challenge):
             raise PeerRefusedError(theirs.address, "a challenge was sent back as it came")
+        if self._has_forgotten_keys and not theirs.instance.startswith(_FORGETS):
+            raise PeerRefusedError(theirs.address, f"replica {theirs.replica_id!r} {TOO_OLD}")
 
     def _hmac(self, label: str) -> bytes:
         assert self._identity.secret is not None

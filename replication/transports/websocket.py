@@ -58,6 +58,7 @@ class WebSocketTransport:
     Attributes:
         address: see the protocol.
         complaints: counts and logs what was wrong with peers.
+        has_forgotten_keys: returns whether to refuse releases that cannot forget keys; a node sets it.
 
     Raises:
         ValueError, TypeError: an argument is invalid, or others could reach the address without proving their identity.
@@ -75,6 +76,7 @@ class WebSocketTransport:
         patience: Patience = Patience(),  # noqa: B008 - immutable
     ) -> None:
         self.address = ""
+        self.has_forgotten_keys: Callable[[], bool] = lambda: False
         self._identity = identity(replica_id, cluster, secret)
         self._listen = None if listen is None else parsed(listen, port_minimum=0)
         self._tls_server = tls_server
@@ -197,7 +199,7 @@ class WebSocketTransport:
     async def _greeted(
         self, made: Socket, role: Role, abort: Callable[[], None], remote_host: str
     ) -> WebSocketConnection:
-        handshake = Handshake(self._identity, role, self.address)
+        handshake = Handshake(self._identity, role, self.address, has_forgotten_keys=self.has_forgotten_keys())
         answer = handshake.begin()
         while handshake.peer is None or answer is not None:
             if answer is not None:

@@ -3,7 +3,9 @@
 import msgspec
 
 from replication.core.effects import Effects, Refuse
+from replication.core.forgetting import TOO_OLD
 from replication.core.links.link import Link
+from replication.core.members.roster import FORGETS
 from replication.core.messages import (
     Acknowledgement,
     Answer,
@@ -71,6 +73,9 @@ class Reception:
         parts, row = self._parts, digest.own
         if row.replica_id != link.peer:
             effects.refuse.append(Refuse(link.peer, f"speaks as {row.replica_id!r}"))
+            return
+        if parts.has_forgotten_keys and row.incarnation & FORGETS != FORGETS:
+            effects.refuse.append(Refuse(link.peer, TOO_OLD))
             return
         if not row.vector.descends(digest.floor):
             effects.refuse.append(Refuse(link.peer, "has dropped operations that it never held"))

@@ -82,6 +82,11 @@ class Members:
         return self._roster.do_all_tidy
 
     @property
+    def do_all_forget(self) -> bool:
+        """Whether all replicas, this one included, are known to be able to forget deleted keys."""
+        return self._roster.do_all_forget
+
+    @property
     def changes(self) -> int:
         """Counts the changes of what members are known to hold, and of the membership."""
         return self._matrix.changes + self.introductions

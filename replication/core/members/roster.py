@@ -25,6 +25,10 @@ TIDIES = 0xFFFF
 one, and would reach this value after 65,535 starts. So every member learns what all others understand, in messages that
 earlier releases can read and pass on."""
 
+FORGETS = 2**30 - 1
+"""The lowest bits of an incarnation, if the replica can forget deleted keys. The releases that set only `TIDIES` have
+this value at one of 16,384 starts. It leaves eight million starts below `INCARNATION_MAX`."""
+
 Renumber = Callable[[int], int]
 """Converts the bits of a set from the old numbers to the new ones."""
 
@@ -63,6 +67,11 @@ class Roster:
     def do_all_tidy(self) -> bool:
         """Whether every replica was heard in an incarnation that understands `Crdt.tidy`."""
         return all(incarnation & TIDIES == TIDIES for incarnation in self._incarnations.values())
+
+    @property
+    def do_all_forget(self) -> bool:
+        """Whether every replica was heard in an incarnation that can forget deleted keys."""
+        return all(incarnation & FORGETS == FORGETS for incarnation in self._incarnations.values())
 
     def bit(self, replica_id: str) -> int:
         """Return the bit of a replica."""
@@ -130,7 +139,7 @@ class Roster:
 
 def next_incarnation(incarnation: int) -> int:
     """Return the next incarnation whose lowest bits say what this release understands."""
-    return incarnation + 1 | TIDIES
+    return incarnation + 1 | FORGETS
 
 
 def _sum(fingerprint: int, number: int) -> int:

@@ -31,6 +31,11 @@ class Takeover:
         """Whether a snapshot is being applied."""
         return self._staged is not None
 
+    @property
+    def cut(self) -> VersionVector | None:
+        """The cut of the snapshot that is being applied, or None."""
+        return None if self._staged is None else self._staged.cut
+
     def begin(self, staged: Staged) -> None:
         """Prepare to apply a complete snapshot. The next call of `go_on` starts it."""
         self._staged = staged

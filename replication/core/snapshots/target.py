@@ -9,6 +9,8 @@ the snapshot starts again with any of them. Every replica can give a snapshot ex
 that without help, so some peer can always answer after a while.
 """
 
+from itertools import pairwise
+
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import Effects, Refuse, Remember, Send, Stage, Unstage
@@ -254,6 +256,10 @@ class SnapshotTarget:
     def _is_good(self, link: Link, chunk: SnapshotChunk, effects: Effects) -> bool:
         """Return whether a chunk may be staged; refuse the peer if it sent something wrong."""
         if not self._scrutiny.believes(link, chunk.cut.merge(chunk.reach), effects):
+            return False
+        keys = [chunk.cursor.after_key or "", *[state.key for state in chunk.states]]
+        if any(key >= following for key, following in pairwise(keys)):  # a key that seems to be missing is deleted
+            effects.refuse.append(Refuse(link.peer, "sent states that are not in the order of their keys"))
             return False
         has: dict[str, int] = {}
         for entry in chunk.entries:

@@ -3,6 +3,7 @@
 Each key has one type. Replicas that do not know of each other may give a key different types. In that case all of them
 settle on the type whose name comes first in the alphabet, in whatever order they learn of the types. The operations of
 the other types are kept and replicated, but not visible. Submitting a value of such a type raises `KeyTypeError`.
+Once a cluster forgets keys, a type that is deleted counts only if all types are.
 
 A replica may be unable to read an operation, for example because its type is not imported there, or because a later
 version of the type wrote it. It then sets aside this operation and all later ones by the same writer on that key. They
@@ -11,33 +12,33 @@ applies to whole states of unknown types. So a replica holds everything that its
 of one replica after another loses nothing.
 
 Invariant: the states contain all operations of the key in the log up to the followed position, except those in
-`unread`.
+`unread` and those that are forgotten. A writer whose operations are all forgotten is not in `entries`.
 """
 
 from collections.abc import Iterable
-from typing import cast
+from contextlib import suppress
 from zlib import crc32
 
 import msgspec
 
 from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import Versioned
-from crdts import Crdt, CrdtError, Dot, MalformedOperationError, Operation, VersionVector
-from crdts.crdt_type import crdt_type
+from crdts import CausalityError, CrdtError, Dot, MalformedOperationError, Operation, VersionVector
 from replication.errors import KeyTypeError, MalformedStateError
+from replication.keys.states import endings as forgetting
+from replication.keys.states.endings import FORGETS, Endings
+from replication.keys.states.key_writers import COPY_MARK, KeyWriters, known_type, without_copy_mark
 from replication.keys.states.record import DELETED, KeyRecord, TypeRecord, decode_record, encode_record
 from replication.keys.states.typed_state import TypedState
 from replication.keys.states.unread import UnreadChanges
 
+__all__ = ["COPY_MARK", "UNREAD_BYTES_MAX", "KeyState", "known_type"]
+
 UNREAD_BYTES_MAX = 1024 * 1024
 """Deprecated and unused: all operations that cannot be read are kept."""
 
-COPY_MARK = "~copy~"
-"""Separates the name of an unknown type from a checksum, if there are several states of the type that only a later
-program can merge."""
 
-
-class KeyState:
+class KeyState(KeyWriters):
     """The states of a key, one for each type, and changes that could not be read.
 
     Args:
@@ -45,23 +46,15 @@ class KeyState:
         log_id: the log for which operations are prepared here.
 
     Attributes:
-        types: the state of each known type.
-        entries: for each log, the last entry with operations on this key.
-        unread: changes that could not be read.
-        opaque: the stored states of types that are unknown here.
         byte_count: about how many bytes the key takes, measured in its stored form.
     """
 
-    __slots__ = ("byte_count", "entries", "key", "log_id", "opaque", "types", "unread")
+    __slots__ = ("byte_count", "key")
 
     def __init__(self, key: str, log_id: str) -> None:
+        super().__init__(log_id)
         self.key = key
-        self.log_id = log_id
-        self.types: dict[str, TypedState] = {}
-        self.entries: dict[str, int] = {}
-        self.unread = UnreadChanges()
         self.byte_count = 256
-        self.opaque: dict[str, TypeRecord] = {}
 
     @classmethod
     def load(cls, key: str, log_id: str, stored: StoredState) -> "KeyState":
@@ -88,12 +81,15 @@ class KeyState:
         copied.unread = UnreadChanges(self.unread)
         copied.byte_count = self.byte_count
         copied.opaque = dict(self.opaque)
+        copied.expects_forgetting = self.expects_forgetting
         return copied
 
     @property
     def type_name(self) -> str | None:
         """The name of the key's type, or None if it has none yet."""
         used = [name for name, typed in self.types.items() if typed.is_used]
+        if len(used) > 1 and self.expects_forgetting:  # a late clear of the type that the key had must not hide it
+            used = [name for name in used if self.types[name].underway or self.types[name].is_listed] or used
         return min([*used, *self.opaque], default=None)
 
     @property
@@ -132,17 +128,6 @@ class KeyState:
         if actual is not None and actual != type_name:
             raise KeyTypeError(self.key, type_name, actual)
 
-    def typed(self, type_name: str) -> TypedState:
-        """Return the state of a type; an empty one if there is none yet.
-
-        Raises:
-            MalformedOperationError: the type is unknown here.
-        """
-        typed = self.types.get(type_name)
-        if typed is None:
-            typed = self.types[type_name] = TypedState(known_type(type_name)(self.log_id))
-        return typed
-
     def apply(self, change: Versioned, log_id: str, number: int) -> bool:
         """Apply a durable change, and return whether any of its operations was new.
 
@@ -150,6 +135,8 @@ class KeyState:
             CrdtError: an operation cannot be read. It was set aside with the later ones of the change; the earlier ones
                 were applied.
         """
+        if self.expects_forgetting and change.counter > 1 and self.has_forgotten(change.items[0].type_name, log_id):
+            change = forgetting.as_resuming(change)
         self.entries[log_id] = max(number, self.entries.get(log_id, 0))
         self.byte_count += _byte_count([change])
         try:
@@ -180,6 +167,19 @@ class KeyState:
         for change in other.unread:
             self.unread.add(change)
         self._read_again()
+        self._drop_unnamed()
+
+    def expect_forgetting(self) -> None:
+        """Note that the cluster forgets deleted keys."""
+        self.expects_forgetting = True
+        self._read_again()
+
+    def forget(self, type_name: str, endings: Endings) -> None:
+        """Forget the operations of some writers up to their endings; of an unknown type, once it is known."""
+        self.expects_forgetting = True
+        with suppress(CrdtError):
+            self._apply(forgetting.change_for(self.key, type_name, endings))
+        self._read_again()
 
     def take_back(self) -> None:
         """Remove operations that are promised but not durable."""
@@ -192,6 +192,7 @@ class KeyState:
         Args:
             stable: a version that every future operation of every replica will have seen.
         """
+        self._drop_unnamed()
         if self.unread or self.is_promised or not stable.descends(VersionVector.wrap(self.entries)):
             return
         for typed in self.types.values():
@@ -199,6 +200,9 @@ class KeyState:
 
     def store(self) -> StoredState:
         """Return the durable state in its stored form."""
+        if self.is_empty:
+            self.byte_count = 256
+            return StoredState.absent(self.key)
         types = [
             TypeRecord(name, typed.shown.to_bytes(), typed.written, typed.cleared)
             for name, typed in sorted(self.types.items())
@@ -216,7 +220,7 @@ class KeyState:
         return StoredState(self.key, name if self.is_listed else DELETED + name, body)
 
     def _load_type(self, part: TypeRecord) -> None:
-        name = _without_copy_mark(part.type_name)
+        name = without_copy_mark(part.type_name)
         try:
             found = known_type(name)
         except MalformedOperationError:
@@ -245,19 +249,21 @@ class KeyState:
         """Keep another replica's states of unknown types, beside those here if neither contains the other."""
         ours, theirs = VersionVector.wrap(self.entries), VersionVector.wrap(other.entries)
         if theirs.descends(ours):
-            replaced = {_without_copy_mark(name) for name in other.opaque}
-            kept = {name: part for name, part in self.opaque.items() if _without_copy_mark(name) not in replaced}
+            replaced = {without_copy_mark(name) for name in other.opaque}
+            kept = {name: part for name, part in self.opaque.items() if without_copy_mark(name) not in replaced}
             self.opaque = kept | other.opaque
             return
         for name, part in other.opaque.items():
             known = self.opaque.setdefault(name, part)
             if known.body != part.body and not ours.descends(theirs):
-                copy = f"{_without_copy_mark(name)}{COPY_MARK}{crc32(part.body):08x}"
+                copy = f"{without_copy_mark(name)}{COPY_MARK}{crc32(part.body):08x}"
                 self.opaque[copy] = TypeRecord(copy, part.body, part.written, part.cleared)
 
     def _apply(self, change: Versioned) -> bool:
         new, index = False, 0
         try:
+            if FORGETS in change.metadata:
+                return self._apply_forgetting(change)
             others = _checked_others(change)
             for index, item in enumerate(change.items):
                 typed = self.typed(item.type_name)
@@ -267,7 +273,14 @@ class KeyState:
                 else:
                     version = VersionVector.wrap({**others, change.writer: counter})
                     operation = Operation.from_payload(item.payload, Dot(change.writer, counter), version)
-                new |= typed.apply(operation)
+                if change.metadata and not index:
+                    self._resume(change, operation)
+                try:
+                    new |= typed.apply(operation)
+                except CausalityError as error:
+                    if not self._are_forgotten(operation, error.missing):
+                        raise
+                    new |= typed.apply_beyond(operation, error.missing)
         except CrdtError:
             self._set_aside(change, index)
             raise
@@ -283,25 +296,15 @@ class KeyState:
         while progress and self.unread:
             progress = False
             for change in self.unread.first():
+                if not self.unread.is_first(change):  # a change before it has forgotten it
+                    continue
                 self.unread.take(change)
+                before = [typed.shown.version for typed in self.types.values()]
                 try:
                     self._apply(change)
                     progress = True
                 except CrdtError:  # `_apply` has set it aside again, from the first unreadable operation on
-                    continue
-
-
-def known_type(type_name: str) -> type[Crdt]:
-    """Return the class of a CRDT type.
-
-    Raises:
-        MalformedOperationError: the type is unknown here.
-    """
-    return cast("type[Crdt]", crdt_type(type_name))
-
-
-def _without_copy_mark(type_name: str) -> str:
-    return type_name.partition(COPY_MARK)[0]
+                    progress |= before != [typed.shown.version for typed in self.types.values()]  # a writer went on
 
 
 def _checked_others(change: Versioned) -> dict[str, int]:

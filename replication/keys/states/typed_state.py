@@ -6,21 +6,25 @@
 So any number of tasks can prepare updates at the same time, each on the result of the one before, and share a commit.
 Readers never see an update that may still fail. If a commit fails, the promised operations are removed.
 
-A key counts as deleted if clears have seen every operation that is neither a `clear` nor a `tidy`. To decide this, the
-state keeps for each replica its highest operation of this kind, and the version that clears have seen. Both depend only
-on the set of operations, so replicas with the same operations agree. They are kept only after the first `clear` or
-`tidy`.
+A key counts as deleted if clears have seen every operation that is not `SILENT`. To decide this, the state keeps for
+each replica its highest operation of this kind, and the version that clears have seen. Both depend only on the set of
+operations, so replicas with the same operations agree. They are kept only after the first silent operation.
 
 Invariant: promised = shown + underway, or None if it has not been needed yet.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from crdts import Crdt, Operation, VersionVector
+from crdts import CausalityError, Crdt, Operation, VersionVector, forgetting
+from crdts.forgetting import Ending
 from replication.errors import ReplicationError
+from replication.keys.states.endings import FORGET, Endings, endings_in, forgets_itself
 from replication.keys.states.plain_functions import check_has_run
+
+SILENT = ("clear", "tidy", FORGET)
+"""The actions that do not make a key exist."""
 
 
 class TypedState:
@@ -32,7 +36,7 @@ class TypedState:
         cleared: the version that clears have seen; None: there was neither `clear` nor `tidy`.
     """
 
-    __slots__ = ("_promised", "_recorder", "cleared", "shown", "underway", "written")
+    __slots__ = ("_promised", "_recorder", "_resumed", "cleared", "shown", "underway", "written")
 
     def __init__(
         self, shown: Crdt, written: dict[str, int] | None = None, cleared: dict[str, int] | None = None
@@ -43,6 +47,7 @@ class TypedState:
         self.underway: deque[Operation] = deque()
         self._promised: Crdt | None = None
         self._recorder = _Recorder()
+        self._resumed: dict[int, Ending] = {}  # by the counter of an operation underway: the forgotten ones before it
 
     def copy(self) -> "TypedState":
         """Return an independent copy of the durable state."""
@@ -68,7 +73,7 @@ class TypedState:
             shown = self.shown
             promised = shown.copy() if shown.version else type(shown)(shown.replica_id)
             for operation in self.underway:
-                promised.apply(operation)
+                self._promise(promised, operation)
             self._recorder = _Recorder()
             promised.listen(self._recorder)
             self._promised = promised
@@ -105,17 +110,34 @@ class TypedState:
         Raises:
             CrdtError: see `Crdt.adopt`. Nothing was changed.
         """
+        operations, promised = list(operations), self.promised
         try:
-            adopted = self.promised.adopt(operations, seen)
+            forgotten = _unseen(promised, operations[0]) if operations else {}
+            if forgotten:  # the copy was made before the key was deleted
+                with forgetting.having_seen(promised, forgotten, operations):
+                    adopted = promised.adopt(operations, seen)
+            else:
+                adopted = promised.adopt(operations, seen)
         except BaseException:
             self._promised = None
             raise
         self.underway.extend(adopted)
         return adopted
 
+    def begin_anew(self, ending: Ending) -> None:
+        """Let the next promised operation follow an ending, because the earlier ones of this writer are forgotten."""
+        forgetting.resume(self.promised, self.shown.replica_id, ending)
+        self._resumed[ending.counter + 1] = ending
+
+    def promise_forgetting(self, operation: Operation) -> None:
+        """Add an operation that forgets to the promised state."""
+        self._promise(self.promised, operation)
+        self.underway.append(operation)
+
     def take_back(self) -> None:
         """Remove operations that are promised but not durable."""
         self.underway.clear()
+        self._resumed.clear()
         self._promised = None
 
     def take_back_last(self, count: int) -> None:
@@ -132,13 +154,60 @@ class TypedState:
         """
         if not self.shown.apply(operation):
             return False
-        if self.cleared is not None or operation.action in ("clear", "tidy"):
+        if self.cleared is not None or operation.action in SILENT:
             self._note(operation)
         if self.underway and operation is self.underway[0]:  # the promised state already contains it
             self.underway.popleft()
         elif self._promised is not None:
-            self.promised.apply(operation)
+            try:
+                self.promised.apply(operation)
+            except CausalityError:  # an operation underway has forgotten what this one builds on
+                self._promised = None
         return True
+
+    def apply_beyond(self, operation: Operation, forgotten: Mapping[str, int]) -> bool:
+        """Apply a durable operation that has seen forgotten ones, and return whether it was new.
+
+        Raises:
+            CausalityError, MalformedOperationError: see `Crdt.apply`.
+        """
+        self._keep_written()
+        self._promised = None
+        try:
+            with forgetting.having_seen(self.shown, forgotten, [operation]):
+                return self.apply(operation)
+        finally:
+            self._note_forgotten(forgotten)
+
+    def resume(self, operation: Operation, ending: Ending) -> None:
+        """Prepare for a durable operation whose writer's earlier operations, up to an ending, are forgotten."""
+        if operation.action in SILENT or self.shown.version[operation.replica_id]:
+            self._keep_written()
+        forgetting.resume(self.shown, operation.replica_id, ending)
+        self._note_forgotten({operation.replica_id: ending.counter})
+        if self._is_next(operation):
+            self._resumed.pop(operation.counter, None)
+        elif self._promised is not None:
+            forgetting.resume(self._promised, operation.replica_id, ending)
+
+    def forget(self, endings: Endings, operation: Operation | None = None) -> None:
+        """Forget the operations of some writers up to their endings, because an operation or a snapshot says so.
+
+        Raises:
+            CausalityError: the operation's writer stays, and its previous operation is missing. Nothing was changed.
+        """
+        self._keep_written()
+        if operation is not None:
+            _count(self.shown, operation, endings)
+            if self._is_next(operation):
+                self._resumed.pop(self.underway.popleft().counter, None)
+        own, version = self.shown.replica_id, self.shown.version
+        if self.underway and 0 < version[own] <= endings.get(own, Ending(0)).counter:
+            following = self.underway[0].counter
+            self._resumed.setdefault(following, Ending(following - 1, forgetting.ending_of(self.shown, own).totals))
+        forgetting.forget(self.shown, endings)
+        self._note_forgotten({writer: ending.counter for writer, ending in endings.items()})
+        self._promised = None
 
     def merge(self, other: "TypedState") -> None:
         """Merge another durable state into this one.
@@ -162,19 +231,54 @@ class TypedState:
         self.shown.stabilize(self.shown.version)
         self._promised = None
 
+    def cleared_endings(self) -> Endings:
+        """Return where the cleared operations of each writer end."""
+        cleared = (self.cleared or {}).items()
+        return {writer: Ending(counter, forgetting.undone_of(self.shown, writer)) for writer, counter in cleared}
+
     def all_written(self) -> dict[str, int]:
         """Return, for each replica, its highest operation other than `clear` and `tidy`."""
         return self.shown.version.to_dict() if self.written is None else self.written
+
+    def _promise(self, promised: Crdt, operation: Operation) -> None:
+        """Apply an operation underway again. What it has seen may have been forgotten since it was prepared."""
+        resumed = self._resumed.get(operation.counter)
+        if resumed is not None:
+            forgetting.resume(promised, operation.replica_id, resumed)
+        if operation.action == FORGET:
+            endings = endings_in(operation)
+            _count(promised, operation, endings)
+            forgetting.forget(promised, endings)
+        elif forgotten := _unseen(promised, operation):
+            with forgetting.having_seen(promised, forgotten, [operation]):
+                promised.apply(operation)
+        else:
+            promised.apply(operation)
+
+    def _is_next(self, operation: Operation) -> bool:
+        return bool(self.underway) and self.underway[0].dot == operation.dot
+
+    def _keep_written(self) -> None:
+        if self.cleared is None or self.written is None:
+            self.written, self.cleared = dict(self.shown.version), {}
+
+    def _note_forgotten(self, counters: Mapping[str, int]) -> None:
+        """Count forgotten operations as cleared, and drop the writers that the state no longer has."""
+        version = self.shown.version
+        if self.cleared is None or self.written is None or not version:
+            self.written = self.cleared = None
+            return
+        self.written = {writer: counter for writer, counter in self.written.items() if writer in version}
+        self.cleared = VersionVector(_joined(self.cleared, counters)).meet(version).to_dict()
 
     def _note(self, operation: Operation) -> None:
         source, counter = operation.replica_id, operation.counter
         if self.cleared is None or self.written is None:
             before = {**self.shown.version, source: counter - 1}
             self.written, self.cleared = {r: c for r, c in before.items() if c}, {}
-        if operation.action == "tidy":
-            return
-        if operation.action != "clear":
+        if operation.action not in SILENT:
             self.written[source] = counter
+        if operation.action != "clear":
             return
         # The clear has not seen the gap. Operations after the gap count as unseen too, although it has seen them.
         gap = operation.gap
@@ -216,7 +320,19 @@ class _Recorder:
         self.operations.append(operation)
 
 
-def _joined(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
+def _unseen(value: Crdt, operation: Operation) -> dict[str, int]:
+    """Return the operations of other writers that an operation has seen and a state lacks."""
+    version = value.version
+    return {writer: counter for writer, counter in operation.others.items() if counter > version[writer]}
+
+
+def _count(value: Crdt, operation: Operation, endings: Endings) -> None:
+    """Count an operation that forgets, unless it forgets itself."""
+    if not forgets_itself(operation, endings):
+        forgetting.count(value, operation)
+
+
+def _joined(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:
     joined = dict(one)
     for replica_id, counter in other.items():
         if counter > joined.get(replica_id, 0):

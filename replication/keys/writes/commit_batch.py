@@ -1,12 +1,14 @@
 """`CommitBatch`: updates that are committed together, in the form that the store expects."""
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import anyio
 
 from calliope.limits import PAYLOAD_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_EVENTS_MAX
 from calliope.stores.versioned import Item, Versioned
 from crdts import Operation
+from replication.keys.states.endings import ANEW, FORGETS
 from replication.keys.version_token import VersionToken
 
 SHARED_CHANGE_BYTES = 16 * 1024
@@ -20,10 +22,11 @@ class _Draft:
     Its operations are by one replica, on one key, and have seen the same operations of other replicas.
     """
 
-    __slots__ = ("byte_count", "counter", "items", "key", "others", "writer")
+    __slots__ = ("byte_count", "counter", "items", "key", "metadata", "others", "writer")
 
-    def __init__(self, key: str, operation: Operation) -> None:
+    def __init__(self, key: str, operation: Operation, metadata: dict[str, Any] | None = None) -> None:
         self.key = key
+        self.metadata = metadata or {}
         self.writer = operation.replica_id
         self.counter = operation.counter
         self.others = operation.others
@@ -39,7 +42,8 @@ class _Draft:
     def change(self, timestamp: int) -> Versioned:
         """Return the change."""
         observed = self.others.to_dict()
-        return Versioned(self.key, self.writer, self.counter, observed, timestamp, None, (), {}, tuple(self.items))
+        items = tuple(self.items)
+        return Versioned(self.key, self.writer, self.counter, observed, timestamp, None, (), self.metadata, items)
 
 
 class CommitBatch:
@@ -78,15 +82,24 @@ class CommitBatch:
         operations: Sequence[Operation],
         items: Sequence[Item],
         on_failure: Callable[[], None] | None = None,
+        metadata: dict[str, Any] | None = None,
     ) -> None:
-        """Add the operations of one update, which follow all earlier ones on the same key, and their encoded form."""
+        """Add the operations of one update, which follow all earlier ones on the same key, and their encoded form.
+
+        `metadata` is for a change that begins with the first of the operations; see `states/endings.py`.
+        """
         draft = self._last.get((key, operations[0].type_name))
-        if draft is not None and draft.byte_count > SHARED_CHANGE_BYTES:
+        if draft is not None and (
+            draft.byte_count > SHARED_CHANGE_BYTES
+            or FORGETS in draft.metadata
+            or (metadata and (ANEW in metadata or FORGETS in metadata))
+        ):
             draft = None
         for operation, item in zip(operations, items, strict=True):
             if draft is None or not draft.continues(operation):
-                draft = self._last[key, operation.type_name] = _Draft(key, operation)
+                draft = self._last[key, operation.type_name] = _Draft(key, operation, metadata)
                 self._drafts.append(draft)
+            metadata = None
             draft.items.append(item)
             draft.byte_count += len(item.payload) + 16
             self.byte_count += len(item.payload) + 64

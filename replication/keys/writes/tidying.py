@@ -15,11 +15,12 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import anyio
+from anyio.lowlevel import checkpoint
 
 from calliope.errors import JournalClosedError, JournalError
 from calliope.flow.clock import Clock
 from calliope.stores.versioned import replica_of
-from crdts import VersionVector
+from crdts import CrdtError, VersionVector
 from replication.errors import MalformedStateError
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes.commit_batch import CommitBatch
@@ -33,6 +34,9 @@ TURN_ROUNDS = 10
 
 KEYS_MAX = 10_000
 """How many keys can wait to be tidied. When so many wait, further keys are added after their next change."""
+
+KEYS_AT_A_STRETCH = 64
+"""How many keys to write to before other tasks get a turn: a few milliseconds."""
 
 _log = logging.getLogger(__name__)
 
@@ -72,7 +76,7 @@ class Tidying:
 
     def note(self, state: KeyState) -> None:
         """Note the state of a key that has changed."""
-        if state.key not in self._untidy and len(self._untidy) < KEYS_MAX and not state.is_tidy:
+        if state.key not in self._untidy and len(self._untidy) < KEYS_MAX and self._is_due(state):
             versions = {name: typed.shown.version for name, typed in state.types.items()}
             self._untidy[state.key] = _Untidy(VersionVector(state.entries), versions)
             self._rested_at = None
@@ -92,22 +96,30 @@ class Tidying:
     async def _round(self, held: VersionVector) -> None:
         batch: CommitBatch | None = None
         self._rested_at = held
-        for key, untidy in list(self._untidy.items()):
-            if not held.descends(untidy.entries):
+        for number, (key, untidy) in enumerate(list(self._untidy.items()), 1):
+            if self._untidy.get(key) is not untidy or not held.descends(untidy.entries):
                 continue
             if untidy.rounds < self._turn(untidy.entries) * TURN_ROUNDS:
                 self._untidy[key] = untidy._replace(rounds=untidy.rounds + 1)
                 self._rested_at = None
                 continue
             del self._untidy[key]  # the operation changes the key, so it is noted again if more is left
+            if number % KEYS_AT_A_STRETCH == 0:
+                await checkpoint()
             try:
-                batch = await self._updating.tidy(key, untidy.versions)
+                batch = await self._write(key, untidy.versions, held)
             except JournalClosedError:
                 raise
-            except (JournalError, MalformedStateError) as error:
+            except (JournalError, MalformedStateError, CrdtError) as error:
                 _log.debug("key %r was not tidied: %s", key, error)
         if batch is not None and not batch.is_empty:
             await batch.done.wait()
+
+    def _is_due(self, state: KeyState) -> bool:
+        return not state.is_tidy
+
+    async def _write(self, key: str, versions: dict[str, VersionVector], _held: VersionVector) -> CommitBatch:
+        return await self._updating.tidy(key, versions)
 
     def _turn(self, entries: VersionVector) -> int:
         """Return how many replicas come before this one: the other writers of the key, in the order of their ids."""

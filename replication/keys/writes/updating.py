@@ -7,19 +7,27 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
+import anyio
+
 from calliope.stores.replica_store import ReplicaStore
-from crdts import Crdt, MalformedOperationError, VersionVector
+from crdts import Crdt, GCounter, MalformedOperationError, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.crdt import TIDIED_MAX
+from crdts.forgetting import Ending, can_forget, ending_of, endings_of
 from replication.errors import StaleValueError
+from replication.keys.forgotten import NOTICE
 from replication.keys.key_space import KeySpace
 from replication.keys.shared_time import SharedTime
+from replication.keys.states.endings import ANEW, FORGETS, Endings, forgetting, metadata_after
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.typed_state import TypedState
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.commit_batch import CommitBatch, encoded_items
 from replication.keys.writes.committing import Committing
 from replication.keys.writes.local_changes import LocalChanges, changes_of
+
+LOOKING_SECONDS = 0.5
+"""How often an update that waits for a snapshot checks whether it has ended."""
 
 
 class Submitted(NamedTuple):
@@ -46,9 +54,18 @@ class Updating:
         keys: the keys of the journal.
         committing: commits the operations.
         time: the time for concurrent writes to registers.
+        snapshot_cut: returns the cut of the snapshot that is being applied, or None.
     """
 
-    def __init__(self, store: ReplicaStore, keys: KeySpace, committing: Committing, time: SharedTime) -> None:
+    def __init__(
+        self,
+        store: ReplicaStore,
+        keys: KeySpace,
+        committing: Committing,
+        time: SharedTime,
+        snapshot_cut: Callable[[], VersionVector | None] = lambda: None,
+    ) -> None:
+        self._snapshot_cut = snapshot_cut
         self._store = store
         self._keys = keys
         self._committing = committing
@@ -63,9 +80,7 @@ class Updating:
         changes = changes_of(value)
         if changes.key != key:
             raise ValueError(f"this value belongs to key {changes.key!r}, not to {key!r}")
-        await self._committing.room()
-        await self._keys.reach()
-        state = await self._keys.state(key)
+        state = await self._state(key)
         self._check_current(changes)
         state.check_type(value.type_name)
         self._submit(state, value, changes)
@@ -81,9 +96,7 @@ class Updating:
             KeyTypeError, JournalError: see `Replicator.update`.
         """
         while True:
-            await self._committing.room()
-            await self._keys.reach()
-            state = await self._keys.state(key)
+            state = await self._state(key)
             state.check_type(type_name)
             batch = self._prepare(state, type_name, function)
             if batch is None and state.is_promised:  # the function saw, and relies on, updates that may still fail
@@ -100,9 +113,7 @@ class Updating:
             MalformedOperationError, JournalError: see `Replicator.delete`.
         """
         while True:
-            await self._committing.room()
-            await self._keys.reach()
-            state = await self._keys.state(key)
+            state = await self._state(key)
             batch = self._prepare_deletion(state)
             try:
                 return await self._outcome(state, batch)
@@ -122,22 +133,81 @@ class Updating:
         Raises:
             JournalError, MalformedStateError: nothing can be written, or the key cannot be read.
         """
-        await self._committing.room()
-        await self._keys.reach()
-        state = await self._keys.state(key)
+        state = await self._state(key)
         batch = self._committing.gathering
         for type_name, version in versions.items():
             self._add_tidying(batch, state, state.typed(type_name), version)
         return batch
 
+    async def forget(self, key: str, held: VersionVector) -> CommitBatch:
+        """Forget a key if it is deleted and a version that all replicas hold contains its operations; see `tidy`."""
+        state = await self._state(key)
+        if not self._keys.forgotten.is_known and _forgettable(state, held):
+            await self.with_function(NOTICE, GCounter.type_name, GCounter.clear)
+            state = await self._state(key)
+        batch = self._committing.gathering
+        for typed in _forgettable(state, held):
+            self._add_forgetting(batch, state, typed, None)
+        return batch
+
+    async def forget_again(self, key: str, late: Mapping[str, Endings]) -> CommitBatch:
+        """Tell all replicas once more how far some writers of a key are forgotten, for each type; see `tidy`."""
+        state = await self._state(key)
+        batch = self._committing.gathering
+        for type_name, endings in late.items():
+            if still_late := state.gone_on(type_name, endings):
+                self._add_forgetting(batch, state, state.typed(type_name), still_late)
+        return batch
+
+    async def _state(self, key: str) -> KeyState:
+        """Return the state of a key once operations can be prepared on it.
+
+        The states of a snapshot can contain entries that are stored only after them. An operation must not come before
+        such an entry in the log, because other replicas would take the missing operations for forgotten ones.
+        """
+        while True:
+            await self._committing.room()
+            await self._keys.reach()
+            state = await self._keys.state(key)
+            cut = self._snapshot_cut()
+            if cut is None or self._store.vector.merge(cut).descends(VersionVector.wrap(state.entries)):
+                return state
+            with anyio.move_on_after(LOOKING_SECONDS):  # the snapshot can end without another entry
+                await self._store.log_tail.wait(self._keys.position)
+
+    def _begin(self, state: KeyState, typed: TypedState) -> dict[str, Any]:
+        """Make the promised state ready for this replica's next operation, and return the metadata of its change."""
+        forgotten, own = self._keys.forgotten, state.log_id
+        ending = ending_of(typed.promised, own)
+        is_anew = ending.counter <= forgotten.counter > 0 and (
+            not ending.counter or (own not in state.entries and not typed.underway)
+        )
+        if is_anew and (state.unread or state.opaque):  # its type was unknown when the key was loaded
+            is_anew = bool(typed.underway) or state.has_forgotten(typed.shown.type_name, own)
+        if is_anew:
+            ending = forgotten.ending(like=ending)
+            typed.begin_anew(ending)
+        return metadata_after(ending, is_anew=is_anew)
+
+    def _add_forgetting(self, batch: CommitBatch, state: KeyState, typed: TypedState, endings: Endings | None) -> None:
+        """Add an operation that forgets some writers; None: all of them, and the operation itself."""
+        metadata = self._begin(state, typed)
+        promised, own = typed.promised, state.log_id
+        last = ending_of(promised, own)
+        if endings is None:
+            endings = {**endings_of(promised), own: Ending(last.counter + 1, last.totals)}
+        self._keys.forgotten.cover(endings)
+        operation = forgetting(own, last.counter + 1, promised.type_name, endings)
+        typed.promise_forgetting(operation)
+        self._add(batch, state, typed, [operation], {**metadata, FORGETS: True})
+
     def _add_tidying(self, batch: CommitBatch, state: KeyState, typed: TypedState, version: VersionVector) -> None:
         most = TIDIED_MAX
         while most:
+            metadata = self._begin(state, typed)
             operations = typed.prepare(partial(Crdt.tidy, version=version, most=most))
-            if not operations:
-                return
             try:
-                self._add(batch, state, typed, operations)
+                self._add(batch, state, typed, operations, metadata)
             except ValueError:  # the names of what was removed are too long for one operation
                 most //= 10
             else:
@@ -154,9 +224,13 @@ class Updating:
         batch = self._committing.gathering
         operations = changes.take()
         try:
-            adopted = typed.adopt(operations, NOTHING_SEEN)
+            metadata = self._begin(state, typed)
+            forgotten = (
+                VersionVector({state.log_id: self._keys.forgotten.counter}) if ANEW in metadata else NOTHING_SEEN
+            )
+            adopted = typed.adopt(operations, forgotten)
+            self._add(batch, state, typed, adopted, metadata, lambda: changes.give_back(value, operations, typed.shown))
             if adopted:
-                self._add(batch, state, typed, adopted, lambda: changes.give_back(value, operations, typed.shown))
                 changes.batch = batch
         except BaseException:
             changes.operations = operations
@@ -169,11 +243,10 @@ class Updating:
         promised = typed.promised
         promised.use_time(self._time)
         promised.use_owners(self._keys.owners)
+        metadata = self._begin(state, typed)
         operations = typed.prepare(function)
-        if not operations:
-            return None
-        self._add(batch, state, typed, operations)
-        return batch
+        self._add(batch, state, typed, operations, metadata)
+        return batch if operations else None
 
     def _prepare_deletion(self, state: KeyState) -> CommitBatch | None:
         if not (state.is_listed or state.is_promised):
@@ -183,7 +256,8 @@ class Updating:
             raise MalformedOperationError(f"no value of key {state.key!r} can be read here; it was not deleted")
         batch = self._committing.gathering
         for typed in used:
-            self._add(batch, state, typed, typed.prepare(lambda value: value.clear()))
+            metadata = self._begin(state, typed)
+            self._add(batch, state, typed, typed.prepare(lambda value: value.clear()), metadata)
         return batch
 
     def _add(
@@ -191,15 +265,20 @@ class Updating:
         batch: CommitBatch,
         state: KeyState,
         typed: TypedState,
-        operations: list[Any],
+        operations: list[Operation],
+        metadata: dict[str, Any],
         on_failure: Callable[[], None] | None = None,
     ) -> None:
+        if not operations:
+            if ANEW in metadata:
+                typed.take_back_last(0)  # what `_begin` did
+            return
         try:
             items = encoded_items(operations)
         except BaseException:
             typed.take_back_last(len(operations))
             raise
-        batch.add(state.key, operations, items, on_failure)
+        batch.add(state.key, operations, items, on_failure, metadata)
 
     async def _outcome(self, state: KeyState, batch: CommitBatch | None) -> Submitted:
         """Wait for the commit of a batch. Without a batch there is nothing to wait for."""
@@ -209,3 +288,11 @@ class Updating:
             return Submitted(token, {token.log_id: token.number})
         token = VersionToken(self._keys.log_id, self._store.vector[self._keys.log_id])
         return Submitted(token, dict(state.entries))
+
+
+def _forgettable(state: KeyState, held: VersionVector) -> list[TypedState]:
+    """Return the states of a key if it can be forgotten; otherwise none."""
+    if state.is_listed or state.is_promised or not held.descends(VersionVector.wrap(state.entries)):
+        return []
+    used = [typed for typed in state.types.values() if typed.is_used]
+    return used if all(can_forget(typed.shown) for typed in used) else []

@@ -271,3 +271,15 @@ def test_without_a_secret_frames_are_not_sealed():
     shaken(dialler, listener)
     sealing, opening = dialler.seals()[0], listener.seals()[1]
     assert opening.open(sealing.close(b"plain")) == b"plain"
+
+
+def test_a_release_that_cannot_forget_keys_is_told_why_it_is_refused():
+    def listener():
+        return Handshake(identity("new", "shop", None), "listener", has_forgotten_keys=True)
+
+    old = Handshake(Identity(replica_id="old", cluster="shop", instance=bytes(16)), "dialler")
+    with pytest.raises(PeerRefusedError) as refused:
+        listener().receive(old.begin())
+    with pytest.raises(PeerRefusedError, match=r"replica 'old' must be upgraded to 0\.2\.2"):
+        old.receive(listener().refusal(refused.value))
+    assert listener().receive(Handshake(identity("newer", "shop", None), "dialler").begin())

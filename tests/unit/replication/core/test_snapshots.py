@@ -301,8 +301,9 @@ WRONG = LogEntry("anna~1", 1, "events", 0, b"")
         (chunk(reach=vector(zoe=1)), "zoe~1 has a number that was never written"),
         (chunk(entries=(entry("anna~1", 7, "events"),)), "sent anna~1:7 outside of its snapshot"),
         (chunk(entries=(entry("anna~1", 2, "operations"),)), "sent anna~1:2 outside of its snapshot"),
+        (chunk(states=(StoredState("b", "GSet", b"1"), StoredState("a", "GSet", b"1"))), "not in the order"),
     ],
-    ids=["our future", "wrong checksum", "our future in states", "a gap", "operations"],
+    ids=["our future", "wrong checksum", "our future in states", "a gap", "operations", "unsorted"],
 )
 def test_a_false_chunk_ends_the_connection_and_changes_nothing(lie, why):
     zoe = asking().hear("anna", lie)

@@ -2,7 +2,7 @@
 
 from replication.core import stability
 from replication.core.effects import Stable
-from replication.core.members.roster import next_incarnation
+from replication.core.members.roster import TIDIES, next_incarnation
 from replication.core.messages import Acknowledgement, Entries
 from tests.unit.replication.core.replicas import Replica, Told, digest, entries, vector
 
@@ -110,3 +110,10 @@ def test_a_member_that_was_never_heard_may_not_understand_it():
     anna = Replica().meet("ben", incarnation=next_incarnation(0)).write()
     anna.start()
     assert anna.wait(1.0).core.tidied == vector()
+
+
+def test_deleted_keys_are_forgotten_only_where_every_replica_can_do_so():
+    anna = Replica().write().meet("ben", vector(anna=1), incarnation=TIDIES).wait(0.6)
+    assert (anna.core.tidied, anna.core.forgettable) == (vector(anna=1), vector())
+    anna.hear("ben", digest("ben", vector(anna=1), incarnation=next_incarnation(TIDIES))).wait(0.6)
+    assert anna.core.forgettable == vector(anna=1)

@@ -14,6 +14,7 @@ from crdts import Crdt, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN as NOTHING_SEEN
 from replication.core.agreement import Replicas
 from replication.errors import QuorumTimeoutError
+from replication.keys.forgotten import NOTICE
 from replication.keys.replicator import Replicator
 from replication.testing.single_replica import SingleReplica
 
@@ -50,7 +51,7 @@ class FaultyStore(MemoryStore):
         return reply
 
     async def load_state(self, key):
-        self.state_loads += 1
+        self.state_loads += key != NOTICE
         return await super().load_state(key)
 
 

@@ -162,12 +162,15 @@ async def test_keys_that_are_dropped_leave_memory_at_once_and_do_not_wait_for_th
 
 
 async def test_keys_in_use_stay_in_the_cache():
-    async with running(cached_keys_max=2) as a:
-        for key in ("a", "b", "a", "c", "a"):
+    async with running() as earlier:
+        for key in "abc":
+            await earlier.replicator.update(key, GCounter, GCounter.increment)
+        await earlier.replicator.checkpoint()
+    earlier.store.state_loads = 0
+    async with running(earlier.store, cached_keys_max=2) as a:
+        for key in "abacaa":
             await value_of(a, key, GCounter)
-        loads = a.store.state_loads
-        await value_of(a, "a", GCounter)
-        assert a.store.state_loads == loads == 3
+        assert a.store.state_loads == 3
 
 
 async def test_a_key_with_updates_under_way_stays_in_the_cache():

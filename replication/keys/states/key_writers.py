@@ -1,0 +1,169 @@
+"""`KeyWriters`: which writers a key has in each of its types, and what happens when they are forgotten.
+
+A writer's operations can be in three places: in the state of a known type, in the bytes of an unknown type, and among
+the changes that were set aside. Forgetting removes them from all three. `writes/forgetting.py` explains the protocol.
+"""
+
+from collections.abc import Iterable
+from typing import cast
+
+from calliope.stores.versioned import Versioned
+from crdts import CausalityError, Crdt, MalformedOperationError, Operation, VersionVector
+from crdts.crdt import version_in
+from crdts.crdt_type import crdt_type
+from replication.keys.states import endings as forgetting
+from replication.keys.states.endings import ANEW, RESUMES, Endings
+from replication.keys.states.record import TypeRecord
+from replication.keys.states.typed_state import TypedState
+from replication.keys.states.unread import UnreadChanges
+
+COPY_MARK = "~copy~"
+"""Separates the name of an unknown type from a checksum, if there are several states of the type that only a later
+program can merge."""
+
+
+class KeyWriters:
+    """The parts of a `KeyState` that contain operations.
+
+    Args:
+        log_id: the log for which operations are prepared here.
+
+    Attributes:
+        types: the state of each known type.
+        entries: for each log, the last entry with operations on this key.
+        unread: changes that could not be read.
+        opaque: the stored states of types that are unknown here.
+        expects_forgetting: whether missing operations can be forgotten ones. If not, they have yet to arrive.
+        late: by type, the forgotten writers that went on without knowing it, and how far they are forgotten.
+    """
+
+    __slots__ = ("entries", "expects_forgetting", "late", "log_id", "opaque", "types", "unread")
+
+    def __init__(self, log_id: str) -> None:
+        self.log_id = log_id
+        self.types: dict[str, TypedState] = {}
+        self.entries: dict[str, int] = {}
+        self.unread = UnreadChanges()
+        self.opaque: dict[str, TypeRecord] = {}
+        self.expects_forgetting = False
+        self.late: dict[str, Endings] = {}
+
+    def typed(self, type_name: str) -> TypedState:
+        """Return the state of a type; an empty one if there is none yet.
+
+        Raises:
+            MalformedOperationError: the type is unknown here.
+        """
+        typed = self.types.get(type_name)
+        if typed is None:
+            typed = self.types[type_name] = TypedState(known_type(type_name)(self.log_id))
+        return typed
+
+    def versions(self) -> dict[str, VersionVector]:
+        """Return for each type the last operation of each writer, whether it can be read here or not."""
+        found = [(name, typed.shown.version) for name, typed in self.types.items()]
+        found += [(without_copy_mark(name), _version_of(part)) for name, part in self.opaque.items()]
+        for change in self.unread:
+            if not forgetting.leaves_nothing(change):
+                last = {change.writer: change.counter + len(change.items) - 1}
+                found.append((change.items[0].type_name, VersionVector.wrap(last)))
+        versions: dict[str, VersionVector] = {}
+        for name, version in found:
+            versions[name] = version.merge(versions.get(name, version))
+        return versions
+
+    def has_forgotten(self, type_name: str, writer: str) -> bool:
+        """Return whether the operations of a writer on a type are all forgotten, provided that any have arrived."""
+        if writer not in self.entries:
+            return True
+        typed = self.types.get(type_name)
+        if typed is not None and writer in typed.shown.version:
+            return False
+        types = [name for name, version in self.versions().items() if writer in version]
+        return bool(types) and type_name not in types
+
+    def gone_on(self, type_name: str, endings: Endings) -> Endings:
+        """Return those endings whose writers have later operations here."""
+        version = self.types[type_name].shown.version if type_name in self.types else VersionVector()
+        return {writer: ending for writer, ending in endings.items() if ending.counter < version[writer]}
+
+    def _are_forgotten(self, operation: Operation, writers: Iterable[str]) -> bool:
+        return self.expects_forgetting and all(self.has_forgotten(operation.type_name, writer) for writer in writers)
+
+    def _resume(self, change: Versioned, operation: Operation) -> None:
+        """Let the writer of a change go on, if its earlier operations are forgotten."""
+        if ANEW not in change.metadata and RESUMES not in change.metadata:
+            return
+        typed, ending = self.typed(operation.type_name), forgetting.ending_before(change)
+        if typed.shown.version[change.writer] < change.counter:
+            typed.resume(operation, ending)
+            if RESUMES in change.metadata:
+                self.late[operation.type_name] = {**self.late.get(operation.type_name, {}), change.writer: ending}
+
+    def _apply_forgetting(self, change: Versioned) -> bool:
+        """Apply a change that forgets a whole type of the key, or that repeats how far late writers are forgotten."""
+        operation = forgetting.forgetting_in(change)
+        type_name, endings = operation.type_name, forgetting.endings_in(operation)
+        through = VersionVector({writer: ending.counter for writer, ending in endings.items()})
+        is_whole = forgetting.forgets_itself(operation, endings)
+        if is_whole:
+            self._forget_unreadable(type_name, endings, through)
+        else:
+            self._resume(change, operation)
+            if self.unread.begins_within(type_name, through):  # a clear among these may undo operations that stay
+                raise CausalityError("the operations to forget are not applied yet", through.to_dict())
+            self.unread.forget(type_name, endings)
+        if not is_whole or type_name in self.types or type_name in map(without_copy_mark, self.opaque):
+            self.typed(type_name).forget(endings, operation)
+        versions = self.versions()
+        version = versions.pop(type_name, through)
+        for writer in endings:
+            if version[writer] <= through[writer] and not any(writer in other for other in versions.values()):
+                self.entries.pop(writer, None)
+        self._renew_late(type_name, through, is_whole=is_whole)
+        return True
+
+    def _renew_late(self, type_name: str, through: VersionVector, *, is_whole: bool) -> None:
+        """Note the late writers of which other replicas must still be told, after a change has forgotten some."""
+        late = {name: last for name, last in self.late.pop(type_name, {}).items() if last.counter > through[name]}
+        if is_whole and type_name in self.types:  # the clears that other replicas lack may just have lost their writers
+            for writer, ending in self.gone_on(type_name, self.types[type_name].cleared_endings()).items():
+                late[writer] = max(ending, late.get(writer, ending))
+        if late:
+            self.late[type_name] = late
+
+    def _forget_unreadable(self, type_name: str, endings: Endings, through: VersionVector) -> None:
+        self.unread.forget(type_name, endings)
+        gone = through.merge(self.unread.forgotten(type_name))
+        for name, part in list(self.opaque.items()):
+            if without_copy_mark(name) == type_name and (version := _version_of(part)) and gone.descends(version):
+                del self.opaque[name]
+
+    def _drop_unnamed(self) -> None:
+        """Drop forgotten writers that stayed in a state because it referred to them, if it no longer does."""
+        for typed in self.types.values() if self.expects_forgetting else ():
+            cleared = typed.cleared_endings().items()
+            if forgotten := {writer: ending for writer, ending in cleared if writer not in self.entries}:
+                typed.forget(forgotten)
+
+
+def known_type(type_name: str) -> type[Crdt]:
+    """Return the class of a CRDT type.
+
+    Raises:
+        MalformedOperationError: the type is unknown here.
+    """
+    return cast("type[Crdt]", crdt_type(type_name))
+
+
+def without_copy_mark(type_name: str) -> str:
+    """Return the name of a type from the name of one of its unknown states."""
+    return type_name.partition(COPY_MARK)[0]
+
+
+def _version_of(part: TypeRecord) -> VersionVector:
+    """Return the version of a state whose type is unknown; an empty one if a later release has changed its format."""
+    try:
+        return version_in(part.body)
+    except MalformedOperationError:
+        return VersionVector()

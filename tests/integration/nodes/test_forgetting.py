@@ -1,0 +1,109 @@
+"""Real nodes keep nothing of deleted keys, bring none back from a backup, and refuse releases that cannot follow."""
+
+import shutil
+import tarfile
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import anyio
+import pytest
+
+from crdts import GCounter, ORSet
+from replication import Node
+from replication.core.forgetting import TOO_OLD
+from replication.core.members.roster import TIDIES
+from replication.core.settings import Settings
+from replication.keys.forgotten import NOTICE
+from replication.transports.memory import MemoryNetwork
+from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
+
+pytestmark = pytest.mark.anyio
+
+QUICK = Settings(gossip_interval_seconds=0.05)
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture
+async def network():
+    async with MemoryNetwork() as network:
+        yield network
+
+
+def node_on(network: MemoryNetwork, url: Path | str, replica_id: str, *peers: str) -> Node:
+    transport = network.transport(replica_id, address=replica_id)
+    return Node.open(url, replica_id=replica_id, transport=transport, peers=peers, settings=QUICK)
+
+
+async def until_stored(node: Node, *keys: str) -> None:
+    """Wait until a node stores the states of these keys and no others."""
+    with anyio.fail_after(PATIENCE_SECONDS):
+        while True:
+            await node.replicator.checkpoint()
+            if [state.key for state in await replica_store_of(node).states(limit=100)] == [NOTICE, *keys]:
+                return
+            await anyio.sleep(0.05)
+
+
+async def values_of(node: Node) -> dict[str, object]:
+    return {key: (await node.replicator.find(key)).value for key in await node.replicator.keys().run_collect()}
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+async def test_a_restored_device_keeps_its_offline_changes_and_brings_nothing_back(
+    network, tmp_path: Path, is_compacted: bool
+):
+    disk, backup = tmp_path / "phone", tmp_path / "backup"
+    disk.mkdir()
+    async with node_on(network, tmp_path / "home.db", "home") as home:
+        async with node_on(network, disk / "phone.db", "phone", "home") as phone:
+            for node in (home, phone):
+                await node.replicator.update("visits", GCounter, GCounter.increment)
+                for key in ("cart", "session"):
+                    await node.replicator.update(key, ORSet, lambda items, name=node.replica_id: items.add(name))
+            await same([home, phone])
+        shutil.copytree(disk, backup)
+        async with node_on(network, disk / "phone.db", "phone", "home") as phone:
+            for key in ("cart", "session", "visits"):
+                await home.replicator.delete(key)
+            await until_stored(home)
+            await until_stored(phone)
+        if is_compacted:
+            await replica_store_of(home).forget_operations(through=replica_store_of(home).checkpoint)
+    shutil.rmtree(disk)
+    backup.rename(disk)
+    async with node_on(network, disk / "phone.db", "phone", "home") as phone:
+        await phone.replicator.update("cart", ORSet, lambda cart: cart.add("tea"))
+        await phone.replicator.update("visits", GCounter, lambda visits: visits.increment(10))
+        async with node_on(network, tmp_path / "home.db", "home") as home:
+            await same([home, phone])
+            assert await values_of(home) == await values_of(phone) == {"cart": {"tea"}, "visits": 10}
+            assert bool(replica_store_of(phone).floor) == is_compacted
+            await until_stored(phone, "cart", "visits")
+
+
+async def test_an_earlier_release_is_refused_once_a_key_was_forgotten(network, tmp_path: Path, monkeypatch, caplog):
+    async with node_on(network, tmp_path / "home.db", "home") as home:
+        await home.replicator.update("visits", GCounter, GCounter.clear)
+        await until_stored(home)
+    async with AsyncExitStack() as stack:
+        home = await stack.enter_async_context(node_on(network, tmp_path / "home.db", "home"))
+        monkeypatch.setattr("replication.core.identity.incarnation.next_incarnation", lambda last: last + 1 | TIDIES)
+        old = await stack.enter_async_context(node_on(network, "memory://", "old", "home"))
+        with anyio.fail_after(PATIENCE_SECONDS):
+            while TOO_OLD not in caplog.text:  # noqa: ASYNC110 - a log has no event
+                await anyio.sleep(0.02)
+        assert not replica_store_of(old).vector
+
+
+async def test_a_stored_journal_with_forgotten_keys_is_continued(network, tmp_path: Path):
+    with tarfile.open(Path(__file__).parents[2] / "data/stored/forgotten-keys-1.tar.gz") as sample:
+        sample.extractall(tmp_path, filter="data")
+    async with node_on(network, tmp_path / "anna", "anna") as anna, node_on(network, "memory://", "ben", "anna") as ben:
+        await anna.replicator.update("cart", ORSet, lambda cart: cart.add("tea"))
+        await same([anna, ben])
+        assert await values_of(anna) == await values_of(ben) == {"cart": {"tea"}, "visits": 3}
+        assert min((await ben.replicator.get("cart", ORSet)).version.values()) > 3  # no counter is used again

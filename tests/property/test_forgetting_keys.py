@@ -1,0 +1,53 @@
+"""Replicas that forget deleted keys far too early still agree, lose nothing, and keep nothing of a key in the end."""
+
+import pytest
+
+from replication.keys import snapshots
+from replication.keys.forgotten import Forgotten
+from replication.keys.states.typed_state import TypedState
+from replication.keys.writes.forgetting import Forgetting
+from tests.property.forgetting_stories import tell
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+async def test_short_stories():
+    for seed in (*range(25), 79, 934):
+        await tell(seed)
+
+
+@pytest.mark.parametrize(("seed", "steps"), [(10_543, 90), (21_213, 50), (25_027, 50)])
+async def test_stories_that_found_rare_faults(seed, steps):
+    await tell(seed, steps)
+
+
+@pytest.mark.soak(seconds=15)
+async def test_many_stories():
+    for seed in range(1_000, 1_250):
+        await tell(seed, steps=60)
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "planted", "first_seed"),
+    [
+        pytest.param(Forgotten, "cover", lambda *_: None, 0, id="counters are used again"),
+        pytest.param(snapshots, "_forgotten_by", lambda *_: {}, 0, id="snapshots bring keys back"),
+        pytest.param(Forgetting, "repeat", lambda *_: None, 79, id="late writers keep what is forgotten"),
+        pytest.param(TypedState, "cleared_endings", lambda *_: {}, 934, id="clears vanish with their writers"),
+    ],
+)
+async def test_a_planted_bug_is_found(monkeypatch, owner, name, planted, first_seed):
+    """The search for a rare bug begins at the first seed that finds it."""
+
+    async def tell_some():
+        for seed in range(first_seed, first_seed + 1_000):
+            await tell(seed)
+
+    monkeypatch.setattr(owner, name, planted)
+    with pytest.raises(ExceptionGroup):
+        await tell_some()

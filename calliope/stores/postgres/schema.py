@@ -192,6 +192,8 @@ def _locked(connection: "psycopg.Connection[tuple[object, ...]]", address: Postg
 
 def _migrate(connection: "psycopg.Connection[tuple[object, ...]]", address: PostgresAddress) -> None:
     """Execute the missing steps. The caller holds the lock and has started a transaction."""
+    if not address.durable:  # a crash may lose the last events of a relaxed journal, but not its tables
+        connection.execute("SET LOCAL synchronous_commit TO local")
     found = _found(connection, address)
     version = 0 if found is None else found[0]
     if found is None and connection.execute("SELECT to_regnamespace(%s)", (_quoted(address.schema),)).fetchone() == (

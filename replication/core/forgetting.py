@@ -3,6 +3,7 @@
 from typing import Protocol
 
 from crdts import VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN
 
 FORGOTTEN = "forgotten"
 """The name of the fact that a journal stores once it knows that keys were forgotten."""
@@ -27,3 +28,13 @@ class ForgettingCluster(Protocol):
     def refuse_old_releases(self) -> None:
         """Refuse peers that cannot forget keys from now on."""
         ...
+
+
+class NeverForgetting:
+    """The cluster of a replicator that has none."""
+
+    forgettable = NOTHING_SEEN
+    snapshot_cut = None
+
+    def refuse_old_releases(self) -> None:
+        """Do nothing."""

@@ -23,7 +23,7 @@ from calliope.streams.event_stream import MicrosecondClock, system_clock
 from crdts import Crdt, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Agreement, Replicas
-from replication.core.forgetting import ForgettingCluster
+from replication.core.forgetting import ForgettingCluster, NeverForgetting
 from replication.core.quorums.quorum import checked_replicas
 from replication.keys.arguments import (
     check_change,
@@ -69,16 +69,6 @@ C = TypeVar("C", bound=Crdt)
 
 def _nothing() -> VersionVector:
     return NOTHING_SEEN
-
-
-class _NeverForgetting:
-    """The cluster of a replicator that has none."""
-
-    forgettable = NOTHING_SEEN
-    snapshot_cut = None
-
-    def refuse_old_releases(self) -> None:
-        """Do nothing."""
 
 
 class Replicator:
@@ -131,7 +121,7 @@ class Replicator:
         cache = KeyCache(cached_keys_max, cached_bytes_max)
         self._quarantine = Quarantine(clock.now)
         self._time = SharedTime(wall_clock, clock.now)
-        others = forgetting or _NeverForgetting()
+        others = forgetting or NeverForgetting()
         forgotten = Forgotten(store, others.refuse_old_releases)
         self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time, forgotten)
         self._committing = Committing(store, self._keys, wall_clock)

@@ -4,8 +4,8 @@ The states of a page contain everything that the log contained when the page was
 up to the cut at which the snapshot began.
 
 A forgotten writer leaves no trace in a state, and a forgotten key has no state. So before two states are merged, each
-side forgets the writers that the other side lacks although it holds all their entries. Only a snapshot
-that contains `NOTICE` counts as lacking anything. If its source forgot its first key later, log entries say so.
+side forgets the writers that the other side lacks although it holds all their entries. Only a snapshot that
+contains `NOTICE` counts as lacking anything. If its source forgot its first key later, log entries say so.
 """
 
 from collections.abc import Callable, Container, Sequence

@@ -77,7 +77,8 @@ Rules for the parts:
 * `_join` gets a `Join`, which translates the other state's dots and knows which side had seen which dots.
 * `_fold(stable)` implements `stabilize`: drop everything that no future operation can need. Every future operation has
   seen `stable`. Return whether anything was dropped. `value` must not change, and two states that have seen the
-  same operations must be equal after folding by the same version. The default folds nothing.
+  same operations must be equal after folding by the same version. The default folds nothing. A removal that can beat
+  concurrent changes must stay unless `stable.is_settled`.
 * `_waste(covers, most)` and `_tidy(argument, operation)` implement `tidy`. The first names removed things that can be
   forgotten, as the argument of an operation. The second forgets them, except what the operation has not seen. So it
   is an effect like any other, and replicas agree whenever it arrives. It needs a check in `_actions`. The default has
@@ -223,10 +224,12 @@ class Crdt(CrdtType):
             return
         stable = _common_stable(mine, theirs)
         if mine.stable != stable:
-            self._fold(Stable(mine.table, stable))
+            self._fold(Stable(mine.table, stable, is_settled=False))
             mine.rely_on(stable)
-        self._join(other._folded(stable), Join(mine.table, here, theirs.table, there))
+        self._join(other._folded(stable, is_settled=False), Join(mine.table, here, theirs.table, there))
         mine.absorb(there)
+        if stable:
+            self._fold(Stable(mine.table, stable))
 
     def clear(self) -> Operation:
         """Undo every operation that this object has seen, and no concurrent one (an observed reset)."""
@@ -421,11 +424,11 @@ class Crdt(CrdtType):
         folded = self._folded(stable)
         return folded._dump(Encoder(folded._clock.table, version))  # noqa: SLF001 - this object or its copy
 
-    def _folded(self, stable: VersionVector) -> Self:
+    def _folded(self, stable: VersionVector, *, is_settled: bool = True) -> Self:
         if self._root.stable is stable or self._root.stable == stable:
             return self
         twin: Self = self.copy()
-        twin._fold(Stable(twin._clock.table, stable))
+        twin._fold(Stable(twin._clock.table, stable, is_settled=is_settled))
         return twin
 
     def _adopt_all(self, operations: list[Operation], base: int, shift: int, seen: VersionVector) -> list[Operation]:

@@ -238,7 +238,7 @@ class LWWMap(Crdt, Generic[K, V]):
         gone = [
             key
             for key, writes in self._writes.items()
-            if all(map(stable.covers, writes.values)) and len(self._latest(key)) == 1
+            if stable.is_settled and all(map(stable.covers, writes.values)) and len(self._latest(key)) == 1
         ]
         for key in gone:
             del self._writes[key]

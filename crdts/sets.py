@@ -225,7 +225,8 @@ def settled(key: Hashable, positive: DotSets, negative: DotSets, stable: Stable)
     The two are concurrent, so the negation wins for ever, unless a `clear` removes the negation alone. No future clear
     can do that: it has seen both.
     """
-    return any(map(stable.covers, as_tuple(negative.dots[key]))) and stable.covers_all(positive.dots.get(key))
+    is_stable = any(map(stable.covers, as_tuple(negative.dots[key])))
+    return stable.is_settled and is_stable and stable.covers_all(positive.dots.get(key))
 
 
 def drop_settled(positive: DotSets, negative: DotSets, stable: Stable) -> bool:

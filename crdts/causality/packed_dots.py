@@ -172,11 +172,17 @@ class Join:
 
 
 class Stable:
-    """The causally stable dots: every future operation has seen them."""
+    """The causally stable dots: every future operation has seen them.
 
-    __slots__ = ("_first", "_highest")
+    Attributes:
+        is_settled: Whether the state has all operations that are concurrent to these. Before a join it may lack some,
+            so a removal must stay: it may still beat them.
+    """
 
-    def __init__(self, table: ReplicaTable, version: VersionVector) -> None:
+    __slots__ = ("_first", "_highest", "is_settled")
+
+    def __init__(self, table: ReplicaTable, version: VersionVector, *, is_settled: bool = True) -> None:
+        self.is_settled = is_settled
         self._highest = table.highest(version)
         self._first = [FIRST | index for index in range(len(self._highest))]
 

@@ -3,7 +3,9 @@
 import pytest
 
 from crdts.causality.version_vector import VersionVector
+from crdts.flags import DWFlag
 from crdts.lww_map import LWWMap
+from crdts.maps import ORMap
 from crdts.sequence import RGA
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import Cluster, Command
@@ -151,3 +153,28 @@ def test_tidying_leaves_the_child_of_a_forgotten_element_behind_its_settled_sibl
         cluster.merge(c, a)
     cluster.catch_up(c, first)
     assert c.replica.value.replace("!", "") == a.replica.value == "AB"
+
+
+@pytest.mark.parametrize(
+    ("crdt_type", "remove", "add"),
+    [
+        (RWSet, lambda value: value.remove(1), lambda value: value.add(1)),
+        (DWFlag, DWFlag.disable, DWFlag.enable),
+        (LWWMap, lambda value: (value.assign(1, "old"), value.remove(1)), lambda value: value.assign(1, "new")),
+    ],
+)
+def test_a_stable_removal_still_beats_a_concurrent_change_after_a_merge(crdt_type, remove, add):
+    """The replica that removed has not seen the change, so for it the removal is not settled."""
+    a, b, c = (ORMap(name) for name in "abc")
+    removal = a.update("k", crdt_type, remove)
+    b.update("k", crdt_type, add)
+    b.apply(removal)
+    b.apply(a.update("folded", GSet, lambda value: value.add(1)))
+    c.merge(b)
+    b.stabilize(a.version)
+    a.remove("other")
+    for one, other in ((a, b), (b, a)):
+        merged = one.copy()
+        merged.merge(other)
+        assert merged.value == c.value
+        assert not merged.value["k"]

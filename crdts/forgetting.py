@@ -1,6 +1,6 @@
 """Removes whole writers from a state, so that a deleted value can be replaced by nothing at all.
 
-After `clear`, a state still names everybody who wrote to it: in its version, and a counter also in its totals. `forget`
+After `clear`, a state still names all of its writers: in its version, and a counter also in its totals. `forget`
 removes a writer's operations up to a counter, and then the writer itself. The state is then like one that has never
 seen this writer. The caller must know that a `clear` has undone these operations, and must keep two rules:
 
@@ -71,7 +71,7 @@ def can_forget(value: Crdt) -> bool:
 
 
 def forget(value: Crdt, endings: Mapping[str, Ending]) -> None:
-    """Remove the operations of some writers up to their endings, and the writers who have no later operations."""
+    """Remove the operations of some writers up to their endings, and each writer without later operations."""
     clock = value._root
     known = {writer: ending for writer, ending in endings.items() if clock.seen(writer)}
     ended = [writer for writer, ending in known.items() if clock.seen(writer) <= ending.counter]

@@ -433,7 +433,10 @@ class Replicator:
         await self._snapshots.leave_out(key)
 
     async def end_states(self) -> None:
-        """Note that all states of a snapshot are merged. Call it before the entries of the snapshot are stored."""
+        """Forget the keys after the last state of a snapshot. Call it before the entries of the snapshot are stored.
+
+        After a `JournalError` or a cancellation some of these keys may be left; call it again.
+        """
         await self._snapshots.finish()
 
     async def install(self, vector: VersionVector) -> None:

@@ -49,7 +49,7 @@ class KeyWriters:
         self.late: dict[str, Endings] = {}
 
     def typed(self, type_name: str) -> TypedState:
-        """Return the state of a type; an empty one if there is none yet.
+        """Return the state of a type. Create an empty state if the key has no state of this type.
 
         Raises:
             MalformedOperationError: the type is unknown here.

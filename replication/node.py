@@ -212,6 +212,7 @@ class Node:
             lock.callback(self._log_keeper.close)
             watch = await stack.enter_async_context(held_by_server(self.journal.store))
             await self._start(stack, watch)
+            stack.push_async_exit(self._finish)
             self._stack = stack.pop_all()
         return self
 
@@ -219,6 +220,10 @@ class Node:
         self, error_class: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self._stack.__aexit__(error_class, error, traceback)
+
+    async def _finish(self, error_class: type[BaseException] | None, *_: object) -> None:
+        if error_class is None:  # an error or a cancellation must not wait
+            await self.replicator.finish()
 
     async def _start(self, stack: AsyncExitStack, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = cast(ReplicaStore, self.journal.store)

@@ -7,7 +7,7 @@ than that position says, and ignore the operations that they receive again.
 A checkpoint is due when the operations take too much memory, when none has arrived for a second, and after five
 seconds at the latest. A large state is not rewritten for a small change. Its operations stay in memory and the
 checkpoint stops before them, until there are many of them or `PASSED_OVER_MAX` checkpoints of a full memory have
-skipped them. So a restart reads no more of the log than what arrives in that time.
+skipped them. So a restart reads no more of the log than what arrives in that time. `upkeep.py` covers shorter runs.
 
 Operations at or below the stable version, which all replicas hold, are deleted from the log once states contain them.
 """
@@ -27,7 +27,7 @@ from crdts import VersionVector
 from replication.core.agreement import Agreement
 from replication.errors import MalformedStateError
 from replication.keys.key_space import KeySpace
-from replication.keys.log_stretches import LOG_KEPT_BYTES
+from replication.keys.log_stretches import LOG_KEPT_BYTES, STRETCHES
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import encoded
@@ -88,6 +88,7 @@ class Checkpoints:
 
     Attributes:
         lock: held while stored states are replaced.
+        has_run: whether a checkpoint was completed since the start.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class Checkpoints:
         kept_bytes: int = LOG_KEPT_BYTES,
     ) -> None:
         self.lock = anyio.Lock()
+        self.has_run = False
         self._store = store
         self._keys = keys
         self._agreement = agreement
@@ -116,17 +118,18 @@ class Checkpoints:
             tasks.start_soon(self._run_when_crowded)
             tasks.start_soon(self._run_when_idle)
 
-    async def checkpoint(self, *, everything: bool = False) -> None:
+    async def checkpoint(self, *, everything: bool = False, skips_large: bool = True) -> None:
         """Store the states of keys with newer operations. Cancellation leaves some of them stored.
 
         Args:
-            everything: also store large states with small changes.
+            everything: also store large states with small changes, and states with late writers.
+            skips_large: whether large states with small changes can wait.
 
         Raises:
             StorageFullError, StorageError: the checkpoint failed. Its operations stay in the log.
         """
         async with self.lock:
-            await self._checkpoint(everything=everything, is_full=True)
+            await self._checkpoint(everything=everything, is_full=True, skips_large=skips_large)
         await self.compact()
 
     async def compact(self) -> None:
@@ -163,7 +166,7 @@ class Checkpoints:
         except JournalError as error:
             _logger.warning("a checkpoint failed; retrying when new operations arrive: %s", error)
 
-    async def _checkpoint(self, *, everything: bool, is_full: bool) -> None:
+    async def _checkpoint(self, *, everything: bool, is_full: bool, skips_large: bool = True) -> None:
         behind, target = self._keys.behind, self._keys.position
         due = sorted(key for key in behind if behind.first_position(key) <= target)
         chunk: list[_Saved] = []
@@ -174,7 +177,8 @@ class Checkpoints:
             state = await self._look(key)
             if state is not None and state.late:  # only its operations tell the next start, so they stay for now
                 self._note(state)
-            if state is None or not (everything or (self._is_due(state, left_bytes) and not state.late)):
+            is_due = state is not None and not state.late and (not skips_large or self._is_due(state, left_bytes))
+            if state is None or not (everything or is_due):
                 left.append(key)
                 left_bytes += behind.bytes_of(key)
                 self._passed_over[key] += is_full
@@ -196,6 +200,15 @@ class Checkpoints:
             target = min(target, min(behind.first_position(key) for key in left) - 1)
         if chunk or target > self._store.checkpoint:
             await self._save(chunk, max(target, self._store.checkpoint))
+            await self._save_stretches()
+        self.has_run = True
+
+    async def _save_stretches(self) -> None:
+        stretches = self._keys.stretches
+        if not stretches.is_recalled:
+            stretches.recall((await self._store.remembered()).get(STRETCHES))
+        if stretches.is_unsaved:
+            await self._store.remember(STRETCHES, stretches.saved())
 
     async def _look(self, key: str) -> KeyState | None:
         try:

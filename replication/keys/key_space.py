@@ -40,6 +40,9 @@ from replication.keys.watching import Watches
 PAGE_BYTES = 1024 * 1024
 """How much of the log to read at once where the tail in memory does not reach back far enough."""
 
+EVENT_BYTES_MAX = 256 * 1024
+"""After this many bytes of events a checkpoint is due, even without operations. A start reads the log from there."""
+
 SLICE_SECONDS = 0.005
 """How long to follow the log before other tasks get a turn."""
 
@@ -64,7 +67,7 @@ class KeySpace:
         owners: the replicas that can receive and spend rights in the values that are shown now.
         loads: the reads of stored states that have not finished.
         position: `behind` and the stored states contain everything in the log up to here.
-        stirred: set when new operations arrive.
+        stirred: set when new operations or many events arrive.
         crowded: set when more than `behind_bytes_max` bytes wait for a checkpoint.
         relief: writes a checkpoint. A task that follows the log calls it when twice as many bytes wait.
     """
@@ -95,6 +98,7 @@ class KeySpace:
         self.crowded = anyio.Event()
         self.relief: Callable[[], Awaitable[None]] | None = None
         self._behind_bytes_max = behind_bytes_max
+        self._event_bytes = 0
         self._time = time
 
     async def reach(self) -> None:
@@ -227,6 +231,7 @@ class KeySpace:
 
     def _take(self, position: int, entry: LogEntry) -> None:
         if entry.kind != "operations":
+            self._pass(entry)
             return
         self.stretches.add(entry.log_id, entry.number, len(entry.body))
         try:
@@ -240,6 +245,12 @@ class KeySpace:
             self.stirred.set()
         if self.behind.byte_count > self._behind_bytes_max:
             self.crowded.set()
+
+    def _pass(self, entry: LogEntry) -> None:
+        self._event_bytes += len(entry.body)
+        if self._event_bytes >= EVENT_BYTES_MAX:
+            self._event_bytes = 0
+            self.stirred.set()
 
     def _add(self, behind: Behind) -> None:
         try:

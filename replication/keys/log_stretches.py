@@ -1,6 +1,14 @@
-"""`LogStretches`: knows which entries each part of the log contains, to delete operations that all replicas hold."""
+"""`LogStretches`: knows which entries each part of the log contains, to delete operations that all replicas hold.
+
+The stretches are stored as a fact, so that the operations of earlier runs count towards the bytes that stay. The fact
+can be old or missing. Operations are then deleted later, and never before stored states contain them.
+"""
 
 from collections import deque
+from contextlib import suppress
+from typing import Annotated
+
+import msgspec
 
 from crdts import VersionVector
 
@@ -10,16 +18,25 @@ STRETCH_BYTES = 256 * 1024
 LOG_KEPT_BYTES = 4 * 1024 * 1024
 """How many bytes of the newest operations stay in the log, for peers that are slightly behind."""
 
+STRETCHES = "log_stretches"
+"""The name of the fact: a msgpack array of stretches, oldest first."""
 
-class _Stretch:
-    """Consecutive entries with operations, up to a position of the log."""
+SAVED_NUMBERS_MAX = 4_096
+"""About how many entry numbers the fact contains. If there are more, it joins stretches."""
 
-    __slots__ = ("byte_count", "numbers", "through")
 
-    def __init__(self, through: int, numbers: dict[str, int]) -> None:
-        self.through = through
-        self.numbers = numbers
-        self.byte_count = 0
+class _Stretch(msgspec.Struct, array_like=True, gc=False):
+    """Consecutive entries with operations.
+
+    Attributes:
+        through: the position of the log at which they end.
+        numbers: for each log, a number that none of them exceeds.
+        byte_count: the size of their bodies.
+    """
+
+    through: int
+    numbers: dict[str, Annotated[int, msgspec.Meta(ge=1)]]
+    byte_count: int = 0
 
 
 class LogStretches:
@@ -28,11 +45,52 @@ class LogStretches:
     Args:
         through: a position of the log.
         vector: covers all entries up to that position. Nothing more precise is known of them.
+
+    Attributes:
+        is_recalled: whether the stretches of earlier runs were added.
     """
 
     def __init__(self, through: int, vector: VersionVector) -> None:
         self._stretches: deque[_Stretch] = deque([_Stretch(through, dict(vector))])
         self._byte_count = 0
+        self._start = through
+        self._added_bytes = self._saved_bytes = 0
+        self.is_recalled = False
+
+    @property
+    def is_unsaved(self) -> bool:
+        """Whether the fact lacks a whole stretch, or half of the bytes of this run. So it is rarely written."""
+        return self._added_bytes - self._saved_bytes > min(self._saved_bytes, STRETCH_BYTES)
+
+    def saved(self) -> bytes:
+        """Return the fact to store."""
+        self._saved_bytes = self._added_bytes
+        log_count = len({log_id for stretch in self._stretches for log_id in stretch.numbers})
+        bytes_max = max(STRETCH_BYTES, self._byte_count * log_count // SAVED_NUMBERS_MAX)
+        joined: list[_Stretch] = []
+        for stretch in self._stretches:
+            if joined and joined[-1].byte_count < bytes_max:
+                last = joined.pop()
+                numbers = {**last.numbers, **stretch.numbers}
+                joined.append(_Stretch(stretch.through, numbers, last.byte_count + stretch.byte_count))
+            else:
+                joined.append(stretch)
+        return msgspec.msgpack.encode(joined)
+
+    def recall(self, fact: bytes | None) -> None:
+        """Add the stretches of earlier runs, from the fact that one of them has stored."""
+        self.is_recalled = True
+        earlier: list[_Stretch] = []
+        with suppress(msgspec.DecodeError):  # then they count as empty, like those of a release without the fact
+            earlier = msgspec.msgpack.decode(fact or b"", type=list[_Stretch])
+        reaching = [index for index, stretch in enumerate(earlier) if stretch.through >= self._start]
+        if reaching:  # this run has read the later entries again
+            del earlier[reaching[0] + 1 :]
+            earlier[-1].through = self._start
+            if self._stretches and not self._stretches[0].byte_count and self._stretches[0].through == self._start:
+                self._stretches.popleft()
+        self._stretches.extendleft(reversed(earlier))
+        self._byte_count += sum(stretch.byte_count for stretch in earlier)
 
     def add(self, log_id: str, number: int, byte_count: int) -> None:
         """Add the next entry of the log that contains operations."""
@@ -42,6 +100,7 @@ class LogStretches:
         stretch.numbers[log_id] = number
         stretch.byte_count += byte_count
         self._byte_count += byte_count
+        self._added_bytes += byte_count
 
     def extend(self, through: int) -> None:
         """Note that all entries up to a position were added."""
@@ -68,5 +127,5 @@ class LogStretches:
 
     def forget(self, through: int) -> None:
         """Remove the stretches up to a position."""
-        while self._stretches and 0 < self._stretches[0].through <= through:
+        while self._stretches and self._stretches[0].through <= through:
             self._byte_count -= self._stretches.popleft().byte_count

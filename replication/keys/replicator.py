@@ -51,6 +51,7 @@ from replication.keys.snapshots import ExportedStates, KeySnapshots
 from replication.keys.states.cache import CACHED_BYTES_MAX, CACHED_KEYS_MAX, KeyCache
 from replication.keys.states.key_state import KeyState, known_type
 from replication.keys.updates import Update
+from replication.keys.upkeep import Upkeep
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.committing import Committing
 from replication.keys.writes.forgetting import Forgetting
@@ -131,6 +132,7 @@ class Replicator:
         self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
         self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
         self._keys.relief = self._checkpoints.checkpoint
+        self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting)
         self._snapshots = KeySnapshots(
             store,
             self._keys,
@@ -388,11 +390,8 @@ class Replicator:
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._committing.run)
-                tasks.start_soon(self._checkpoints.run)
-                tasks.start_soon(self._scan)
+                tasks.start_soon(self._upkeep.run)
                 tasks.start_soon(self._expiring.run)
-                tasks.start_soon(self._tidying.run)
-                tasks.start_soon(self._forgetting.run)
                 if self._inheriting is not None:
                     tasks.start_soon(self._inheriting.run)
                 await self._follow()
@@ -400,6 +399,10 @@ class Replicator:
             pass
         finally:
             self._following.close()
+
+    async def finish(self) -> None:
+        """Do the upkeep that short runs have left. Call it just before `run` is cancelled."""
+        await self._upkeep.finish()
 
     async def use_log(self, log_id: str) -> None:
         """Write to another log from now on. Updates that are not submitted yet are prepared again, or fail."""
@@ -446,11 +449,6 @@ class Replicator:
         self._following.announce()
 
     # Implementation.
-
-    async def _scan(self) -> None:
-        await self._keys.scan()
-        if self._keys.has_stored_deletions:
-            self._forgetting.search()
 
     def _note(self, state: KeyState) -> None:
         self._tidying.note(state)

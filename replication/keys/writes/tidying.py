@@ -38,6 +38,9 @@ KEYS_MAX = 10_000
 KEYS_AT_A_STRETCH = 64
 """How many keys to write to before other tasks get a turn: a few milliseconds."""
 
+FINISHED_KEYS_MAX = 256
+"""How many keys to write to while the replica closes."""
+
 _log = logging.getLogger(__name__)
 
 
@@ -93,13 +96,22 @@ class Tidying:
             if held != self._rested_at:  # otherwise a replica that is away for months would cost time in every round
                 await self._round(held)
 
+    async def finish(self) -> None:
+        """Tidy some keys at once, whichever replica's turn it is, because this one is about to close."""
+        held = self._tidied()
+        due = [(key, untidy) for key, untidy in self._untidy.items() if held.descends(untidy.entries)]
+        await self._write_all(due[:FINISHED_KEYS_MAX], held, takes_turns=False)
+
     async def _round(self, held: VersionVector) -> None:
-        batch: CommitBatch | None = None
         self._rested_at = held
-        for number, (key, untidy) in enumerate(list(self._untidy.items()), 1):
+        await self._write_all(list(self._untidy.items()), held, takes_turns=True)
+
+    async def _write_all(self, keys: list[tuple[str, _Untidy]], held: VersionVector, *, takes_turns: bool) -> None:
+        batch: CommitBatch | None = None
+        for number, (key, untidy) in enumerate(keys, 1):
             if self._untidy.get(key) is not untidy or not held.descends(untidy.entries):
                 continue
-            if untidy.rounds < self._turn(untidy.entries) * TURN_ROUNDS:
+            if takes_turns and untidy.rounds < self._turn(untidy.entries) * TURN_ROUNDS:
                 self._untidy[key] = untidy._replace(rounds=untidy.rounds + 1)
                 self._rested_at = None
                 continue

@@ -1,0 +1,69 @@
+"""`Upkeep`: the work in the background that keeps the keys and the log of a replica small.
+
+    log ──► checkpoint ──► stored states ──► tidy and forget, once all replicas hold the operations
+                       └─► delete old operations from the log
+
+Each step waits a moment, so that it serves many changes at once. A program that runs for less than a second never gets
+that far. So when its earlier runs have left enough work, the replica does all steps before it closes.
+"""
+
+import logging
+
+import anyio
+
+from calliope.errors import JournalClosedError, JournalError
+from replication.keys.checkpoints import Checkpoints
+from replication.keys.key_space import KeySpace
+from replication.keys.writes.forgetting import Forgetting
+from replication.keys.writes.tidying import Tidying
+
+LEFT_ENTRIES_MAX = 32
+"""How many log entries short runs can leave without a checkpoint. Every start reads them again."""
+
+_log = logging.getLogger(__name__)
+
+
+class Upkeep:
+    """Runs checkpoints, tidying and forgetting.
+
+    Args:
+        keys: the keys of the journal.
+        checkpoints: stores their states, and tells the other two of them.
+        tidying: forgets what was removed from keys.
+        forgetting: forgets deleted keys.
+    """
+
+    def __init__(self, keys: KeySpace, checkpoints: Checkpoints, tidying: Tidying, forgetting: Forgetting) -> None:
+        self._keys = keys
+        self._checkpoints = checkpoints
+        self._tidying = tidying
+        self._forgetting = forgetting
+        self._head_at_start = keys.store.log_tail.position
+
+    async def run(self) -> None:
+        """Do each step when it is due, until cancelled or the journal is closed."""
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._checkpoints.run)
+            tasks.start_soon(self._scan)
+            tasks.start_soon(self._tidying.run)
+            tasks.start_soon(self._forgetting.run)
+
+    async def finish(self) -> None:
+        """Do all steps now if this run was too short for them, and earlier runs have left too many entries."""
+        left = min(self._keys.position, self._head_at_start) - self._keys.store.checkpoint
+        if left < LEFT_ENTRIES_MAX or self._checkpoints.has_run:
+            return
+        try:
+            await self._checkpoints.checkpoint(skips_large=False)
+            await self._tidying.finish()
+            await self._forgetting.finish()
+            await self._checkpoints.checkpoint(skips_large=False)
+        except JournalClosedError:
+            return
+        except JournalError as error:
+            _log.warning("the checkpoint before closing failed; its operations stay in the log: %s", error)
+
+    async def _scan(self) -> None:
+        await self._keys.scan()
+        if self._keys.has_stored_deletions:
+            self._forgetting.search()

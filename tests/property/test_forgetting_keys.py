@@ -21,7 +21,7 @@ async def test_short_stories():
         await tell(seed)
 
 
-@pytest.mark.parametrize(("seed", "steps"), [(10_543, 90), (21_213, 50), (25_027, 50)])
+@pytest.mark.parametrize(("seed", "steps"), [(10_543, 90), (21_213, 50), (25_027, 50), (40_283, 50)])
 async def test_stories_that_found_rare_faults(seed, steps):
     await tell(seed, steps)
 

@@ -120,14 +120,15 @@ class KeyWriters:
         for writer in endings:
             if version[writer] <= through[writer] and not any(writer in other for other in versions.values()):
                 self.entries.pop(writer, None)
-        self._renew_late(type_name, through, is_whole=is_whole)
+        self._renew_late(type_name, endings, through, is_whole=is_whole)
         return True
 
-    def _renew_late(self, type_name: str, through: VersionVector, *, is_whole: bool) -> None:
+    def _renew_late(self, type_name: str, endings: Endings, through: VersionVector, *, is_whole: bool) -> None:
         """Note the late writers of which other replicas must still be told, after a change has forgotten some."""
         late = {name: last for name, last in self.late.pop(type_name, {}).items() if last.counter > through[name]}
         if is_whole and type_name in self.types:  # the clears that other replicas lack may just have lost their writers
-            for writer, ending in self.gone_on(type_name, self.types[type_name].cleared_endings()).items():
+            cleared = self.gone_on(type_name, self.types[type_name].cleared_endings())
+            for writer, ending in {**self.gone_on(type_name, endings), **cleared}.items():
                 late[writer] = max(ending, late.get(writer, ending))
         if late:
             self.late[type_name] = late

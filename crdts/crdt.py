@@ -191,7 +191,7 @@ class Crdt(CrdtType):
             CausalityError: An operation that it has seen is missing here; nothing has changed.
             MalformedOperationError: It belongs to another type or is not valid; nothing has changed.
         """
-        clock = self._root
+        clock = self._clock if type(self._clock) is Clock else self._root  # saves a call; `_root` raises
         if operation.type_name != self.type_name:
             raise OperationTypeError(self.type_name, operation.type_name)
         if not clock.admits(operation):
@@ -202,7 +202,7 @@ class Crdt(CrdtType):
             self._run(operation.action, operation.argument, operation)
         finally:
             clock.table.end()
-        clock.record(operation)
+        clock.advance(operation.replica_id, operation.counter)
         return True
 
     def merge(self, other: Self) -> None:

@@ -115,20 +115,18 @@ class Clock:
             CausalityError: The operation is new, but the object lacks an operation that it has seen; or it has not seen
                 a part of what was declared stable.
         """
-        seen = self.seen(operation.replica_id)
+        own_id, have = self.replica_id, self._others  # calls of `seen` would take longer than the rest
+        seen = self.counter if operation.replica_id == own_id else have.get(operation.replica_id, 0)
         if operation.counter <= seen:
             return False
-        if operation.counter > seen + 1 or not self._has_seen(operation.others):
+        if operation.counter > seen + 1:
             self._refuse_early(operation)
-        if self.stable:
+        if operation.others is not NOTHING_SEEN:
+            for replica_id, counter in operation.others.items():
+                if counter > (self.counter if replica_id == own_id else have.get(replica_id, 0)):
+                    self._refuse_early(operation)
+        if self.stable is not NOTHING_SEEN:  # the truth value of a vector costs a call
             self._check_stable(operation)
-        return True
-
-    def _has_seen(self, others: VersionVector) -> bool:
-        have = self._others
-        for replica_id, counter in others.items():
-            if counter > have.get(replica_id, 0) and (replica_id != self.replica_id or counter > self.counter):
-                return False
         return True
 
     def _refuse_early(self, operation: Operation) -> NoReturn:
@@ -141,13 +139,13 @@ class Clock:
 
     def record(self, operation: Operation) -> None:
         """Count an operation as seen, after `admits` accepted it and it took effect."""
-        self._advance(operation.replica_id, operation.counter)
+        self.advance(operation.replica_id, operation.counter)
 
     def absorb(self, version: VersionVector) -> None:
         """Count everything in `version` as seen."""
         for replica_id, counter in version.items():
             if counter > self.seen(replica_id):
-                self._advance(replica_id, counter)
+                self.advance(replica_id, counter)
 
     def drop(self, replica_ids: Collection[str]) -> None:
         """Count no operation of some replicas as seen any more; see `crdts.forgetting`."""
@@ -158,7 +156,8 @@ class Clock:
         if self.stable:
             self.rely_on(self.stable.meet(self.version))
 
-    def _advance(self, replica_id: str, counter: int) -> None:
+    def advance(self, replica_id: str, counter: int) -> None:
+        """Count the operations of a replica up to `counter` as seen; the counter must not fall."""
         if replica_id == self.replica_id:
             self.counter = counter
             return
@@ -169,7 +168,7 @@ class Clock:
 
     def _check_stable(self, operation: Operation) -> None:
         # An operation that has seen nothing of a replica is fine: for it, folded and unfolded dots are equally unseen.
-        unseen = {r: c for r, c in self.stable.items() if operation.saw(r, 1) and not operation.saw(r, c)}
+        unseen = {r: c for r, c in self.stable.items() if not operation.saw(r, c) and operation.saw(r, 1)}
         if unseen:
             dot = f"{operation.replica_id}:{operation.counter}"
             raise CausalityError(f"operation {dot} has not seen {unseen}, which was declared stable here", unseen)

@@ -69,7 +69,8 @@ class ReplicaTable:
 
     def begin(self, operation: Operation) -> None:
         """Set `dot` and `seen` for an operation that was not made here and takes effect now."""
-        self.dot = self.pack(operation)
+        index = self._index.get(operation.replica_id) or self.index(operation.replica_id)  # as `pack` does
+        self.dot = operation.counter * FIRST + index
         self.seen = self._seen_by_source(operation)
 
     def end(self) -> None:
@@ -94,8 +95,8 @@ class ReplicaTable:
         return self.seen if self.pack(operation) == self.dot else self._seen_by_source(operation)
 
     def _seen_by_source(self, operation: Operation) -> Seen:
-        replica_ids, saw = self.replica_ids, operation.saw
-        return lambda dot: saw(replica_ids[dot & INDEX_MASK], dot >> INDEX_BITS)
+        replica_ids = self.replica_ids
+        return lambda dot: operation.saw(replica_ids[dot & INDEX_MASK], dot >> INDEX_BITS)
 
     def highest(self, version: VersionVector) -> list[int]:
         """Return, in the order of this table, the highest packed dots that `version` has seen."""

@@ -37,7 +37,7 @@ from replication.engine.archiving import whole_log
 from replication.engine.engine import Engine
 from replication.keys.arguments import checked_timeout
 from replication.keys.replicator import Replicator
-from replication.node_lock import file_of, held, held_by_server
+from replication.node_lock import file_of, held, held_by_server, server_of
 from replication.personal.exchange import KeyExchange
 from replication.restarts.log_keeper import LogKeeper
 from replication.transports.protocol import Connection, Transport
@@ -208,7 +208,8 @@ class Node:
             await stack.enter_async_context(self.journal)
             file = file_of(self.journal.store) or self._file
             check = lock.enter_context(held(file))
-            self._log_keeper = LogKeeper(cast(ReplicaStore, self.journal.store), file, check, self._mark_file)
+            store = self.journal.store
+            self._log_keeper = LogKeeper(cast(ReplicaStore, store), file, check, self._mark_file, server_of(store))
             lock.callback(self._log_keeper.close)
             watch = await stack.enter_async_context(held_by_server(self.journal.store))
             await self._start(stack, watch)

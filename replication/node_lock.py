@@ -68,6 +68,12 @@ def file_of(store: EventStore) -> Path | None:
     return store.path if isinstance(store, SqliteStore) else None
 
 
+def server_of(store: EventStore) -> str | None:
+    """Return the id and the address of a journal on a server, or None. A copy elsewhere has another address."""
+    shown = getattr(getattr(store, "address", None), "shown", None)  # the stores of servers are optional imports
+    return None if shown is None else f"{store.journal_id} {shown}"
+
+
 @asynccontextmanager
 async def held_by_server(store: EventStore) -> AsyncIterator[Callable[[], Coroutine[Any, Any, None]]]:
     """Reserve a journal on a server for this node.

@@ -4,14 +4,14 @@ The number of an entry must never get other content. So a replica continues its 
 entries of it that the journal lacks. There are three ways to know that:
 
 1. The journal reaches the mark of everything that was sent. The mark is in a file that the user keeps out of backups
-   (`MarkFile`), or else in memory until the machine restarts (`SentMark`).
+   (`MarkFile`), or else in memory until the machine restarts (`SentMark`; for a journal on a server, `ServerMark`).
 2. The replica has never met another one, and its journal was not restored from a copy (`CopyCheck`).
 3. All members confirm it before anything is written. The protocol core asks them (`core/identity/own_log.py`).
 
 If none of them applies, the replica begins a new log. Each log takes some bytes in every later operation, for ever.
 
-A log with a mark file continues only in the first way. Otherwise a node without this file, for example on another host,
-could send entries that the mark does not count.
+A log with a mark file continues only in the first way, and so does a log that is tied to a host. Otherwise a node
+without the mark, for example on another host, could send entries that the mark does not count.
 """
 
 import logging
@@ -25,12 +25,15 @@ from calliope.stores.versioned import replica_of
 from replication.restarts.copy_check import TOKEN_BYTES, CopyCheck
 from replication.restarts.mark_file import MarkFile
 from replication.restarts.sent_mark import SentMark
+from replication.restarts.server_mark import SERVER_SEAL, TIED, ServerMark, tie_of
 
 SEAL = "copy_check"
 """The name of the fact that a journal stores for `CopyCheck`."""
 
 START = "marked_start"
-"""The name of the fact that identifies the last start, if it had a mark file. Copies from earlier starts lack it."""
+"""The name of the fact that identifies the last start, if it had a mark file. Copies from earlier starts lack it.
+
+Without a mark file, it names the log that is tied to a host, if there is one."""
 
 MANY_LOGS = 20
 """A replica that has written this many logs warns when it begins another one."""
@@ -46,6 +49,7 @@ class LogKeeper:
         journal: the journal's file; None if it has none.
         check: the check of the lock file beside it.
         mark_file: a file that is never restored from a backup; None: the mark is in memory, where that is possible.
+        server: the id and address of the journal, if it is on a server.
 
     Attributes:
         is_alone: the node has no peers, and its journal was not restored from a copy.
@@ -56,12 +60,21 @@ class LogKeeper:
     """
 
     def __init__(
-        self, store: ReplicaStore, journal: Path | None, check: CopyCheck | None, mark_file: Path | None = None
+        self,
+        store: ReplicaStore,
+        journal: Path | None,
+        check: CopyCheck | None,
+        mark_file: Path | None = None,
+        server: str | None = None,
     ) -> None:
         self._store = store
         self._check = check
         self._file = None if mark_file is None else MarkFile(mark_file)
         self._mark = self._file or (None if journal is None else SentMark.of(journal))
+        self._server = ServerMark.of(server) if server is not None and mark_file is None else None
+        if self._server is not None:
+            self._mark = self._server.sent
+        self._untied_log_id: str | None = None  # the last log, if a new one is to be tied to this host
         self._start = b"" if mark_file is None else secrets.token_bytes(TOKEN_BYTES)
         self._is_ended = False
         self.is_alone = False
@@ -76,9 +89,13 @@ class LogKeeper:
         """
         log_id, seal = self._store.log_id, b"" if self._check is None else self._check.seal
         self.is_alone = not has_peers and (self._check is None or (bool(seal) and facts.get(SEAL) == seal))
-        if self._mark is not None:
-            self.is_whole = self._mark.is_reached(seal + facts.get(START, b""), log_id, self._store.vector[log_id])
-        self._is_ended = START in facts and not self.is_whole
+        start = facts.get(START, b"")
+        if self._server is not None:
+            self._ask_server_mark(self._server, is_tied=start == tie_of(log_id))
+        elif self._mark is not None:
+            self.is_whole = self._mark.is_reached(seal + start, log_id, self._store.vector[log_id])
+        is_marked = start == tie_of(log_id) if start.startswith(TIED) else bool(start)
+        self._is_ended = is_marked and not self.is_whole
         self._renew(log_id if self.is_whole else "")
         if not has_peers and self._check is not None:
             with suppress(StorageFullError):  # then the next start begins a new log
@@ -95,7 +112,9 @@ class LogKeeper:
         Raises:
             JournalError, OSError: the journal or the mark file cannot be written.
         """
-        if self._start or self._is_ended:
+        if self._untied_log_id not in (None, self._store.log_id):
+            await self._store.remember(START, tie_of(self._store.log_id))
+        elif self._start or self._is_ended:
             await self._store.remember(START, self._start or None)
         self.note()
         await self.save()
@@ -130,8 +149,19 @@ class LogKeeper:
         if self._mark is not None:
             self._mark.close()
 
+    def _ask_server_mark(self, mark: ServerMark, *, is_tied: bool) -> None:
+        log_id = self._store.log_id
+        is_reached = mark.sent.is_reached(SERVER_SEAL, log_id, self._store.vector[log_id])
+        self.is_whole = is_tied and is_reached
+        if mark.has_run_here and not is_reached:  # the journal may be a backup from before it met another replica
+            self.is_alone = False
+        if is_reached:
+            self._untied_log_id = log_id
+
     def _renew(self, log_id: str) -> None:
-        seal = self._check.renew() if self._check is not None else b""
+        seal = b"" if self._server is None else SERVER_SEAL
+        if self._check is not None:
+            seal = self._check.renew()
         if self._mark is not None:
             self._mark.begin(seal + self._start, log_id, self._store.vector[log_id])
 

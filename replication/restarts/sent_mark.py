@@ -55,10 +55,18 @@ class SentMark:
     @classmethod
     def of(cls, journal: Path) -> Self | None:
         """Return the mark of a journal file; None if this system cannot keep one."""
+        with suppress(OSError):
+            status = journal.stat()
+            return cls.named(f"{status.st_dev} {status.st_ino}")
+        return None
+
+    @classmethod
+    def named(cls, journal: str) -> Self | None:
+        """Return the mark of the journal that a text identifies; None if this system cannot keep one."""
         with suppress(OSError, AttributeError):  # Windows has neither the flags nor users
-            status, boot_id = journal.stat(), BOOT_ID.read_text().strip()
+            boot_id = BOOT_ID.read_text().strip()
             if boot_id and MEMORY.is_dir():
-                return cls(MEMORY / f"calliope-{os.geteuid()}", f"{boot_id} {status.st_dev} {status.st_ino}")
+                return cls(MEMORY / f"calliope-{os.geteuid()}", f"{boot_id} {journal}")
         return None
 
     def is_reached(self, seal: bytes, log_id: str, number: int) -> bool:

@@ -29,6 +29,7 @@ from replication import Node
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
     Written,
+    check_logs_without_a_mark_file,
     check_one_log_with_a_mark_file,
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
@@ -334,3 +335,7 @@ async def test_on_a_full_server_reading_works_and_nothing_is_written_partly() ->
 
 async def test_a_node_with_a_mark_file_keeps_its_log_over_restarts(url: str, tmp_path: Path):
     await check_one_log_with_a_mark_file(url, tmp_path)
+
+
+async def test_a_node_keeps_its_log_over_restarts_on_one_host(url: str, tmp_path: Path, monkeypatch):
+    await check_logs_without_a_mark_file(url, tmp_path, monkeypatch)

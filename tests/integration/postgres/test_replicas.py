@@ -23,6 +23,7 @@ from replication.errors import StaleValueError
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
     Written,
+    check_logs_without_a_mark_file,
     check_one_log_with_a_mark_file,
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
@@ -374,3 +375,7 @@ def test_processes_that_write_while_the_server_and_the_node_are_killed_lose_and_
 
 async def test_a_node_with_a_mark_file_keeps_its_log_over_restarts(url: str, tmp_path: Path):
     await check_one_log_with_a_mark_file(url, tmp_path)
+
+
+async def test_a_node_keeps_its_log_over_restarts_on_one_host(url: str, tmp_path: Path, monkeypatch):
+    await check_logs_without_a_mark_file(url, tmp_path, monkeypatch)

@@ -36,7 +36,9 @@ demo: $(VENV)/.ready  ## disconnect, kill, heal and compare three replica proces
 test: $(VENV)/.ready  ## the tests that finish within five minutes on two cores
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" $(ARGS)
 
-soak: lowest long  ## all slower tests
+# Side by side, each run uses the cores while the other one starts, ends or waits for servers.
+soak:  ## all slower tests
+	$(MAKE) --jobs=2 lowest long
 
 # glibc keeps freed memory instead of returning it, so that large buffers cause fewer page faults.
 long lowest: export MALLOC_MMAP_THRESHOLD_ = 33554432

@@ -2,7 +2,9 @@
 
 import os
 import secrets
+import signal
 import tempfile
+import time
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -44,8 +46,7 @@ def own_server() -> Iterator["OwnServer"]:
         try:
             yield running
         finally:
-            with suppress(psutil.NoSuchProcess):  # a test may have killed it
-                running.kill()
+            running.stop()
 
 
 class OwnServer:
@@ -69,8 +70,21 @@ class OwnServer:
                 process.kill()
         psutil.wait_procs(processes, timeout=30)
 
+    def stop(self) -> None:
+        """End it without a checkpoint, and free its shared memory.
+
+        A killed server leaves its segments in /dev/shm and in System V until it starts again. So a server that a test
+        has killed is started once more.
+        """
+        self.start()
+        psutil.Process(self._running.get_pid()).send_signal(signal.SIGQUIT)  # PostgreSQL's "immediate shutdown"
+        deadline = time.monotonic() + 60
+        while (self.folder / "postmaster.pid").exists():  # the server deletes this file last
+            assert time.monotonic() < deadline, "the PostgreSQL server did not stop"
+            time.sleep(0.01)
+
     def start(self, *, as_standby: bool = False) -> None:
-        """Start it again with the data that it has; a standby accepts no writes until `pg_promote()`."""
+        """Start it with the data that it has, unless it runs; a standby accepts no writes until `pg_promote()`."""
         if as_standby:
             (self._running.pgdata / "standby.signal").touch()
         self._running.ensure_postgres_running()

@@ -79,9 +79,20 @@ def appearance(value: Any) -> str:
     return f"{type(value)} {value!r}"
 
 
+def with_floats_of(read: Any, written: Any) -> Any:
+    """Return the written value with the one permitted change: an int may read back as an equal float."""
+    if type(written) is int and type(read) is float and written == read:
+        return read
+    if isinstance(written, (list, tuple, dict)) and type(read) is type(written) and len(read) == len(written):
+        if isinstance(written, dict):
+            return type(written)(zip(written, map(with_floats_of, read.values(), written.values()), strict=True))
+        return type(written)(map(with_floats_of, read, written))
+    return written
+
+
 KINDS: dict[str, Callable[[Any], Any]] = {
     "dataclass": lambda field_type: make_dataclass("Event", [("x", field_type)]),
-    "attrs": lambda field_type: attrs.make_class("Event", {"x": attrs.field(type=field_type)}),
+    "attrs": lambda field_type: attrs.define(type("Event", (), {"__annotations__": {"x": field_type}})),
     "msgspec": lambda field_type: msgspec.defstruct("Event", [("x", field_type)]),
     "pydantic": lambda field_type: pydantic.create_model("Event", x=(field_type, ...)),
 }
@@ -101,5 +112,4 @@ def test_an_accepted_value_reads_back_the_same(
     except (EventEncodingError, TypeError, pydantic.ValidationError):
         return  # rejected: the value, or a union whose members cannot be told apart
     read = current_decoder(event_class).one(payload).x
-    if not (type(event.x) is int and type(read) is float and event.x == read):
-        assert appearance(read) == appearance(event.x)
+    assert appearance(read) == appearance(with_floats_of(read, event.x))

@@ -188,7 +188,8 @@ class Journal:
         """Move old events to an archive and free their space, in small steps while others write.
 
         Each stream loses its first events, as far as they meet all conditions. It keeps its numbers, its last event,
-        and the events that its newest snapshot needs.
+        and the events that its newest snapshot needs. Events that are stored together, such as those of one `persist`,
+        all stay if one of them stays.
 
         Replicated events move only if all members hold them, in the journal of a `Node`, to that node's archive, and
         without `whole_streams`.

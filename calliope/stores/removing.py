@@ -31,9 +31,9 @@ class RemovingStore(EventStore, Protocol):
     async def remove_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first events of a plain stream durably, and free their space.
 
-        The last event of the stream stays. Events that are stored together are removed together, so a few events up to
-        `through` can stay too. Positions and numbers of all other events do not change. The ids of the removed events
-        are forgotten.
+        The last event of the stream stays. Events that are stored together, such as those of one request, are removed
+        together: if one of them stays, all of them stay, even those up to `through`. Positions and numbers of all other
+        events do not change. The ids of the removed events are forgotten.
 
         Args:
             stream_id: the stream.

@@ -32,7 +32,8 @@ def archive(named: str | None, journal: str | None, to: str, older_than: str | N
     """Move old events of JOURNAL to an archive, while other programs write.
 
     Each stream loses its first events, as far as they meet all conditions. It keeps its last event and the events that
-    its newest snapshot needs. Programs read the moved events only if they open the journal with its archive.
+    its newest snapshot needs. Events that are stored together, such as those of one `persist`, all stay if one of them
+    stays. Programs read the moved events only if they open the journal with its archive.
 
     Run an interrupted command again, and it continues.
     """

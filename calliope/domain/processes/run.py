@@ -17,7 +17,7 @@ from calliope.domain.processes.parts import ProcessParts
 from calliope.domain.processes.reactions import Reactions, with_cause
 from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.following import CHUNK_RECORDS_MAX, Following
-from calliope.domain.reacting.parked import Parked, ends_run, parked_at, parked_unread
+from calliope.domain.reacting.parked import Parked, ends_run, parked_at
 from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.events.recorded_event import RecordedEvent
@@ -192,7 +192,7 @@ class ProcessRun(Generic[State, Event]):
         if parked.event_type == PARKED_COMMAND:
             await self._deliveries.retry(parked)
             return
-        for found in await self._read(parked.position):
+        for found in await self._log.read_or_park(parked.position, self._parts.cause(parked.position)):
             cause = found
             try:
                 cause = self._parts.typed(found)
@@ -208,17 +208,3 @@ class ProcessRun(Generic[State, Event]):
                 await self._log.park(parked_at(cause, error, hide=self._hide))
                 return
             await self._log.recover(parked.position)
-
-    async def _read(self, position: int) -> list[RecordedEvent[Any]]:
-        """Return the record at a position. If it cannot be read, park it and return an empty list."""
-        try:
-            records = await self._parts.cause(position).run_collect()
-        except Exception as error:
-            parked = parked_unread(error)
-            if parked is None:
-                raise
-            await self._log.park(parked)
-            return []
-        if not records:
-            await self._log.park_if_removed(position)
-        return records

@@ -11,11 +11,11 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Literal, Self
+from typing import Literal, Self, TypeVar
 
 from calliope.domain.reacting.delivering import derived_id
 from calliope.domain.reacting.outages import Outages
-from calliope.domain.reacting.parked import Parked, traceback_of
+from calliope.domain.reacting.parked import Parked, parked_unread, traceback_of
 from calliope.domain.reacting.parked_events import (
     EventParked,
     EventRecovered,
@@ -28,11 +28,14 @@ from calliope.domain.reacting.parked_events import (
 )
 from calliope.domain.reacting.stop import Stop
 from calliope.events.recorded_event import RecordedEvent
+from calliope.flow.source import Source
 from calliope.journal import Journal
 from calliope.retention.ledger import may_be_removed
 from calliope.streams.event_stream import EventStream
 
 _logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 FollowerKind = Literal["projection", "process", "receptor"]
 
@@ -119,6 +122,23 @@ class FollowerLog:
         what = f"{kind} of stream {parked.stream_id!r} is parked at position {parked.position}"
         _logger.error("%s: %s: %s", self.title, what, parked.error, exc_info=parked.cause)
         await self._outages.through(lambda: self.record_parked(parked))
+
+    async def read_or_park(self, position: int, source: Source[T]) -> list[T]:
+        """Return the record that `source` reads at a position, as a list.
+
+        If the record cannot be read or was removed, park it and return an empty list.
+        """
+        try:
+            records = await source.run_collect()
+        except Exception as error:
+            parked = parked_unread(error)
+            if parked is None:
+                raise
+            await self.park(parked)
+            return []
+        if not records:
+            await self.park_if_removed(position)
+        return records
 
     async def park_if_removed(self, position: int) -> None:
         """Park an unfinished event if it is no longer in the journal, so that its loss is not overlooked."""

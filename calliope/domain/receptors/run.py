@@ -19,7 +19,7 @@ from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Following
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.own_streams import reserved_name
-from calliope.domain.reacting.parked import Parked, parked_at, parked_unread
+from calliope.domain.reacting.parked import Parked, parked_at
 from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.turns import Turn
@@ -147,18 +147,7 @@ class ReceptorRun(Generic[Event]):
         self._left_open.discard(position)
 
     async def _read(self, position: int) -> list[RecordedEvent[Event]]:
-        """Return the record at a position as a list. If it cannot be read, park it and return an empty list."""
-        try:
-            records = await self._records(position - 1, position).run_collect()
-        except Exception as error:
-            parked = parked_unread(error)
-            if parked is None:
-                raise
-            await self._log.park(parked)
-            return []
-        if not records:
-            await self._log.park_if_removed(position)
-        return records
+        return await self._log.read_or_park(position, self._records(position - 1, position))
 
     async def _receive(self, records: Sequence[RecordedEvent[Event]]) -> None:
         taken = [(record.position, await self._commands_of(record)) for record in records]

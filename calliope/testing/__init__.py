@@ -14,7 +14,10 @@ pytest.register_assert_rewrite(  # so that failing assertions show their values
         f"calliope.testing.{part}_contract"
         for part in ("append", "durable", "live", "read", "removal", "replica", "search", "snapshot")
     ],
+    "calliope.testing.durable_replica_contract",
+    "calliope.testing.replica_state_contract",
     "calliope.testing.everything",
+    "calliope.testing.log_entries",
 )
 
 from calliope.flow.clock import ManualClock  # noqa: E402 - must follow the registration

@@ -9,10 +9,11 @@ from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.testing.append_contract import AppendContract
 from calliope.testing.durable_contract import DurableContract
+from calliope.testing.durable_replica_contract import DurableReplicaContract
 from calliope.testing.live_contract import LiveContract
 from calliope.testing.read_contract import ReadContract
 from calliope.testing.removal_contract import DurableRemovalContract, RemovalContract
-from calliope.testing.replica_contract import DurableReplicaContract, ReplicaContract
+from calliope.testing.replica_contract import ReplicaContract
 from calliope.testing.snapshot_contract import SnapshotContract
 
 

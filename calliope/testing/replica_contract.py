@@ -1,8 +1,5 @@
-"""The promises of a replica's store about its log: order, numbers, and that entries survive a crash."""
+"""The promises of a replica's store about its log: whole entries, in order and without gaps in their numbers."""
 # ruff: noqa: D102 - the name of a test is a sentence
-
-from collections.abc import Sequence
-from pathlib import Path
 
 import anyio
 import pytest
@@ -19,59 +16,21 @@ from calliope.errors import (
     StreamKindError,
 )
 from calliope.stores.protocol import StreamSummary
-from calliope.stores.record import Selection, encode_plain
-from calliope.stores.replica_store import ReplicaStore, StoredState
-from calliope.stores.versioned import ENTRY_BYTES_TARGET, Item, LogEntry, Versioned, log_entry
+from calliope.stores.record import Selection
+from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.versioned import ENTRY_BYTES_TARGET, LogEntry, log_entry
+from calliope.testing.durable_replica_contract import DurableReplicaContract
 from calliope.testing.everything import everything
+from calliope.testing.log_entries import NOTHING, entries_of, events, operations, whole_log
+from calliope.testing.replica_state_contract import ReplicaStateContract
 from calliope.testing.requests import TIMESTAMP, append_of, writing_of
 from crdts import VersionVector
 
-NOTHING = VersionVector()
+__all__ = ["NOTHING", "DurableReplicaContract", "ReplicaContract", "entries_of", "events", "operations", "whole_log"]
 
 
-def operations(counter: int = 1, *, key: str = "visits", size: int = 10) -> Versioned:
-    """Return a change with one operation on a key."""
-    return Versioned(key, "paris~1", counter, {}, TIMESTAMP, None, (), {}, (Item("GCounter", 1, bytes(size)),))
-
-
-def events(
-    stream_id: str = "s", counter: int = 1, *, writer: str = "paris", count: int = 1, payload: bytes | None = None
-) -> Versioned:
-    """Return a change with events of a stream; by default, their payloads contain the writer and the counter."""
-    payloads = [encode_plain(f"{writer} {counter + n}") if payload is None else payload for n in range(count)]
-    items = tuple(Item("Happened", 1, each) for each in payloads)
-    return Versioned(stream_id, writer, counter, {}, TIMESTAMP, None, (), {}, items)
-
-
-def entries_of(log_id: str, *numbers: int) -> list[LogEntry]:
-    """Return log entries with operations."""
-    return [log_entry(log_id, number, "operations", [operations(number)]) for number in numbers]
-
-
-async def whole_log(store: ReplicaStore, have: VersionVector = NOTHING, bytes_max: int = 1_000_000) -> list[LogEntry]:
-    """Return all entries that a replica with the version `have` lacks, read page by page.
-
-    Raises:
-        AssertionError: reading does not advance.
-    """
-    entries: list[LogEntry] = []
-    after = 0
-    while True:
-        page = await store.read_log(have=have, after=after, bytes_max=bytes_max)
-        entries += page.entries
-        if page.complete:
-            return entries
-        assert page.through > after, "reading the log does not advance"
-        after = page.through
-
-
-async def _present_states(store: ReplicaStore) -> list[StoredState]:
-    """Return the first states, without the absent ones that a store may keep."""
-    return [state for state in await store.states(limit=10) if not state.is_absent]
-
-
-class ReplicaContract:
-    """Writing, receiving, reading, forgetting and remembering."""
+class ReplicaContract(ReplicaStateContract):
+    """Writing, receiving and reading the log, in addition to the tests of states."""
 
     async def test_a_new_store_holds_nothing(self, replica: ReplicaStore) -> None:
         assert isinstance(replica, ReplicaStore)
@@ -303,101 +262,6 @@ class ReplicaContract:
         await replica.receive(entries_of("paris~1", 1))
         assert (replica.log_tail.position, replica.vector.to_dict()) == (5, {"berlin~1": 4, "paris~1": 1})
 
-    async def test_states_are_saved_with_the_checkpoint(self, replica: ReplicaStore) -> None:
-        await replica.receive(entries_of("paris~1", 1, 2))
-        states = [StoredState(key, "GCounter", key.encode()) for key in ("b", "a", "ab", "\U0001f600", "\ufeff", "B")]
-        await replica.save_states(states, checkpoint=1)
-        assert replica.checkpoint == 1
-        await replica.save_states([StoredState("a", "ORSet", bytes(300_000))])
-        assert replica.checkpoint == 1
-        assert await replica.load_state("a") == StoredState("a", "ORSet", bytes(300_000))
-        assert await replica.load_state("b") == states[0]
-        assert await replica.load_state("nothing") is None
-        found = await replica.states(limit=10, bodies=False)
-        assert [(state.key, state.body) for state in found] == [(key, b"") for key in sorted(s.key for s in states)]
-        assert [s.key for s in await replica.states(prefix="a", limit=10)] == ["a", "ab"]
-        assert [s.key for s in await replica.states(prefix="a", after="a", limit=10)] == ["ab"]
-        assert [s.key for s in await replica.states(after="a", limit=2)] == ["ab", "b"]
-        assert [s.key for s in await replica.states(prefix="\U0001f600", limit=2)] == ["\U0001f600"]
-        assert [s.type_name for s in await replica.states(prefix="a", limit=1)] == ["ORSet"]
-        await replica.save_states([], checkpoint=2)
-        assert replica.checkpoint == 2
-
-    async def test_an_absent_state_deletes_the_state_or_replaces_it(self, replica: ReplicaStore) -> None:
-        await replica.receive(entries_of("paris~1", 1))
-        old = [StoredState(key, "GCounter", b"old") for key in ("a", "ab", "b")]
-        await replica.save_states(old)
-        new = StoredState("c", "GCounter", b"")
-        await replica.save_states([StoredState.absent("a"), new, StoredState.absent("never saved")], checkpoint=1)
-        assert replica.checkpoint == 1
-        for key in ("a", "never saved"):
-            assert await replica.load_state(key) in (None, StoredState.absent(key))
-        assert await _present_states(replica) == [*old[1:], new]
-        again = StoredState("a", "ORSet", b"again")
-        await replica.save_states([again, StoredState.absent("b")])
-        assert await replica.load_state("a") == again
-        assert await _present_states(replica) == [again, old[1], new]
-
-    async def test_forgotten_operations_are_in_states_only(self, replica: ReplicaStore) -> None:
-        await replica.receive(entries_of("paris~1", 1, 2))
-        await replica.receive([log_entry("rome~1", 1, "events", [events()]), *entries_of("rome~1", 2, 3)])
-        with pytest.raises(ValueError, match="cannot be forgotten"):
-            await replica.forget_operations(through=1)
-        await replica.save_states([], checkpoint=4)
-        await replica.forget_operations(through=4)
-        assert (replica.floor.to_dict(), replica.vector.to_dict()) == (
-            {"paris~1": 2, "rome~1": 2},
-            {"paris~1": 2, "rome~1": 3},
-        )
-        assert [(entry.log_id, entry.number) for entry in await whole_log(replica)] == [("rome~1", 1), ("rome~1", 3)]
-        await replica.forget_operations(through=4)
-        await replica.receive(entries_of("paris~1", 1, 2, 3))
-        assert replica.vector == {"paris~1": 3, "rome~1": 3}
-        assert replica.log_tail.position == 6
-
-    async def test_positions_go_on_when_the_newest_entries_are_forgotten(self, replica: ReplicaStore) -> None:
-        await replica.receive(entries_of("paris~1", 1, 2))
-        await replica.save_states([], checkpoint=2)
-        await replica.forget_operations(through=2)
-        page = await replica.read_log(have=NOTHING, after=0, bytes_max=1)
-        assert (page.entries, page.through, page.head) == ([], 2, 2)
-        await replica.receive(entries_of("paris~1", 3))
-        assert replica.log_tail.position == 3
-        page = await replica.read_log(have=NOTHING, after=2, bytes_max=1)
-        assert ([entry.number for entry in page.entries], page.head) == ([3], 3)
-
-    async def test_a_snapshot_may_be_jumped_over(self, replica: ReplicaStore) -> None:
-        await replica.receive(entries_of("paris~1", 1))
-        snapshot = VersionVector({"paris~1": 5, "rome~1": 2})
-        with pytest.raises(LogGapError):
-            await replica.receive(entries_of("paris~1", 7), snapshot=snapshot)
-        await replica.receive([log_entry("paris~1", 4, "events", [events()])], snapshot=snapshot)
-        assert (replica.vector.to_dict(), replica.floor.to_dict()) == ({"paris~1": 4}, {"paris~1": 3})
-        await replica.receive(entries_of("paris~1", 6), snapshot=snapshot)
-        await replica.install_snapshot(snapshot)
-        assert (replica.vector.to_dict(), replica.floor.to_dict()) == (
-            {"paris~1": 6, "rome~1": 2},
-            {"paris~1": 5, "rome~1": 2},
-        )
-        await replica.receive([*entries_of("paris~1", 7), *entries_of("rome~1", 1, 2, 3)])
-        assert replica.vector == {"paris~1": 7, "rome~1": 3}
-        assert [(e.log_id, e.number) for e in await whole_log(replica)] == [
-            ("paris~1", 1),
-            ("paris~1", 4),
-            ("paris~1", 6),
-            ("paris~1", 7),
-            ("rome~1", 3),
-        ]
-
-    async def test_facts_are_remembered_until_they_are_forgotten(self, replica: ReplicaStore) -> None:
-        await replica.remember("members", b"1")
-        await replica.remember("fence", b"")
-        await replica.remember("members", b"2")
-        assert await replica.remembered() == {"members": b"2", "fence": b""}
-        await replica.remember("fence", None)
-        await replica.remember("nothing", None)
-        assert await replica.remembered() == {"members": b"2"}
-
     async def test_a_stream_of_each_kind_may_have_one_id(self, replica: ReplicaStore) -> None:
         plain = await replica.append(append_of("s", b"plain"))
         await replica.receive([log_entry("paris~1", 1, "events", [events("s", count=2)])])
@@ -441,102 +305,3 @@ class ReplicaContract:
             await replica.read_log(have=NOTHING, after=0, bytes_max=1)
         with pytest.raises(JournalClosedError):
             await replica.log_tail.wait(0)
-
-
-class DurableReplicaContract:
-    """Reopening, and several open stores of one journal."""
-
-    async def open_store(self, folder: Path) -> ReplicaStore:
-        """Open a store; see `ReplicaStoreContract`."""
-        raise NotImplementedError
-
-    async def test_the_log_is_there_after_opening_again(self, tmp_path: Path, anyio_backend: object) -> None:
-        store = await self.open_store(tmp_path)
-        await store.use_log("berlin~1")
-        await store.append_operations([operations()])
-        await store.append_replicated(append_of("s", b"1", kind="replicated", event_id="id"), writing_of())
-        await store.receive([*entries_of("paris~1", 1, 2), log_entry("rome~1", 1, "events", [events()])])
-        await store.save_states([StoredState("k", "GCounter", b"state")], checkpoint=3)
-        await store.forget_operations(through=1)
-        await store.remember("members", b"1")
-        before = await _held(store)
-        await store.aclose()
-        store = await self.open_store(tmp_path)
-        try:
-            assert await _held(store) == before
-            assert store.log_tail.covers(store.log_tail.position)
-            again = append_of("s", b"other", kind="replicated", event_id="id")
-            assert [r.payload for r in (await store.append_replicated(again, writing_of())).records] == [b"1"]
-            new = await store.append_replicated(append_of("s", b"2", kind="replicated"), writing_of())
-            assert (new.records[0].version, len(new.concurrent)) == ({"berlin": 2}, 1)
-            assert store.vector["berlin~1"] == 3
-        finally:
-            await store.aclose()
-
-    async def test_a_deleted_state_does_not_return_after_opening_again(
-        self, tmp_path: Path, anyio_backend: object
-    ) -> None:
-        store = await self.open_store(tmp_path)
-        kept = StoredState("b", "GCounter", b"kept")
-        await store.receive(entries_of("paris~1", 1))
-        await store.save_states([StoredState("a", "GCounter", b"old"), kept])
-        await store.save_states([StoredState.absent("a")], checkpoint=1)
-        await store.aclose()
-        store = await self.open_store(tmp_path)
-        try:
-            assert await store.load_state("a") in (None, StoredState.absent("a"))
-            assert (await _present_states(store), store.checkpoint) == ([kept], 1)
-        finally:
-            await store.aclose()
-
-    async def test_two_stores_of_one_journal_number_one_log(self, tmp_path: Path, anyio_backend: object) -> None:
-        first, second = await self.open_store(tmp_path), await self.open_store(tmp_path)
-        try:
-            await first.use_log("berlin~1")
-            for counter in range(1, 6):
-                _, here = await first.append_operations([operations(counter)])
-                _, there = await second.append_operations([operations(100 + counter)])
-                assert (here, there) == (3 * counter - 2, 3 * counter - 1)
-                await second.append_replicated(append_of("s", kind="replicated"), writing_of())
-                await second.receive(entries_of("paris~1", counter))
-            await first.append_operations([operations(200)])
-            assert first.vector == {"berlin~1": 16, "paris~1": 5}
-            log = await whole_log(first)
-            assert [entry.number for entry in log if entry.log_id == "berlin~1"] == list(range(1, 17))
-            assert [entry for _, entry in first.log_tail.after(0)] == log
-            assert await whole_log(second) == log
-            assert second.log_id == "berlin~1"
-        finally:
-            await first.aclose()
-            await second.aclose()
-
-    async def test_the_tail_sees_what_another_store_of_the_journal_writes(
-        self, tmp_path: Path, anyio_backend: object
-    ) -> None:
-        first, second = await self.open_store(tmp_path), await self.open_store(tmp_path)
-        try:
-            await first.use_log("berlin~1")
-            with anyio.fail_after(20):
-                for number in range(1, 6):
-                    await first.append_operations([operations(number)])
-                    await second.log_tail.wait(number - 1)
-                    assert second.log_tail.position == number
-                    assert second.vector == {"berlin~1": number}
-                await first.receive(entries_of("paris~1", 1))
-                await second.log_tail.wait(5)
-            assert second.vector == {"berlin~1": 5, "paris~1": 1}
-            assert [entry for _, entry in second.log_tail.after(0)] == await whole_log(first)
-        finally:
-            await first.aclose()
-            await second.aclose()
-
-
-async def _held(store: ReplicaStore) -> Sequence[object]:
-    return (
-        (store.log_id, store.vector, store.floor, store.checkpoint, store.log_tail.position),
-        await whole_log(store),
-        await everything(store),
-        await store.states(limit=10),
-        await store.remembered(),
-        await store.stream_version("s"),
-    )

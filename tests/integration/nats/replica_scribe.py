@@ -5,7 +5,7 @@ import warnings
 from multiprocessing.connection import Connection
 
 from calliope.stores.nats import NatsStore
-from calliope.testing.replica_contract import operations
+from calliope.testing.log_entries import operations
 from calliope.testing.requests import append_of, writing_of
 
 STREAMS = 3

@@ -13,7 +13,7 @@ import pytest
 
 from calliope.stores.nats import NatsStore
 from calliope.testing.everything import everything
-from calliope.testing.replica_contract import whole_log
+from calliope.testing.log_entries import whole_log
 from tests.integration.forkserver import FORKING
 from tests.integration.nats.replica_scribe import STREAMS, main
 from tests.integration.nodes.journal_clerks import clerks

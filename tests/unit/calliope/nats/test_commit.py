@@ -8,7 +8,7 @@ from calliope.stores.nats.replica.commit import NO_COMMIT, Commit, Part, fields_
 from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import log_entry
-from calliope.testing.replica_contract import entries_of, events
+from calliope.testing.log_entries import entries_of, events
 from crdts import VersionVector
 
 STATE = LogState("b~2", "b~1", 7, 3, 2, VersionVector({"b~1": 4, "r~1": 3}), VersionVector({"b~1": 1}))

@@ -13,7 +13,7 @@ from calliope.stores.sqlite import writer as sqlite_writer
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.versioned import log_entry
 from calliope.testing.everything import everything
-from calliope.testing.replica_contract import NOTHING, entries_of, events, operations, whole_log
+from calliope.testing.log_entries import NOTHING, entries_of, events, operations, whole_log
 from calliope.testing.requests import append_of, writing_of
 from crdts import VersionVector
 from tests.integration.crashes.faulty_file_layer import NO_FAULT, Fault, FaultyFileLayer, fill_disk

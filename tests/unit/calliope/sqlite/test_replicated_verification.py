@@ -10,7 +10,7 @@ from calliope import Journal
 from calliope.stores.replica_store import StoredState
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.versioned import log_entry
-from calliope.testing.replica_contract import entries_of, events, operations
+from calliope.testing.log_entries import entries_of, events, operations
 from calliope.verification import verify_journal
 from tests.unit.calliope.orders import ItemAdded, OrderEvent
 from tests.unit.calliope.replicas import store_of

@@ -35,11 +35,6 @@ LARGE = 4_100
 """Events of a request that is too large for one message, and goes as an atomic batch."""
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 class Writers:
     """Another process and this one, which write to the same streams."""
 

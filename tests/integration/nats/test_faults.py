@@ -20,6 +20,7 @@ from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
+from tests.integration.disturbing import check_once_and_in_order
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check
 from tests.integration.journals.second_process import CONTENDED, contend_until
 from tests.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
@@ -32,11 +33,6 @@ PATIENCE_SECONDS = 120.0
 PASSWORD = "open-sesame"
 STORE_BYTES = 8 * 1024 * 1024
 """The server's file storage limit."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture(scope="module")
@@ -103,14 +99,8 @@ async def written(
     return replies
 
 
-def check_once_and_in_order(log: list[StoredRecord], replies: list[list[StoredRecord]]) -> None:
-    """Check that all acknowledged events are there once, with no other events, and without gaps in their numbers."""
-    assert sorted((record for reply in replies for record in reply), key=lambda record: record.position) == log
-    positions = [record.position for record in log]
-    assert positions == sorted(set(positions))
-    for stream_id in {record.stream_id for record in log}:
-        numbers = [record.sequence_number for record in log if record.stream_id == stream_id]
-        assert numbers == list(range(1, len(numbers) + 1))
+def check_each_request_once(log: list[StoredRecord], replies: list[list[StoredRecord]]) -> None:
+    check_once_and_in_order(log, replies)
     requests = [record.payload for reply in replies for record in reply[:1]]
     assert len(requests) == len(set(requests)) == len(replies)
 
@@ -138,7 +128,7 @@ async def disturbed_appends(running: OwnServer, url: str, kills: int, requests: 
             replies = await written([journal.store, other.store], requests, random, kill)
             following.cancel_scope.cancel()
         log = await everything(other.store)
-    check_once_and_in_order(log, replies)
+    check_each_request_once(log, replies)
     assert seen == log[: len(seen)]
 
 

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import shutil
-from collections.abc import Iterator
 from typing import Any
 
 import nats
@@ -13,23 +12,10 @@ from calliope import CorruptJournalError, CorruptRecordError, Journal, UntypedEv
 from calliope.copying import copy_journal
 from calliope.stores.nats.subjects import NatsSubjects
 from crdts import VersionVector
-from tests.nats import OwnServer, new_journal, own_server, url_of_journal
+from tests.integration.nats.server_requests import PATIENCE_SECONDS
+from tests.nats import OwnServer, new_journal, url_of_journal
 
 pytestmark = pytest.mark.anyio
-
-PATIENCE_SECONDS = 120.0
-"""How long anything may take before it counts as stuck."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture(scope="module")
-def running() -> Iterator[OwnServer]:
-    with own_server() as server:
-        yield server
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import asyncio
 import json
 import shutil
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from itertools import count
 
@@ -22,22 +22,12 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.testing.search_contract import backwards
 from calliope.testing.snapshot_contract import snapshot_of
-from tests.integration.nats.test_losses import PATIENCE_SECONDS, asked
-from tests.nats import OwnServer, new_journal, own_server, url_of_journal
+from tests.integration.nats.server_requests import PATIENCE_SECONDS
+from tests.integration.nats.test_losses import asked
+from tests.nats import OwnServer, new_journal, url_of_journal
 from tests.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
 
 pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture(scope="module")
-def running() -> Iterator[OwnServer]:
-    with own_server() as server:
-        yield server
 
 
 @pytest.fixture

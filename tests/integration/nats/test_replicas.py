@@ -1,13 +1,12 @@
 """Replicas whose journals are on NATS: a node and other processes use one journal, but never two nodes."""
 
 import asyncio
-from collections.abc import Iterator
 from pathlib import Path
 
 import anyio
 import pytest
 
-from calliope import Journal, JournalBusyError, ReplicaIdInUseError, StorageError, StorageFullError
+from calliope import Journal, JournalBusyError, StorageError, StorageFullError
 from calliope.stores.nats import NatsStore
 from calliope.stores.nats.client.connection import Pauses
 from calliope.stores.nats.client.errors import NoAnswerError
@@ -22,33 +21,21 @@ from calliope.stores.protocol import Page, StreamKind
 from calliope.stores.replica.replica_backed import LogRequest
 from calliope.stores.versioned import log_entry
 from calliope.testing.everything import everything
-from calliope.testing.replica_contract import entries_of, events, operations, whole_log
+from calliope.testing.log_entries import entries_of, events, operations, whole_log
 from calliope.testing.requests import append_of, writing_of
-from crdts import GCounter
 from replication import Node
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
-    Written,
     check_logs_without_a_mark_file,
     check_one_log_with_a_mark_file,
+    check_one_node_at_a_time,
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
-    names,
+    check_two_writers_with_one_replica_id,
 )
 from tests.nats import OwnServer, new_journal, own_server, url_of_journal
 
 pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture(scope="module")
-def running() -> Iterator[OwnServer]:
-    with own_server() as server:
-        yield server
 
 
 @pytest.fixture
@@ -73,23 +60,11 @@ async def test_events_of_several_open_journals_are_numbered_once_and_reach_the_o
 
 
 async def test_two_processes_that_write_with_the_same_replica_id_get_an_error(url: str) -> None:
-    async with Journal.open(url) as one, Journal.open(url) as two:
-        streams = [each.replicated_event_stream("s", Written, replica_id="berlin") for each in (one, two)]
-        await streams[0].persist(Written("first"))
-        await streams[1].persist(Written("second"))
-        with pytest.raises(ReplicaIdInUseError):
-            await streams[0].persist(Written("third"))
-        assert await names(one) == ["first", "second"]
+    await check_two_writers_with_one_replica_id(url)
 
 
 async def test_a_second_node_on_one_journal_is_rejected_until_the_first_has_ended(url: str) -> None:
-    async with Node.open(url, replica_id="berlin") as node:
-        with pytest.raises(JournalBusyError, match="another node runs on nats://"):
-            async with Node.open(url, replica_id="berlin"):
-                raise AssertionError("two nodes run on one journal")
-        await node.replicator.update("visits", GCounter, lambda counter: counter.increment())
-    async with Node.open(url, replica_id="berlin") as node:
-        assert (await node.replicator.get("visits", GCounter)).value == 1
+    await check_one_node_at_a_time(url)
 
 
 async def test_a_node_that_was_silent_for_too_long_is_replaced_and_can_no_longer_write(

@@ -16,11 +16,6 @@ from tests.nats import PATIENCE_SECONDS, new_journal, own_cluster, own_server, s
 pytestmark = pytest.mark.anyio
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @asynccontextmanager
 async def connected(url: str) -> AsyncIterator[Client]:
     """Open a connection to a server, or to the first of several."""

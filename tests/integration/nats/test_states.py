@@ -17,8 +17,8 @@ from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.state_writer import StateWriter
 from calliope.stores.nats.streams import subjects_of
 from calliope.stores.replica_store import StoredState
-from calliope.testing.replica_contract import entries_of
-from tests.nats import OwnServer, new_journal, own_cluster, own_server, url_of_journal
+from calliope.testing.log_entries import entries_of
+from tests.nats import OwnServer, new_journal, own_cluster, url_of_journal
 
 pytestmark = pytest.mark.anyio
 
@@ -27,20 +27,9 @@ SMALL, LARGE, ABSENT = 10, 1_500, None
 """Sizes of states. A large one has two parts."""
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @pytest.fixture(autouse=True)
 def _small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_writer, "PART_BYTES", PART_BYTES)
-
-
-@pytest.fixture(scope="module")
-def running() -> Iterator[OwnServer]:
-    with own_server() as server:
-        yield server
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 import anyio
 import pytest
 
-from calliope import Journal
+from calliope import Journal, JournalBusyError, ReplicaIdInUseError
 from calliope.stores.replica_store import ReplicaStore
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
@@ -89,6 +89,28 @@ async def check_replicas_of_two_urls_and_a_file(url: str, tmp_path: Path) -> Non
             assert (await node.replicator.get("cart", ORSet)).value == {"berlin", "lisbon", "oslo"}
             await node.replicator.checkpoint()
         await same(nodes)
+
+
+async def check_two_writers_with_one_replica_id(url: str) -> None:
+    """Check that a writer gets an error after another one has used its replica id."""
+    async with Journal.open(url) as one, Journal.open(url) as two:
+        streams = [each.replicated_event_stream("s", Written, replica_id="berlin") for each in (one, two)]
+        await streams[0].persist(Written("first"))
+        await streams[1].persist(Written("second"))
+        with pytest.raises(ReplicaIdInUseError):
+            await streams[0].persist(Written("third"))
+        assert await names(one) == ["first", "second"]
+
+
+async def check_one_node_at_a_time(url: str) -> None:
+    """Check that a second node on a journal is rejected until the first has ended."""
+    async with Node.open(url, replica_id="berlin") as node:
+        with pytest.raises(JournalBusyError, match=f"another node runs on {url.partition(':')[0]}://"):
+            async with Node.open(url, replica_id="berlin"):
+                raise AssertionError("two nodes run on one journal")
+        await node.replicator.update("visits", GCounter, lambda counter: counter.increment())
+    async with Node.open(url, replica_id="berlin") as node:
+        assert (await node.replicator.get("visits", GCounter)).value == 1
 
 
 async def check_several_open_journals(url: str, tmp_path: Path) -> None:

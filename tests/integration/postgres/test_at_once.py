@@ -35,11 +35,6 @@ PATIENCE_SECONDS = 120.0
 
 
 @pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture
 def url(postgres_url: str) -> str:
     schema = new_schema()
     return f"{url_of_schema(postgres_url, schema)}&application_name={schema}"

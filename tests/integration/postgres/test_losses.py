@@ -23,11 +23,6 @@ RECORDS = RecordDecoder(lambda record: record, lambda run: run.records)
 
 
 @pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture
 def url(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """A journal whose listeners do nothing, so that the test decides when a store looks for news."""
     monkeypatch.setattr(PostgresListener, "_work", lambda self: None)

@@ -42,6 +42,7 @@ def test_a_destroyed_key_is_remembered_and_its_subject_is_not(postgres_url):
 
 
 @pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio", "trio"])
 async def test_a_journal_uses_keys_in_postgres(postgres_url, tmp_path):
     keys = postgres.url_of_schema(postgres_url, postgres.new_schema())
     async with Journal.open(tmp_path / "shop.db", keys=keys) as journal:

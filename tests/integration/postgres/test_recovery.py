@@ -24,11 +24,6 @@ PATIENCE_SECONDS = 120.0
 
 
 @pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture
 def url(postgres_url: str) -> str:
     return url_of_schema(postgres_url, new_schema())
 

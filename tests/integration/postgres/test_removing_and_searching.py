@@ -28,11 +28,6 @@ ADDED = "event_summary, removed_range, removed_start"
 
 
 @pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture
 def url(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr(summaries, "BLOCK_POSITIONS", 8)
     monkeypatch.setattr(ranges, "SCAN_POSITIONS_MAX", 20)

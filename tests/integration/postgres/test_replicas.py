@@ -9,14 +9,14 @@ import anyio.to_thread
 import pytest
 from anyio.lowlevel import checkpoint
 
-from calliope import CorruptRecordError, Journal, JournalBusyError, ReplicaIdInUseError, StorageError
+from calliope import CorruptRecordError, Journal, JournalBusyError, StorageError
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres import store as postgres_store
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.replica import log_reader as postgres_log_reader
 from calliope.stores.postgres.schema import FORMAT_VERSION
 from calliope.stores.replica_store import StoredState
-from calliope.testing.replica_contract import entries_of, whole_log
+from calliope.testing.log_entries import entries_of, whole_log
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
 from replication.errors import StaleValueError
@@ -25,8 +25,10 @@ from tests.integration.nodes.replicas_on_servers import (
     Written,
     check_logs_without_a_mark_file,
     check_one_log_with_a_mark_file,
+    check_one_node_at_a_time,
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
+    check_two_writers_with_one_replica_id,
     names,
     same,
     written_while_killed,
@@ -43,11 +45,6 @@ LEASES = (
 """The server processes that hold a journal for a node."""
 
 LOG_TABLE_NAMES = "replica, replica_log, log_entry, stream_version, crdt_state, replica_fact"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture
@@ -93,23 +90,11 @@ async def test_events_of_several_open_journals_are_numbered_once_and_reach_the_o
 
 
 async def test_two_processes_that_write_with_the_same_replica_id_get_an_error(url: str) -> None:
-    async with Journal.open(url) as one, Journal.open(url) as two:
-        streams = [each.replicated_event_stream("s", Written, replica_id="berlin") for each in (one, two)]
-        await streams[0].persist(Written("first"))
-        await streams[1].persist(Written("second"))
-        with pytest.raises(ReplicaIdInUseError):
-            await streams[0].persist(Written("third"))
-        assert await names(one) == ["first", "second"]
+    await check_two_writers_with_one_replica_id(url)
 
 
 async def test_a_second_node_on_one_journal_is_rejected_until_the_first_has_ended(url: str) -> None:
-    async with Node.open(url, replica_id="berlin") as node:
-        with pytest.raises(JournalBusyError, match="another node runs on postgresql://"):
-            async with Node.open(url, replica_id="berlin"):
-                raise AssertionError("two nodes run on one journal")
-        await node.replicator.update("visits", GCounter, lambda counter: counter.increment())
-    async with Node.open(url, replica_id="berlin") as node:
-        assert (await node.replicator.get("visits", GCounter)).value == 1
+    await check_one_node_at_a_time(url)
 
 
 async def test_a_node_that_cannot_record_which_log_it_writes_does_not_start(url: str) -> None:

@@ -13,11 +13,6 @@ from tests.postgres import new_schema, url_of_schema
 pytestmark = pytest.mark.anyio
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @contextmanager
 def database(server_url: str, *settings: str, encoding: str = "UTF8") -> Iterator[str]:
     """Return the URL of a journal in a new database with its own settings."""

@@ -1,0 +1,25 @@
+"""Fixtures of the PostgreSQL tests. A file that needs another server or URL defines its own."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.postgres.statements import PATIENCE_SECONDS
+from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture(scope="session")
+def running() -> Iterator[OwnServer]:
+    """A server on which tests may create roles and end connections, but which they never kill."""
+    with own_server() as server:
+        yield server
+
+
+@pytest.fixture
+def url(running: OwnServer) -> str:
+    return f"{url_of_schema(running.url, new_schema())}&timeout={PATIENCE_SECONDS:g}"

@@ -22,7 +22,7 @@ from calliope.domain import (
 )
 from calliope.domain.reacting import following
 from calliope.domain.reacting.following import Checkpoint
-from tests.unit.domain.processes.test_receptor import CHECKPOINT, Bill, Office, Ordered, bill
+from tests.unit.domain.processes.billing import CHECKPOINT, Bill, Office, Ordered, bill
 from tests.unit.domain.scheduling import MINUTE, START, World
 from tests.unit.retention.journals import DAY, Site, numbers, write
 

@@ -1,6 +1,4 @@
-"""Memory, checkpoints, restarts, and deleting operations that all replicas hold."""
-
-import gc
+"""Checkpoints, restarts, and deleting operations that all replicas hold."""
 
 import anyio
 import pytest
@@ -8,9 +6,7 @@ from anyio.lowlevel import checkpoint
 
 from calliope.errors import StorageFullError
 from calliope.stores.log_tail import LogTail
-from calliope.stores.replica_store import StoredState
 from crdts import RGA, GCounter, LWWMap, ORSet, VersionVector
-from replication.errors import MalformedStateError
 from replication.keys.checkpoints import CHECKPOINT_IDLE_SECONDS
 from tests.unit.replication.keys.replicators import (
     EVERYTHING,
@@ -23,7 +19,6 @@ from tests.unit.replication.keys.replicators import (
     send,
     two_replicas,
     value_of,
-    written,
 )
 
 pytestmark = pytest.mark.anyio
@@ -52,10 +47,6 @@ async def turns_during(action):
         await action()
         tasks.cancel_scope.cancel()
     return turns
-
-
-def counters_in_memory():
-    return sum(isinstance(each, GCounter) for each in gc.get_objects())
 
 
 async def log_of(store):
@@ -98,118 +89,6 @@ async def test_states_are_stored_when_nothing_has_come_for_a_while():
         assert a.store.checkpoint == 2
         assert len(a.replicator._keys.behind) == 0
         assert await value_of(a, "visits", GCounter) == 2
-
-
-async def test_operations_not_yet_in_a_state_take_bounded_memory():
-    async with running(behind_bytes_max=20_000) as a:
-        highest = 0
-        for number in range(300):
-            await increment(a, f"key-{number % 150}")
-            highest = max(highest, a.replicator._keys.behind.byte_count)
-        assert 20_000 < highest < 42_000
-        assert a.store.checkpoint > 0
-        assert [await value_of(a, f"key-{number}", GCounter) for number in (0, 77, 149)] == [2, 2, 2]
-
-
-async def test_more_entries_than_memory_holds_are_received():
-    async with running(behind_bytes_max=20_000) as b:
-        source = await new_store("a~01")
-        async with running(source) as a:
-            for number in range(300):
-                await increment(a, f"key-{number % 150}")
-        await send(source, b.store)
-        assert await value_of(b, "key-149", GCounter) == 2
-        assert b.replicator._keys.behind.byte_count < 42_000
-        assert len(await names(b)) == 150
-
-
-async def test_the_cache_is_bounded_by_number_and_by_bytes():
-    async with running(cached_keys_max=5, cached_bytes_max=20_000) as a:
-        for number in range(50):
-            await increment(a, f"key-{number}")
-            assert len(a.replicator._keys.cache) <= 5
-        for number in range(5):
-            await a.replicator.update(f"set-{number}", ORSet, lambda value: [value.add(n) for n in range(500)])
-            await value_of(a, f"set-{number}", ORSet)
-        assert len(a.replicator._keys.cache) < 5
-        assert [await value_of(a, f"key-{number}", GCounter) for number in range(50)] == [1] * 50
-        assert len(await value_of(a, "set-0", ORSet)) == 500
-
-
-async def test_keys_that_grow_through_remote_operations_are_counted_as_they_grow():
-    async with running(cached_bytes_max=60_000) as a, running(log_id="b~01") as b:
-        for number in range(5):
-            await value_of(a, f"text-{number}", LWWMap)
-            await b.replicator.update(f"text-{number}", LWWMap, lambda value: value.assign("text", "x" * 20_000))
-        await send(b.store, a.store)
-        await settle()
-        assert a.replicator.cached_keys == 2
-        assert [key.key for key in a.replicator._keys.cache] == ["text-3", "text-4"]
-        assert await value_of(a, "text-0", LWWMap) == {"text": "x" * 20_000}
-
-
-async def test_keys_that_are_dropped_leave_memory_at_once_and_do_not_wait_for_the_garbage_collector():
-    async with running(cached_keys_max=5) as a:
-        await increment(a, "key-0")
-        gc.disable()
-        try:
-            before = counters_in_memory()
-            for number in range(1, 51):
-                await increment(a, f"key-{number}")
-            assert counters_in_memory() - before == 2 * (5 - 1)  # two per key: the visible and the promised value
-        finally:
-            gc.enable()
-
-
-async def test_keys_in_use_stay_in_the_cache():
-    async with running() as earlier:
-        for key in "abc":
-            await earlier.replicator.update(key, GCounter, GCounter.increment)
-        await earlier.replicator.checkpoint()
-    earlier.store.state_loads = 0
-    async with running(earlier.store, cached_keys_max=2) as a:
-        for key in "abacaa":
-            await value_of(a, key, GCounter)
-        assert a.store.state_loads == 3
-
-
-async def test_a_key_with_updates_under_way_stays_in_the_cache():
-    async with running(cached_keys_max=1) as a:
-        a.store.gate = anyio.Event()
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(increment, a)
-            await settle()
-            for key in "abc":
-                await value_of(a, key, GCounter)
-            tasks.start_soon(increment, a)
-            await settle()
-            a.store.gate.set()
-        assert await value_of(a, "visits", GCounter) == 2
-
-
-async def test_a_key_that_is_about_to_be_updated_stays_in_the_cache():
-    async with running(cached_keys_max=1) as a:
-        a.store.gate = anyio.Event()
-        async with anyio.create_task_group() as tasks:
-            for key in "abab":
-                tasks.start_soon(increment, a, key)
-                await settle()
-            a.store.gate.set()
-        assert [await value_of(a, key, GCounter) for key in "ab"] == [2, 2]
-        assert a.replicator.cached_keys == 1
-
-
-async def test_keys_that_were_never_stored_are_not_looked_up_one_by_one():
-    source = await new_store("a~01")
-    async with running(source) as a:
-        for number in range(100):
-            await increment(a, f"key-{number}")
-    async with running(log_id="b~01") as b:
-        await send(source, b.store)
-        await b.replicator.checkpoint()
-        assert b.store.state_loads < 10
-        await b.replicator.checkpoint()
-        assert len(await b.store.states(limit=1_000)) == 100
 
 
 async def large(replica):
@@ -372,122 +251,6 @@ async def test_a_key_is_not_folded_while_one_of_its_operations_is_not_stable():
         await a.replicator.checkpoint()
         state = await a.replicator._keys.look("last")
         assert state.types["LWWMap"].shown.stable_version == NOTHING_SEEN
-
-
-async def test_a_new_replica_receives_states():
-    async with two_replicas() as (a, b):
-        for number in range(30):
-            await increment(a, f"key-{number:02}", n=number)
-        await a.replicator.delete("key-07")
-        await a.replicator.checkpoint()
-        await increment(a, "key-03")
-        await increment(a, "later")
-        await increment(b, "key-04", n=100)
-        cut = a.store.vector
-        after, complete, pages = "", False, 0
-        while not complete:
-            states, after, complete = await a.replicator.export_states(after, 500)
-            await b.replicator.merge_states(states)
-            pages += 1
-        await b.replicator.install(cut)
-        assert pages > 3
-        assert await names(b) == await names(a)
-        assert (await value_of(b, "key-03", GCounter), await value_of(b, "key-04", GCounter)) == (4, 104)
-        await exchange(a, b)
-        assert await value_of(a, "key-04", GCounter) == 104
-        assert "key-07" not in await names(b)
-        store = b.store
-    async with running(store) as again:
-        assert await value_of(again, "key-29", GCounter) == 29
-
-
-async def test_states_contain_what_came_after_the_last_checkpoint():
-    async with running() as a:
-        await increment(a)
-        await a.replicator.checkpoint()
-        await increment(a)
-        states, after, complete = await a.replicator.export_states("", 10**6)
-        assert ([state.key for state in states], after, complete) == (["visits"], "visits", True)
-    async with running(log_id="b~01") as b:
-        await b.replicator.merge_states(states)
-        assert await value_of(b, "visits", GCounter) == 2
-
-
-async def test_an_empty_export_is_one_empty_page():
-    async with running() as a:
-        assert tuple(await a.replicator.export_states("", 100)) == ([], "", True)
-
-
-async def test_followers_see_merged_states_and_updates_under_way_are_kept():
-    async with two_replicas() as (a, b):
-        await increment(a, n=5)
-        states = (await a.replicator.export_states("", 10**6)).states
-        b.store.gate = anyio.Event()
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(increment, b)
-            tasks.start_soon(b.replicator.wait_until, "visits", lambda visits: visits.value == 6)
-            await settle()
-            await b.replicator.merge_states(states)
-            assert await value_of(b, "visits", GCounter) == 5
-            b.store.gate.set()
-
-
-async def test_operations_that_states_already_contain_are_ignored():
-    async with two_replicas() as (a, b):
-        await increment(a, n=5)
-        await b.replicator.merge_states((await a.replicator.export_states("", 10**6)).states)
-        await send(a.store, b.store)
-        assert await value_of(b, "visits", GCounter) == 5
-        assert b.replicator.quarantined == 0
-
-
-@pytest.mark.parametrize(
-    "bad",
-    [
-        StoredState("k", "GCounter", b""),
-        StoredState("k", "GCounter", b"\xc1"),
-        StoredState("k", "GCounter", b"\x94\x01\x80\x91\x94\xa8GCounter\xc4\x01\x00\xc0\xc0\x90"),
-        StoredState("", "GCounter", b""),
-        StoredState("a\0b", "GCounter", b""),
-    ],
-    ids=["empty", "garbage", "garbage inside", "no key", "bad key"],
-)
-async def test_a_malformed_state_refuses_the_whole_chunk(bad):
-    async with two_replicas() as (a, b):
-        await increment(a)
-        good = (await a.replicator.export_states("", 10**6)).states
-        with pytest.raises(MalformedStateError):
-            await b.replicator.merge_states([*good, bad])
-        assert await names(b) == []
-        await increment(b)
-
-
-async def test_unreadable_operations_survive_checkpoints_and_are_sent_to_others():
-    async with two_replicas() as (a, b):
-        source = ORSet("x~01")
-        first, odd = source.add("milk"), source.add("bread")
-        original, odd.type_name = odd.type_name, "NoSuchType"
-        await a.store.receive([written("cart", first), written("cart", odd, number=2)])
-        await a.replicator.checkpoint()
-        a.replicator._keys.cache.clear()
-        assert await value_of(a, "cart", ORSet) == {"milk"}
-        await b.replicator.merge_states((await a.replicator.export_states("", 10**6)).states)
-        assert await names(b) == ["cart"]
-        (unread,) = (await b.replicator._keys.look("cart")).unread
-        assert (unread.writer, unread.counter, unread.items[0].type_name) == ("x~01", 2, "NoSuchType")
-        assert original == "ORSet"
-
-
-async def test_operations_that_come_before_the_states_they_build_on_wait_for_them():
-    async with two_replicas() as (a, b):
-        await increment(a)
-        states = (await a.replicator.export_states("", 10**6)).states
-        await increment(a)
-        await b.store.install_snapshot(VersionVector({"a~01": 1}))
-        await send(a.store, b.store)
-        assert await value_of(b, "visits", GCounter) == 0
-        await b.replicator.merge_states(states)
-        assert await value_of(b, "visits", GCounter) == 2
 
 
 async def test_importing_states_lets_other_tasks_run():

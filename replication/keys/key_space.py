@@ -70,6 +70,7 @@ class KeySpace:
         stirred: set when new operations or many events arrive.
         crowded: set when more than `behind_bytes_max` bytes wait for a checkpoint.
         relief: writes a checkpoint. A task that follows the log calls it when twice as many bytes wait.
+        on_use: called with a state when a caller's use brings it into the cache.
     """
 
     def __init__(
@@ -97,6 +98,7 @@ class KeySpace:
         self.stirred = anyio.Event()
         self.crowded = anyio.Event()
         self.relief: Callable[[], Awaitable[None]] | None = None
+        self.on_use: Callable[[KeyState], None] = lambda _: None
         self._behind_bytes_max = behind_bytes_max
         self._event_bytes = 0
         self._time = time
@@ -136,6 +138,7 @@ class KeySpace:
             found = await self._loaded(key)
             if self.cache.peek(key) is None:
                 self.cache.put(found)
+                self.on_use(found)
         return found
 
     async def look(self, key: str) -> KeyState:

@@ -14,6 +14,7 @@ import anyio
 from calliope.errors import JournalClosedError, JournalError
 from replication.keys.checkpoints import Checkpoints
 from replication.keys.key_space import KeySpace
+from replication.keys.states.key_state import KeyState
 from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.tidying import Tidying
 
@@ -39,6 +40,7 @@ class Upkeep:
         self._tidying = tidying
         self._forgetting = forgetting
         self._head_at_start = keys.store.log_tail.position
+        keys.on_use = self._note_stored
 
     async def run(self) -> None:
         """Do each step when it is due, until cancelled or the journal is closed."""
@@ -62,6 +64,11 @@ class Upkeep:
             return
         except JournalError as error:
             _log.warning("the checkpoint before closing failed; its operations stay in the log: %s", error)
+
+    def _note_stored(self, state: KeyState) -> None:
+        """Note a key again that may have waited for another replica when the last run ended."""
+        if state.types and state.key not in self._keys.behind:  # otherwise the next checkpoint notes it
+            self._tidying.note(state)
 
     async def _scan(self) -> None:
         await self._keys.scan()

@@ -93,6 +93,17 @@ async def test_small_changes_of_a_large_key_do_not_stay_in_the_log_for_every_sta
     assert store.checkpoint == store.log_tail.position
 
 
+async def test_a_key_that_waited_for_a_member_before_a_restart_is_tidied_when_it_is_read():
+    store = await new_store()
+    async with running(store) as replica:
+        await replica.replicator.update("sessions", LWWMap, lambda sessions: log_in_and_out(sessions, 1))
+        await replica.replicator.checkpoint()
+    async with running(store, tidied=lambda: store.vector) as replica:
+        assert not (await replica.replicator.get("sessions", LWWMap)).is_tidy
+        await replica.clock.advance(1)
+        assert (await replica.replicator.get("sessions", LWWMap)).is_tidy
+
+
 async def test_a_full_disk_does_not_keep_a_replica_from_closing(monkeypatch, caplog):
     async def refuse(*_, **__):
         raise StorageFullError("the disk is full")

@@ -10,8 +10,9 @@ applies to it. A replica that was switched off or restored may know only an old 
 """
 
 import logging
+from collections.abc import Mapping
 from contextlib import suppress
-from heapq import heappop, heappush
+from heapq import heappop, heappush, nsmallest
 from itertools import count
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -128,6 +129,24 @@ class Expiring:
                     await self._wait(min(max(self._due[0].time - self._time.now(), 0.0), LOOKING_SECONDS))
                 else:
                     await self._changed.wait()
+
+    async def finish(self, registers: Mapping[str, Crdt], most: int) -> None:
+        """Delete some expired keys at once, because this replica is about to close and no other one can do it.
+
+        Args:
+            registers: the registers of times, by name. `run` may not have read them yet.
+            most: how many keys to delete at most.
+
+        Raises:
+            JournalError, CrdtError: a key could not be deleted.
+        """
+        if self._cluster is None or self._cluster.member_count > 1:
+            return
+        for name, register in registers.items():
+            self._take(name, register)
+        for due in nsmallest(most, self._due):
+            if due.time <= self._time.now():
+                await self._delete(due)
 
     async def _follow(self) -> None:
         while True:

@@ -132,7 +132,6 @@ class Replicator:
         self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
         self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
         self._keys.relief = self._checkpoints.checkpoint
-        self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting)
         self._snapshots = KeySnapshots(
             store,
             self._keys,
@@ -143,6 +142,7 @@ class Replicator:
         )
         self._following = Following(store, self._keys, self._time)
         self._expiring = Expiring(store, self._updating, self._following, self._time, clock, agreement, cluster)
+        self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting, self._expiring)
 
     # For users.
 
@@ -391,7 +391,6 @@ class Replicator:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._committing.run)
                 tasks.start_soon(self._upkeep.run)
-                tasks.start_soon(self._expiring.run)
                 if self._inheriting is not None:
                     tasks.start_soon(self._inheriting.run)
                 await self._follow()

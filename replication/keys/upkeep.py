@@ -12,11 +12,15 @@ import logging
 import anyio
 
 from calliope.errors import JournalClosedError, JournalError
+from crdts import Crdt, CrdtError
+from replication.errors import MalformedStateError
 from replication.keys.checkpoints import Checkpoints
+from replication.keys.expiring import REGISTERS_MAX, Expiring
 from replication.keys.key_space import KeySpace
+from replication.keys.names import EXPIRY
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes.forgetting import Forgetting
-from replication.keys.writes.tidying import Tidying
+from replication.keys.writes.tidying import FINISHED_KEYS_MAX, Tidying
 
 LEFT_ENTRIES_MAX = 32
 """How many log entries short runs can leave without a checkpoint. Every start reads them again."""
@@ -25,20 +29,24 @@ _log = logging.getLogger(__name__)
 
 
 class Upkeep:
-    """Runs checkpoints, tidying and forgetting.
+    """Runs checkpoints, expiry, tidying and forgetting.
 
     Args:
         keys: the keys of the journal.
-        checkpoints: stores their states, and tells the other two of them.
+        checkpoints: stores their states, and tells `tidying` and `forgetting` of them.
         tidying: forgets what was removed from keys.
         forgetting: forgets deleted keys.
+        expiring: deletes keys when their time has passed.
     """
 
-    def __init__(self, keys: KeySpace, checkpoints: Checkpoints, tidying: Tidying, forgetting: Forgetting) -> None:
+    def __init__(
+        self, keys: KeySpace, checkpoints: Checkpoints, tidying: Tidying, forgetting: Forgetting, expiring: Expiring
+    ) -> None:
         self._keys = keys
         self._checkpoints = checkpoints
         self._tidying = tidying
         self._forgetting = forgetting
+        self._expiring = expiring
         self._head_at_start = keys.store.log_tail.position
         keys.on_use = self._note_stored
 
@@ -47,6 +55,7 @@ class Upkeep:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._checkpoints.run)
             tasks.start_soon(self._scan)
+            tasks.start_soon(self._expiring.run)
             tasks.start_soon(self._tidying.run)
             tasks.start_soon(self._forgetting.run)
 
@@ -57,13 +66,21 @@ class Upkeep:
             return
         try:
             await self._checkpoints.checkpoint(skips_large=False)
+            await self._expiring.finish(await self._registers(), FINISHED_KEYS_MAX)
+            await self._checkpoints.checkpoint(skips_large=False)
             await self._tidying.finish()
             await self._forgetting.finish()
             await self._checkpoints.checkpoint(skips_large=False)
         except JournalClosedError:
             return
-        except JournalError as error:
-            _log.warning("the checkpoint before closing failed; its operations stay in the log: %s", error)
+        except (JournalError, MalformedStateError, CrdtError) as error:
+            _log.warning("the upkeep before closing failed; nothing is lost: %s", error)
+
+    async def _registers(self) -> dict[str, Crdt]:
+        """Return the registers of expiry times that have stored states."""
+        names = await self._keys.store.states(prefix=EXPIRY, limit=REGISTERS_MAX, bodies=False)
+        states = [await self._keys.look(stored.key) for stored in names]
+        return {state.key: state.current.shown for state in states if state.current is not None}
 
     def _note_stored(self, state: KeyState) -> None:
         """Note a key again that may have waited for another replica when the last run ended."""

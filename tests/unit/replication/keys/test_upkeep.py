@@ -1,5 +1,8 @@
 """A replica that restarts often keeps its keys and its log as small as one that runs for months."""
 
+from datetime import timedelta
+
+import anyio
 import msgspec
 import pytest
 
@@ -7,7 +10,8 @@ from calliope.errors import StorageFullError
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, LWWMap, LWWRegister, ORSet, VersionVector
 from replication import Node
-from replication.keys.checkpoints import LARGE_STATE_BYTES
+from replication.keys.checkpoints import LARGE_STATE_BYTES, Checkpoints
+from replication.keys.expiring import Expiring
 from replication.keys.forgotten import NOTICE
 from replication.keys.key_space import EVENT_BYTES_MAX
 from replication.keys.log_stretches import SAVED_NUMBERS_MAX, STRETCH_BYTES, STRETCHES, LogStretches
@@ -55,10 +59,15 @@ async def entries_in(store):
     return len((await store.read_log(have=NOTHING_SEEN, after=0, bytes_max=EVERYTHING)).entries)
 
 
-async def test_a_node_that_runs_only_for_a_moment_forgets_what_was_removed(folder_in_memory):
-    def opened():
-        return Node.open(folder_in_memory / "till.db", replica_id="till")
+@pytest.fixture
+def opened(folder_in_memory, monkeypatch):
+    """Return a function that opens a node whose runs are too short for any work in the background."""
+    monkeypatch.setattr(Checkpoints, "run", lambda _: anyio.sleep_forever())
+    monkeypatch.setattr(Expiring, "run", lambda _: anyio.sleep_forever())
+    return lambda: Node.open(folder_in_memory / "till.db", replica_id="till")
 
+
+async def test_a_node_that_runs_only_for_a_moment_forgets_what_was_removed(opened):
     async with opened() as node:
         for number in range(LEFT_ENTRIES_MAX):
             await node.replicator.update("sessions", LWWMap, lambda each, number=number: log_in_and_out(each, number))
@@ -71,6 +80,17 @@ async def test_a_node_that_runs_only_for_a_moment_forgets_what_was_removed(folde
         assert [state.key for state in await store.states(limit=10)] == [NOTICE, "sessions"]
         assert store.checkpoint == store.log_tail.position
         assert (await node.replicator.get("sessions", LWWMap)).is_tidy
+
+
+async def test_a_node_that_runs_only_for_a_moment_deletes_expired_keys(opened):
+    async with opened() as node:
+        for number in range(LEFT_ENTRIES_MAX):
+            await node.replicator.update(f"session {number}", GCounter, GCounter.increment)
+            await node.replicator.expire(f"session {number}", timedelta(days=0 if number else 1))
+    async with opened() as node:
+        await node.replicator.find("session 0")
+    async with opened() as node:
+        assert await node.replicator.keys().run_collect() == ["session 0"]
 
 
 async def test_a_replica_closes_without_a_checkpoint_until_earlier_runs_have_left_many_entries():

@@ -89,8 +89,8 @@ class Membership:
             self._members.admit(replica_id, now, address)
         self._remembered = dict(self._members.addresses)
         fences = msgspec.msgpack.decode(facts.get("fences", b"\x80"), type=dict[str, dict[str, int]])
-        for replica_id, fence in fences.items():
-            self._members.fence(Fence(replica_id, VersionVector(fence)), self._holdings.vector)
+        removed = [Fence(replica_id, VersionVector(fence)) for replica_id, fence in fences.items()]
+        self._members.fence(removed, self._holdings.vector)
 
     def meet(self, link: Link, now: float, effects: Effects) -> None:
         """Add a peer that has connected to the members, and note that it is alive."""
@@ -213,22 +213,25 @@ class Membership:
             raise ValueError(f"{replica_id!r} is this replica itself; remove it from another replica")
         if replica_id not in self._members:
             raise ValueError(f"{replica_id!r} is not a member of the cluster")
-        self.fence(Fence(replica_id, VersionVector()), effects)
+        self.fence([Fence(replica_id, VersionVector())], effects)
 
-    def fence(self, fence: Fence, effects: Effects) -> None:
-        """Note that a replica was removed, and which of its entries the remaining replicas hold."""
-        replica_id = fence.replica_id
-        was_known = replica_id in self._members.fences
-        if not self._members.fence(fence, self._holdings.vector):
+    def fence(self, fences: Sequence[Fence], effects: Effects) -> None:
+        """Note that replicas were removed, and which of their entries the remaining replicas hold."""
+        if not fences:
+            return
+        new = {fence.replica_id for fence in fences if fence.replica_id not in self._members.fences}
+        changed = self._members.fence(fences, self._holdings.vector)
+        if not changed:
             return
         self._remember_fences(effects)
         self._remember_members(effects)
-        self._tally.forget(replica_id)
-        if not was_known:
-            effects.announce.append(MemberChanged(replica_id, "removed"))
-        if replica_id in self._neighbours:
-            self._neighbours.disconnect(replica_id)
-            self._farewells.tell(replica_id, effects)
+        for replica_id in dict.fromkeys(changed):
+            self._tally.forget(replica_id)
+            if replica_id in new:
+                effects.announce.append(MemberChanged(replica_id, "removed"))
+            if replica_id in self._neighbours:
+                self._neighbours.disconnect(replica_id)
+                self._farewells.tell(replica_id, effects)
         self._tally.announce_all(effects)
 
     def raise_fences(self, log_ids: Sequence[str], effects: Effects) -> None:
@@ -236,9 +239,8 @@ class Membership:
 
         An entry that was already being stored when its writer was removed still counts.
         """
-        for replica_id in map(replica_of, log_ids):
-            if replica_id in self._members.fences:
-                self.fence(Fence(replica_id, VersionVector()), effects)
+        removed = [replica_id for replica_id in map(replica_of, log_ids) if replica_id in self._members.fences]
+        self.fence([Fence(replica_id, VersionVector()) for replica_id in removed], effects)
 
     def failed(self, remember: Remember) -> None:
         """Note that a fact could not be stored. The next round stores its current value."""

@@ -108,7 +108,7 @@ class Digest(MessagePart, frozen=True, tag="digest"):
         incarnations: the fingerprint of all incarnations that the sender knows.
         claims: what members hold, as far as the receiver may not know it and is not connected with them.
         heard: when members were heard with which the receiver is not connected.
-        fences: all removed replicas.
+        fences: removed replicas that the receiver may not know yet, up to a limit.
         neighbours: the members with which the sender is connected. The receiver need not tell the sender about them.
         beginning: how often the sender could not take something on this connection (a gap, a full disk). If it is
             higher than before, the receiver must begin again at this vector.

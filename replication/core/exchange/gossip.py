@@ -17,7 +17,8 @@ from replication.core.identity.own_log import OwnLog
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members, claim
-from replication.core.messages import Acknowledgement, Claim, Digest, Heard, Heartbeat, Introduction
+from replication.core.message_fields import FENCES_MAX
+from replication.core.messages import Acknowledgement, Claim, Digest, Fence, Heard, Heartbeat, Introduction
 from replication.core.settings import Settings
 from replication.core.snapshots.target import SnapshotTarget
 
@@ -72,7 +73,7 @@ class Gossip:
                 continue
             introductions, claims = self._introductions(link), self._claims(link)
             is_known = (told.vector is held or told.vector == held) and told.rest == rest
-            if introductions or claims or not is_known:
+            if introductions or claims or not is_known or told.fences != self._members.fence_changes:
                 self._send_digest(link, introductions, claims, now, effects)
             else:
                 roster, incarnations = told.news_of((self._members.fingerprint, self._members.incarnations))
@@ -179,7 +180,7 @@ class Gossip:
             incarnations,
             tuple(claims),
             self._heard(link, now, is_news=bool(introductions)),
-            self._members.sorted_fences,
+            self._fences(link),
             self._neighbours.ids,
             link.wanted,
             asks,
@@ -203,6 +204,20 @@ class Gossip:
         if self._has_gone_back(link):
             introduced.append(members.introduction(link.peer))
         return introduced
+
+    def _fences(self, link: Link) -> tuple[Fence, ...]:
+        """Return the fences that a peer was not sent yet, up to the limit, and note them as sent.
+
+        Where messages can be lost, all are repeated after the last one was sent.
+        """
+        members, since = self._members, link.told.fences
+        if since == members.fence_changes:
+            if self._settings.ordered or not since:
+                return ()
+            since = 0
+        untold = members.fenced_since(since)[:FENCES_MAX]
+        link.told.fence(untold[-1][0])
+        return tuple([fence for _, fence in untold])
 
     def _has_gone_back(self, link: Link) -> bool:
         """Return whether others have heard a later incarnation of a peer: its disk was restored from an older copy."""
@@ -252,8 +267,7 @@ class Gossip:
 
     def _rest(self) -> object:
         said = self._incarnation.number, self._incarnation.address, self._own_log.log_id
-        fences = self._members.sorted_fences
-        return (self._holdings.reported_floor, fences, self._neighbours.ids, self._snapshot.reach, said)
+        return (self._holdings.reported_floor, self._neighbours.ids, self._snapshot.reach, said)
 
 
 _gossiped_at = attrgetter("told.gossiped_at")

@@ -96,8 +96,7 @@ class Reception:
         link.holdings.report(digest.floor, digest.staged)
         link.hold(now, row.vector, parts.holdings.floor)
         link.knowledge.meet(digest.neighbours)
-        for fence in digest.fences:
-            parts.membership.fence(fence, effects)
+        parts.membership.fence(digest.fences, effects)
         if link.peer in parts.members.fences:
             return  # a fence of this digest, or an earlier one, removes the peer itself
         parts.membership.hear(link, digest, now, effects)

@@ -17,6 +17,7 @@ class Told:
         rest: everything else in the last digest that rarely changes.
         rosters: the fingerprints that it was told; None if they must be sent again.
         introductions: the last introduction that it was sent.
+        fences: the last change of a fence that it was sent.
         repeating_through: while introductions are repeated, the last one to repeat.
         introduced_at: when members were last introduced to it outside of a gossip round.
         heard_at: when it was last sent the times at which members were heard.
@@ -28,6 +29,7 @@ class Told:
     rest: object = None
     rosters: Rosters | None = None
     introductions: int = 0
+    fences: int = 0
     repeating_through: int = 0
     introduced_at: float = float("-inf")
     heard_at: float = float("-inf")
@@ -55,6 +57,10 @@ class Told:
     def introduce(self, through: int) -> None:
         """Note that the peer is sent all introductions up to a given one."""
         self.introductions = through
+
+    def fence(self, through: int) -> None:
+        """Note that the peer is sent all changes of fences up to a given one."""
+        self.fences = through
 
     def introduce_now(self, now: float) -> None:
         """Note that members are introduced to the peer outside of a gossip round."""

@@ -14,6 +14,7 @@ Invariant: a report about a member counts only for the incarnation that it descr
 """
 
 from collections.abc import ItemsView, Iterable, Iterator, Sequence
+from itertools import takewhile
 
 from calliope.stores.versioned import replica_of
 from crdts import VersionVector
@@ -42,6 +43,7 @@ class Members:
         introductions: counts the changes of membership: a new member, a new incarnation (also our own), a removal.
         addressed: the last introduction that only added a member's address. No fingerprint shows which peers know it.
         fences: the removed replicas, each with the highest of its entry numbers that a remaining replica holds.
+        fence_changes: counts how often a fence was set or raised.
         are_we_removed: whether this replica was removed from the cluster.
         moment_seconds: members heard within this time are reported as heard at the same moment.
     """
@@ -57,7 +59,8 @@ class Members:
         self._introduced: dict[str, tuple[int, int, Introduction]] = {}  # in the order of introduction
         self.introductions = self.addressed = 0
         self.fences: dict[str, VersionVector] = {}
-        self._sorted_fences: tuple[Fence, ...] | None = ()
+        self._fenced: dict[str, tuple[int, Fence]] = {}  # in the order of their last change
+        self.fence_changes = 0
         self.are_we_removed = False
         self.moment_seconds = self._silence.moment_seconds
 
@@ -359,28 +362,35 @@ class Members:
 
     # Removal --------------------------------------------------------------------------------------------------
 
-    def fence(self, fence: Fence, held: VersionVector) -> bool:
-        """Remove a replica, or raise its fence to what a remaining replica holds; return whether this was new."""
-        known = self.fences.get(fence.replica_id)
-        ours = VersionVector.wrap({log: n for log, n in held.items() if replica_of(log) == fence.replica_id})
-        raised = fence.vector.merge(ours)
-        if known is not None:
-            raised = raised.merge(known)
-        self.fences[fence.replica_id] = raised
-        self._sorted_fences = None
-        self.are_we_removed = self._replica_id in self.fences
-        if self._addresses.pop(fence.replica_id, None) is not None:
-            del self._introduced[fence.replica_id]
-            self.introductions += 1
-            self._renumber(self._roster.remove(fence.replica_id))
-        return known != raised
+    def fence(self, fences: Iterable[Fence], held: VersionVector) -> list[str]:
+        """Remove replicas, or raise their fences to what a remaining replica holds; return those that changed."""
+        ours: dict[str, dict[str, int]] = {}
+        for log_id, number in held.items():
+            ours.setdefault(replica_of(log_id), {})[log_id] = number
+        changed = []
+        for fence in fences:
+            replica_id = fence.replica_id
+            known = self.fences.get(replica_id)
+            raised = fence.vector.merge(VersionVector.wrap(ours.get(replica_id, {}))).merge(known or NOTHING_SEEN)
+            if raised != known:
+                self._set_fence(replica_id, raised)
+                changed.append(replica_id)
+        return changed
 
-    @property
-    def sorted_fences(self) -> tuple[Fence, ...]:
-        """All fences, as a digest reports them."""
-        if self._sorted_fences is None:
-            self._sorted_fences = tuple([Fence(*item) for item in sorted(self.fences.items())])
-        return self._sorted_fences
+    def _set_fence(self, replica_id: str, vector: VersionVector) -> None:
+        self.fences[replica_id] = vector
+        self.fence_changes += 1
+        self._fenced.pop(replica_id, None)
+        self._fenced[replica_id] = self.fence_changes, Fence(replica_id, vector)
+        self.are_we_removed = self._replica_id in self.fences
+        if self._addresses.pop(replica_id, None) is not None:
+            del self._introduced[replica_id]
+            self.introductions += 1
+            self._renumber(self._roster.remove(replica_id))
+
+    def fenced_since(self, changes: int) -> list[tuple[int, Fence]]:
+        """Return the fences that were set or raised after a given change, oldest first, each with its number."""
+        return [*takewhile(lambda fenced: fenced[0] > changes, reversed(self._fenced.values()))][::-1]
 
     def is_fenced(self, log_id: str, number: int) -> bool:
         """Return whether an entry lies above the fence of a removed replica, and so must not be taken."""

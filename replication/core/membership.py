@@ -81,6 +81,7 @@ class Membership:
         self._settings = settings
         self._forgotten: set[str] = set()
         self._remembered: dict[str, str] = {}
+        self._named_logs: dict[str, str] = {}
         self._compared_at = 0  # addresses change only with an introduction
 
     def recall(self, now: float, facts: dict[str, bytes]) -> None:
@@ -175,11 +176,17 @@ class Membership:
             if link is not None and link.holdings.is_known
         ]
 
+    def name_log(self, replica_id: str, log_id: str) -> None:
+        """Note the log that a member says it writes."""
+        self._named_logs[replica_id] = log_id
+
     def logs(self) -> dict[str, str]:
-        """Return for each member the log that it names on its connection, or else its only log, or else nothing."""
-        logs: dict[str, str] = {}
-        for log_id in self._holdings.vector:
-            logs[replica_of(log_id)] = "" if replica_of(log_id) in logs else log_id
+        """Return the log that each member probably writes; empty if there is no sign of one.
+
+        That is the log that it names on its connection, or else its log that arrived here last, or else the log that it
+        named last. A wrong guess costs only time: rights that are sent to another log wait until all members answer.
+        """
+        logs = self._named_logs | {replica_of(log_id): log_id for log_id in self._holdings.vector}
         logs |= {link.peer: link.holdings.log_id for link in self._neighbours if link.holdings.log_id}
         return {replica_id: logs.get(replica_id, "") for replica_id in self._members}
 
@@ -227,6 +234,7 @@ class Membership:
         self._remember_members(effects)
         for replica_id in dict.fromkeys(changed):
             self._tally.forget(replica_id)
+            self._named_logs.pop(replica_id, None)
             if replica_id in new:
                 effects.announce.append(MemberChanged(replica_id, "removed"))
             if replica_id in self._neighbours:

@@ -84,6 +84,7 @@ class Reception:
             return
         introductions = parts.members.introductions
         link.holdings.speak(row.incarnation, row.log_id)
+        parts.membership.name_log(row.replica_id, row.log_id)
         if not link.holdings.is_known:
             link.holdings.hear_rumour(parts.members.told_of(row.replica_id, row.incarnation))
         if row.address and link.address not in ("", row.address):  # the peer may listen on all interfaces (0.0.0.0)

@@ -162,3 +162,26 @@ async def test_only_members_receive_rights(office, ten_in_an_earlier_log, receiv
     with pytest.raises(ValueError, match=message):
         (await stock_of(office)).transfer(1, receiver)
     assert (await stock_of(office)).rights() == 10
+
+
+@pytest.mark.parametrize("log_count", [0, 2])
+async def test_rights_for_an_absent_replica_can_be_spent_while_another_member_is_away(
+    network, office, tmp_path, log_count
+):
+    def opened(name, peers=("office",)):
+        transport = network.transport(name, address=name)
+        files = tmp_path / f"{name}.db", tmp_path / f"{name}.mark"
+        return Node.open(files[0], replica_id=name, transport=transport, peers=peers, mark_file=files[1])
+
+    for _ in range(log_count):
+        (tmp_path / "till.mark").unlink(missing_ok=True)
+        async with opened("till") as node:
+            await node.replicator.update("starts", GCounter, GCounter.increment, replicas=2, timeout=LONG)
+    for name in ("till", "away"):
+        async with opened(name) as node:
+            await node.replicator.get("stock", BoundedCounter, 2, LONG)
+    await do(office, "increment", 10, replicas=1)
+    await do(office, "transfer", 4, "till", replicas=1)
+    async with opened("till") as node:
+        await office.wait_until_held(2, LONG)
+        await do(node, "decrement", 4, replicas=1, timeout=0.01)

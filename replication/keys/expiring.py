@@ -12,7 +12,7 @@ applies to it. A replica that was switched off or restored may know only an old 
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
-from heapq import heappop, heappush, nsmallest
+from heapq import heapify, heappop, heappush, nsmallest
 from itertools import count
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -30,6 +30,7 @@ from replication.errors import KeyTypeError, QuorumTimeoutError
 from replication.keys.following import Following
 from replication.keys.names import EXPIRY
 from replication.keys.shared_time import SharedTime
+from replication.keys.states.key_state import KeyState
 from replication.keys.writes.inheriting import Cluster
 from replication.keys.writes.updating import Submitted, Updating
 
@@ -45,6 +46,12 @@ CATCHING_UP_SECONDS = 10.0
 LOOKING_SECONDS = 60.0
 """How long to wait at most before reading the clock again, because it may be set in the meantime."""
 
+RENEWING_SECONDS = 2.0
+"""How long to wait for a new time if a key that expired before the start is changed here before it is deleted."""
+
+REPLACED_MIN = 1024
+"""From how many deletions on those are dropped whose time was replaced."""
+
 _log = logging.getLogger(__name__)
 
 
@@ -56,12 +63,14 @@ class _Due(NamedTuple):
         number: distinguishes deletions at the same time.
         key: the key.
         entry: its entry in the register. If that has changed, the key is not deleted.
+        was_spared: whether the deletion has already waited for a new time.
     """
 
     time: float
     number: int
     key: str
     entry: Any
+    was_spared: bool = False
 
 
 class Expiring:
@@ -97,6 +106,8 @@ class Expiring:
         self._has_asked = False
         self._registers: dict[str, dict[str, Any]] = {}
         self._due: list[_Due] = []  # a heap
+        self._kept_count = 0
+        self._held_at_start = store.vector
         self._numbers = count()
         self._changed = anyio.Event()
 
@@ -146,7 +157,7 @@ class Expiring:
             self._take(name, register)
         for due in nsmallest(most, self._due):
             if due.time <= self._time.now():
-                await self._delete(due)
+                await self._delete(due, spares=True)
 
     async def _follow(self) -> None:
         while True:
@@ -174,7 +185,15 @@ class Expiring:
                 time, who = entry
                 is_own = who == replica_of(self._store.log_id)
                 heappush(self._due, _Due(time if is_own else time + GRACE_SECONDS, next(self._numbers), key, entry))
+        if len(self._due) > max(REPLACED_MIN, 2 * self._kept_count):  # each renewal of a session leaves one behind
+            self._due = [due for due in self._due if self._is_current(due)]
+            self._kept_count = len(self._due)
+            heapify(self._due)
         self._changed.set()
+
+    def _is_current(self, due: _Due) -> bool:
+        """Return whether a key still has the time for which a deletion was planned."""
+        return bool(self._registers[_register_of(due.key)].get(due.key) == due.entry)
 
     async def _wait(self, seconds: float) -> None:
         """Wait for some seconds, or until a time was set."""
@@ -191,8 +210,8 @@ class Expiring:
     async def _delete_expired(self, started: float) -> None:
         while self._due and self._due[0].time <= self._time.now():
             due = heappop(self._due)
-            if self._registers[_register_of(due.key)].get(due.key) != due.entry:
-                continue  # it was deleted, or has another time now
+            if not self._is_current(due):
+                continue
             time, who = due.entry
             is_alone = self._cluster is not None and self._cluster.member_count == 1
             if who != replica_of(self._store.log_id) and self._time.latest_elsewhere < time and not is_alone:
@@ -201,7 +220,7 @@ class Expiring:
             try:
                 if time < started and not is_alone:
                     await self._ask_once()
-                await self._delete(due)
+                await self._delete(due, spares=time < started and not due.was_spared)
             except JournalClosedError:
                 raise
             except (JournalError, CrdtError) as error:
@@ -223,16 +242,33 @@ class Expiring:
                 error,
             )
 
-    async def _delete(self, due: _Due) -> None:
-        """Delete a key and its time, unless it has another time by now."""
+    async def _delete(self, due: _Due, *, spares: bool) -> None:
+        """Delete a key and its time, unless it has another time by now.
+
+        Args:
+            due: the deletion.
+            spares: whether to wait for a new time if the key was changed here since the start. A program that writes a
+                key and then sets its time would otherwise lose what it wrote, although the old time was long over.
+        """
+        is_spared = False
+
+        def is_kept(state: KeyState) -> bool:
+            nonlocal is_spared
+            log_id = state.log_id
+            is_spared = spares and (state.is_promised or state.entries.get(log_id, 0) > self._held_at_start[log_id])
+            return is_spared
 
         def remove(register: LWWMap[str, Any]) -> None:
             writes = register.writes(due.key)
             if writes and writes[0].value == due.entry:
                 register.remove(due.key, writes[0].timestamp)  # so early that a concurrent new time wins
 
-        if await self._entry_of(due.key) == due.entry:
-            await self._updating.delete(due.key)
+        if await self._entry_of(due.key) != due.entry:
+            return
+        await self._updating.delete(due.key, unless=is_kept)
+        if is_spared:
+            heappush(self._due, due._replace(time=self._time.now() + RENEWING_SECONDS, was_spared=True))
+        else:
             await self._updating.with_function(_register_of(due.key), LWWMap.type_name, remove)
 
     async def _entry_of(self, key: str) -> Any:

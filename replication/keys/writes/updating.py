@@ -106,15 +106,15 @@ class Updating:
             except StaleValueError:
                 continue  # the replica has moved to another log
 
-    async def delete(self, key: str) -> Submitted:
-        """Clear everything known of a key, and wait until that is durable.
+    async def delete(self, key: str, unless: Callable[[KeyState], bool] = lambda _state: False) -> Submitted:
+        """Clear everything known of a key unless its state meets a condition, and wait until that is durable.
 
         Raises:
             MalformedOperationError, JournalError: see `Replicator.delete`.
         """
         while True:
             state = await self._state(key)
-            batch = self._prepare_deletion(state)
+            batch = None if unless(state) else self._prepare_deletion(state)
             try:
                 return await self._outcome(state, batch)
             except StaleValueError:

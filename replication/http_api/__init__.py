@@ -15,7 +15,7 @@ GET     /keys/{key}                      the key's value                  ?type=
 POST    /keys/{key}                      apply an operation   {"type", "method", "arguments", "observed", "replicas"}
 DELETE  /keys/{key}                      delete the key                                        ?replicas= &timeout=
 GET     /keys/{key}/feed                 the key's value, and each newer value, live                       ?observed=
-GET     /updates                         the values of all keys, and each newer value, live       ?prefix= &observed=
+GET     /updates                         the values of all keys, and newer ones, live   ?prefix= &observed= &offsets=
 GET     /streams                         a page of the streams                          ?prefix= &after= &limit=
 GET     /streams/{stream}/events         a page of the stream's events                        ?after= &limit= &kind=
 POST    /streams/{stream}/events         append an event  {"type", "data", "event_id", "expected_version", "replicas"}

@@ -3,7 +3,13 @@
 A character beyond U+FFFF, such as an emoji, is one character and two UTF-16 units.
 """
 
+from collections.abc import Iterator, Sequence
+from functools import reduce
+from itertools import groupby
+from operator import getitem
 from typing import Any, Literal
+
+from crdts import ValueChange
 
 Offsets = Literal["characters", "utf-16"]
 
@@ -42,6 +48,32 @@ def in_characters(text: str, arguments: list[Any]) -> list[Any]:
     if len(arguments) == 2 and type(arguments[1]) is int and arguments[1] > 0:
         return [index, characters_in(text, arguments[0] + arguments[1]) - index]
     return [index, *arguments[1:]]
+
+
+def in_units(changes: Sequence[ValueChange], value: Any) -> list[ValueChange]:
+    """Return the changes that led to a value, with their indexes into texts counted in UTF-16 units."""
+    converted: list[ValueChange] = []
+    for keys, group in groupby(changes, lambda change: change.path[:-1] if change.path else None):
+        part = None if keys is None else reduce(getitem, keys, value)
+        found = list(group)
+        converted += _edits_in_units(found, part) if isinstance(part, str) else found
+    return converted
+
+
+def _edits_in_units(edits: list[ValueChange], text: str) -> Iterator[ValueChange]:
+    """Yield the edits that led to a text. They count in the old text, which equals the new one between them."""
+    old_end = new_end = units = 0
+    for edit in edits:
+        *keys, start = edit.path
+        new_start = new_end + start - old_end
+        units += _units_of(text[new_end:new_start])
+        yield edit._replace(path=(*keys, units))
+        units += _units_of(edit.removed)
+        old_end, new_end = start + len(edit.removed), new_start + len(edit.added)
+
+
+def _units_of(text: str) -> int:
+    return len(text.encode("utf-16-le")) // 2
 
 
 def part_of(value: Any, index: int, count: int = 1, *, unit: Offsets = "characters") -> Any:

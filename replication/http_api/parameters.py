@@ -1,12 +1,14 @@
 """Reads and checks the parameters of requests."""
 
 from collections.abc import Collection
+from typing import cast, get_args
 
 from aiohttp import web
 
 from calliope.limits import POSITION_MAX
 from replication.core.agreement import Replicas
 from replication.http_api.answers import RefusedRequestError
+from replication.http_api.offsets import Offsets
 
 LIMIT_DEFAULT, LIMIT_MAX = 100, 1_000
 """How many elements a page has."""
@@ -90,6 +92,18 @@ def flag_in(request: web.Request, name: str) -> bool:
     if text not in ("true", "false"):
         raise RefusedRequestError(400, f"{name} must be true or false, not {text!r:.100}")
     return text == "true"
+
+
+def offsets_in(request: web.Request) -> Offsets:
+    """Return how indexes into a text are counted.
+
+    Raises:
+        RefusedRequestError: the parameter names an unknown unit.
+    """
+    text = request.query.get("offsets", "characters")
+    if text not in get_args(Offsets):
+        raise RefusedRequestError(400, f"offsets must be characters or utf-16, not {text!r:.100}")
+    return cast(Offsets, text)
 
 
 def text_in(request: web.Request, name: str) -> str:

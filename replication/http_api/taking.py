@@ -88,6 +88,9 @@ VERSION = Parameter("version", "Wait until this version, from an earlier answer,
 OBSERVED = Parameter(
     "observed", 'Whether to name the version of each value, for a change with "observed".', {"type": "boolean"}
 )
+OFFSETS = Parameter(
+    "offsets", "How the changes count indexes into a Text.", {"enum": ["characters", "utf-16"], "default": "characters"}
+)
 ETAG = Parameter("ETag", 'The version of the value, for "observed" and If-Match.', _TEXT)
 IF_MATCH = Parameter("If-Match", "Answer 412 unless the key has this version; with *, unless the key exists.", _TEXT)
 IF_STREAM_EXISTS = Parameter("If-Match", "With *, answer 412 unless the stream has events.", _TEXT)

@@ -14,11 +14,13 @@ from replication.http_api.keys.conditional import CONDITIONAL
 from replication.http_api.keys.observed import OBSERVED, ObservedValues, names_an_item, version_of
 from replication.http_api.keys.operations import Change, change_of, lack_of_rights, type_named
 from replication.http_api.node_key import NODE
+from replication.http_api.offsets import Offsets, in_units
 from replication.http_api.pages import page
 from replication.http_api.parameters import (
     flag_in,
     limit_in,
     name_in,
+    offsets_in,
     replicas_in,
     text_in,
     timeout_in,
@@ -32,6 +34,7 @@ from replication.http_api.taking import (
     FEED,
     IF_MATCH,
     LIMIT,
+    OFFSETS,
     PREFIX,
     REPLICAS,
     TIMEOUT,
@@ -213,18 +216,19 @@ def _connection(request: web.Request) -> str:
 
 
 @routes.get("/updates")
-@takes(PREFIX, WITH_OBSERVED, answers=FEED)
+@takes(PREFIX, WITH_OBSERVED, OFFSETS, answers=FEED)
 async def follow_keys(request: web.Request) -> web.StreamResponse:
     """Send the values of all keys with a prefix, then the newest value of each key that changes.
 
     `changes` has what differs from the value sent before: where, what was removed, and what was added.
     """
     observed = request.app[OBSERVED] if flag_in(request, "observed") else None
+    offsets = offsets_in(request)
     with refusing():
         source: Source[Update[Any]] = request.app[NODE].replicator.updates(prefix=text_in(request, "prefix"))
     return await feed(
         request,
-        source.map(lambda update: (None, {**_updated(update, observed), "changes": as_json(update.changes)})),
+        source.map(lambda update: (None, {**_updated(update, observed), "changes": _changes(update, offsets)})),
     )
 
 
@@ -239,6 +243,12 @@ async def _wait_for(node: Node, text: str, timeout: float) -> None:
 
 def _shown(key: str, value: Crdt) -> dict[str, Any]:
     return {"key": key, "type": value.type_name, "value": as_json(value.value)}
+
+
+def _changes(update: Update[Any], offsets: Offsets) -> Any:
+    if offsets == "utf-16" and update.changes:
+        return as_json(in_units(update.changes, update.value.value))
+    return as_json(update.changes)
 
 
 def _updated(update: Update[Any], observed: ObservedValues | None) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from replication.http_api.plain_values import from_json
 METHODS: dict[str, tuple[str, ...]] = {
     "GCounter": ("increment", "clear"),
     "PNCounter": ("increment", "decrement", "clear"),
-    "BoundedCounter": ("increment", "decrement", "transfer", "clear"),
+    "BoundedCounter": ("increment", "decrement", "transfer", "take_over", "clear"),
     "GSet": ("add", "clear"),
     "TwoPhaseSet": ("add", "remove", "clear"),
     "ORSet": ("add", "remove", "clear"),

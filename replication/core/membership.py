@@ -80,15 +80,13 @@ class Membership:
         self._tally = tally
         self._settings = settings
         self._forgotten: set[str] = set()
-        self._remembered: dict[str, str] = {}
+        self._remembered_moves = 0
         self._named_logs: dict[str, str] = {}
-        self._compared_at = 0  # addresses change only with an introduction
 
     def recall(self, now: float, facts: dict[str, bytes]) -> None:
         """Restore the members and fences that were stored before this start."""
         for replica_id, address in msgspec.msgpack.decode(facts.get("members", b"\x80"), type=dict[str, str]).items():
             self._members.admit(replica_id, now, address)
-        self._remembered = dict(self._members.addresses)
         fences = msgspec.msgpack.decode(facts.get("fences", b"\x80"), type=dict[str, dict[str, int]])
         removed = [Fence(replica_id, VersionVector(fence)) for replica_id, fence in fences.items()]
         self._members.fence(removed, self._holdings.vector)
@@ -104,6 +102,8 @@ class Membership:
         members = self._members
         if digest.introductions:
             self._meet(link, digest.introductions[: self._settings.introductions_max], now, effects)
+        if self._remembered_moves != members.moves:  # at once: this replica may stop before its next round
+            self._remember_members(effects)
         self.agree(link, digest)
         if link.knowledge.roster == members.fingerprint:
             near = members.bits(self._neighbours.ids) if digest.claims else 0
@@ -256,14 +256,13 @@ class Membership:
             self._forgotten.add(remember.name)
 
     def remember_again(self, effects: Effects) -> None:
-        """Store facts that could not be stored before, and addresses that have changed."""
-        if not self._forgotten and self._compared_at == self._members.introductions:
+        """Store facts that could not be stored before."""
+        if not self._forgotten:
             return
         forgotten, self._forgotten = self._forgotten, set()
-        self._compared_at = self._members.introductions
         if "fences" in forgotten:
             self._remember_fences(effects)
-        if "members" in forgotten or self._members.addresses != self._remembered:
+        if "members" in forgotten:
             self._remember_members(effects)
 
     def _remember_fences(self, effects: Effects) -> None:
@@ -271,8 +270,8 @@ class Membership:
         effects.persist.append(Remember("fences", _encode(fences)))
 
     def _remember_members(self, effects: Effects) -> None:
-        self._remembered = dict(self._members.addresses)
-        effects.persist.append(Remember("members", _encode(self._remembered)))
+        self._remembered_moves = self._members.moves
+        effects.persist.append(Remember("members", _encode(self._members.addresses)))
 
 
 def _lag(theirs: VersionVector, ours: VersionVector) -> int:

@@ -42,6 +42,7 @@ class Members:
     Attributes:
         introductions: counts the changes of membership: a new member, a new incarnation (also our own), a removal.
         addressed: the last introduction that only added a member's address. No fingerprint shows which peers know it.
+        moves: counts the changes of the addresses of members.
         fences: the removed replicas, each with the highest of its entry numbers that a remaining replica holds.
         fence_changes: counts how often a fence was set or raised.
         are_we_removed: whether this replica was removed from the cluster.
@@ -57,7 +58,7 @@ class Members:
         self._silence = Silence(settings)
         self._addresses: dict[str, str] = {}
         self._introduced: dict[str, tuple[int, int, Introduction]] = {}  # in the order of introduction
-        self.introductions = self.addressed = 0
+        self.introductions = self.addressed = self.moves = 0
         self.fences: dict[str, VersionVector] = {}
         self._fenced: dict[str, tuple[int, Fence]] = {}  # in the order of their last change
         self.fence_changes = 0
@@ -177,6 +178,7 @@ class Members:
             return
         if not introduction.address:
             introduction = Introduction(replica_id, incarnation, self._addresses[replica_id])
+        self.moves += introduction.address != self._addresses[replica_id]
         self._addresses[replica_id] = introduction.address
         if incarnation > known:
             bit = self._roster.bit(replica_id)

@@ -23,7 +23,7 @@ from replication.core.settings import Settings
 from replication.core.snapshots.source import SnapshotSource
 from replication.core.snapshots.takeover import Takeover
 from replication.core.snapshots.target import SnapshotTarget
-from replication.core.stability import Stability
+from replication.core.stability import HELD, Stability
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class Parts:
         self.incarnation = said = Incarnation(me, int(facts.get("incarnation", b"0")), start.address, members)
         self.scrutiny = scrutiny = Scrutiny(log, holdings)
         self.tally = tally = Tally(me, holdings, members, start.expected)
-        self.stability = Stability(holdings, members, tally)
+        self.stability = Stability(holdings, members, tally, facts.get(HELD))
         self.farewells = farewells = Farewells(said, log, holdings, members)
         self.membership = Membership(said, holdings, scrutiny, members, links, farewells, tally, settings)
         self.dialling = Dialling(members, links, settings)

@@ -1,14 +1,21 @@
 """The stable version: every future operation will have seen it."""
 
 from crdts import VersionVector
-from replication.core.effects import Effects, Stable
+from replication.core.effects import Effects, Remember, Stable
 from replication.core.holdings import Holdings
 from replication.core.members.members import Members
+from replication.core.members.recalled import decode_held, encode_held
 from replication.core.quorums.tally import Tally
 
 COMPARED_A_ROUND = 5_000
 """How many numbers are compared in a gossip round on average. With many members and logs, the comparison takes place
 less often."""
+
+HELD = "held"
+"""The name of the fact that says what the members hold."""
+
+STORING_ROUNDS_MAX = 128
+"""The longest pause between two changes of this fact. The pauses begin short, for replicas that run only briefly."""
 
 
 class Stability:
@@ -18,26 +25,35 @@ class Stability:
         holdings: what this journal holds.
         members: the other replicas.
         tally: knows whether more replicas are expected than are known.
+        held: the fact `HELD` from before this start, if there is one.
 
     Attributes:
         vector: the stable version; it only grows.
     """
 
-    def __init__(self, holdings: Holdings, members: Members, tally: Tally) -> None:
+    def __init__(self, holdings: Holdings, members: Members, tally: Tally, held: bytes | None = None) -> None:
         self.vector = VersionVector()
         self._holdings = holdings
         self._members = members
         self._tally = tally
         self._looked_at: tuple[VersionVector, int] | None = None
         self._rounds_to_rest = 0
+        self._stored = held
+        self._is_stored = True
+        self._storing_rounds = 1
+        self._rounds_to_store = 0
+        if held is not None:
+            members.recall(decode_held(held))
 
     def advance(self, effects: Effects) -> None:
         """Compute the stable version again, and announce it if it has grown. Called once in each gossip round."""
+        self._rounds_to_store -= 1
         if self._rounds_to_rest:
             self._rounds_to_rest -= 1
             return
         ours, changes = self._holdings.vector, self._members.changes
-        if self._tally.is_somebody_unknown or self._looked_at == (ours, changes):
+        is_known = self._looked_at == (ours, changes) and (self._is_stored or self._rounds_to_store > 0)
+        if self._tally.is_somebody_unknown or is_known:
             return  # a replica that is expected but unknown may hold nothing, so nothing more is stable
         self._looked_at = ours, changes
         self._rounds_to_rest = self._members.variety * len(ours) // COMPARED_A_ROUND
@@ -45,3 +61,18 @@ class Stability:
         if vector != self.vector:
             self.vector = vector
             effects.announce.append(Stable(vector))
+        # While entries wait to be stored, another commit would delay their acknowledgement.
+        self._is_stored = self._rounds_to_store <= 0 and not self._holdings.waiting_bytes
+        if self._is_stored:
+            self._store(effects)
+
+    def _store(self, effects: Effects) -> None:
+        """Store what the members hold if it has changed. If that fails, the earlier fact is still true."""
+        counted = self._members.counted()
+        fact = encode_held(counted) if counted else self._stored
+        if fact != self._stored:
+            self._rounds_to_store = self._storing_rounds
+            self._storing_rounds = min(2 * self._storing_rounds, STORING_ROUNDS_MAX)
+            if fact is not None:
+                self._stored = fact
+                effects.persist.append(Remember(HELD, fact))

@@ -22,7 +22,8 @@ from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.members.matrix import Matrix
 from replication.core.members.member import Member as Member
 from replication.core.members.member import MemberState as MemberState
-from replication.core.members.roster import Renumber, Roster
+from replication.core.members.recalled import Held
+from replication.core.members.roster import FORGETS, TIDIES, Renumber, Roster
 from replication.core.members.silence import Silence, as_bytes
 from replication.core.messages import Claim, Fence, Heard, Introduction, Row
 from replication.core.settings import Settings
@@ -55,6 +56,7 @@ class Members:
         self._matrix = Matrix()
         self._former = Matrix()  # what earlier incarnations held, until the current one reports
         self._settled = Matrix()
+        self._recalled: dict[str, Held] = {}  # from before this start, until a newer vector counts
         self._silence = Silence(settings)
         self._addresses: dict[str, str] = {}
         self._introduced: dict[str, tuple[int, int, Introduction]] = {}  # in the order of introduction
@@ -83,12 +85,19 @@ class Members:
     @property
     def do_all_tidy(self) -> bool:
         """Whether all replicas, this one included, are known to understand `Crdt.tidy`."""
-        return self._roster.do_all_tidy
+        return self._do_all_understand(TIDIES)
 
     @property
     def do_all_forget(self) -> bool:
         """Whether all replicas, this one included, are known to be able to forget deleted keys."""
-        return self._roster.do_all_forget
+        return self._do_all_understand(FORGETS)
+
+    def _do_all_understand(self, bits: int) -> bool:
+        recalled = self._recalled
+        return all(
+            (incarnation or (replica_id in recalled and recalled[replica_id].incarnation)) & bits == bits
+            for replica_id, incarnation in self._roster.all_incarnations
+        )
 
     @property
     def changes(self) -> int:
@@ -302,8 +311,38 @@ class Members:
         for vector, members in self._settled.groups():
             stable = stable.meet(vector)
             counted |= members
+        if self._recalled:
+            self._drop_recalled(counted)
+            for vector in {held.vector for held in self._recalled.values()}:
+                stable = stable.meet(vector)
+            counted |= self._roster.bits(self._recalled)
         # A member of which no vector counts yet may hold nothing.
         return stable if counted == self._roster.everybody else NOTHING_SEEN
+
+    def recall(self, held: dict[str, Held]) -> None:
+        """Count what `counted` returned before this start, for the stable version only."""
+        self._recalled = held
+
+    def counted(self) -> dict[str, Held]:
+        """Return the vectors that count for the stable version. Call it directly after `stable`."""
+        roster = self._roster
+        return self._recalled | {
+            replica_id: Held(roster.incarnation(replica_id), vector)
+            for vector, members in self._settled.groups()
+            if vector
+            for replica_id in roster.ids_of(members)
+        }
+
+    def _drop_recalled(self, counted: int) -> None:
+        """Drop the recalled vectors of members that have a newer one, have started again, or were removed."""
+        roster = self._roster
+        self._recalled = {
+            replica_id: held
+            for replica_id, held in self._recalled.items()
+            if replica_id in self._addresses
+            and not counted & roster.bit(replica_id)
+            and roster.incarnation(replica_id) in (0, held.incarnation)
+        }
 
     @property
     def variety(self) -> int:

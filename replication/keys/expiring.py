@@ -157,7 +157,7 @@ class Expiring:
             self._take(name, register)
         for due in nsmallest(most, self._due):
             if due.time <= self._time.now():
-                await self._delete(due, spares=True)
+                await self._delete(due, spares=False)
 
     async def _follow(self) -> None:
         while True:

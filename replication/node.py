@@ -249,7 +249,9 @@ class Node:
         log = await whole_log(self.journal, facts, lambda: core.members(monotonic()))
         self._engine = Engine(core, store, note_own=keeper.note, save_own=keeper.save, whole_log=log)
         agreement = self._engine.agreement
-        self.replicator = Replicator(store, agreement, tidied=lambda: core.tidied, cluster=core, forgetting=core)
+        self.replicator = Replicator(
+            store, agreement, tidied=lambda: core.tidied, cluster=core, forgetting=core, facts=facts
+        )
         if hasattr(self._transport, "has_forgotten_keys"):  # it can tell an old peer why, before that becomes a member
             self._transport.has_forgotten_keys = lambda: core.has_forgotten_keys
         self._links = links = Links(

@@ -7,7 +7,7 @@ The replicator knows CRDTs. The store only knows bytes, and the core of replicat
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from random import random
 from typing import Any, TypeVar, overload
@@ -98,6 +98,7 @@ class Replicator:
         cached_bytes_max: about how many bytes of states stay in memory.
         behind_bytes_max: about how many bytes of operations wait for a checkpoint.
         log_kept_bytes: how many bytes of the newest operations stay in the log even though all replicas hold them.
+        facts: the facts that the journal stored before this start. They say whether its clock is far ahead.
     """
 
     def __init__(
@@ -115,13 +116,14 @@ class Replicator:
         cached_bytes_max: int = CACHED_BYTES_MAX,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
         log_kept_bytes: int = LOG_KEPT_BYTES,
+        facts: Mapping[str, bytes] | None = None,
     ) -> None:
         self._store = store
         self._agreement = agreement
         self._clock = clock
         cache = KeyCache(cached_keys_max, cached_bytes_max)
         self._quarantine = Quarantine(clock.now)
-        self._time = SharedTime(wall_clock, clock.now)
+        self._time = SharedTime(wall_clock, clock.now, facts)
         others = forgetting or NeverForgetting()
         forgotten = Forgotten(store, others.refuse_old_releases)
         self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time, forgotten)
@@ -391,6 +393,7 @@ class Replicator:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._committing.run)
                 tasks.start_soon(self._upkeep.run)
+                tasks.start_soon(self._time.keep, self._store)
                 if self._inheriting is not None:
                     tasks.start_soon(self._inheriting.run)
                 await self._follow()

@@ -7,12 +7,21 @@ answer, which is exact to the latency of the network while both are connected.
 
 Two clocks do not say which of them is wrong. The replica that is ahead follows the other, because then both agree. If
 the clock of any replica agrees with the clock here, nothing is corrected.
+
+Most conflicts arise offline, where no answer comes. So a large correction is stored, and holds after a restart. If the
+clock was set right in between, it shows an earlier time than when the correction was stored, and the correction is
+dropped. A small one is not stored, because the time that passes between two starts would hide this.
 """
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
+import anyio
+
+from calliope.errors import JournalError
+from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import Versioned
 from calliope.streams.event_stream import MicrosecondClock
 from crdts.registers import CLOCKS_APART_SECONDS
@@ -24,6 +33,12 @@ EARLIEST = 1_767_225_600_000_000
 """The first microsecond of 2026. A machine with an earlier time has no clock that runs while it is switched off."""
 
 APART = int(CLOCKS_APART_SECONDS * 1_000_000)
+
+STORED_MIN = 30 * 86_400 * 1_000_000
+"""From how many microseconds on a correction is stored."""
+
+FACT = "clock_ahead"
+"""The name of the fact that holds the correction, and the time of this machine when it was stored."""
 
 
 class _Change(NamedTuple):
@@ -40,12 +55,15 @@ class SharedTime:
     Args:
         wall_clock: returns the time of this machine in microseconds since 1970 UTC.
         monotonic: a monotonic clock, in seconds. It shows whether the wall clock was set.
+        facts: the facts that the journal stored before this start.
 
     Attributes:
         latest_elsewhere: the latest time, in seconds since 1970 UTC, at which another replica changed a key.
     """
 
-    def __init__(self, wall_clock: MicrosecondClock, monotonic: Callable[[], float]) -> None:
+    def __init__(
+        self, wall_clock: MicrosecondClock, monotonic: Callable[[], float], facts: Mapping[str, bytes] | None = None
+    ) -> None:
         self._wall_clock = wall_clock
         self._monotonic = monotonic
         self._changes: OrderedDict[str, _Change] = OrderedDict()
@@ -54,6 +72,22 @@ class SharedTime:
         self._ahead = 0
         self._least: int | None = None
         self.latest_elsewhere = 0.0
+        self._stored, stored_at = map(int, (facts or {}).get(FACT, b"0 0").split())
+        self._corrected: anyio.Event | None = None
+        if 0 <= self._since - stored_at < self._stored:
+            self._ahead = self._least = self._stored
+            self._offset = monotonic() * 1_000_000 - self._since
+
+    async def keep(self, store: ReplicaStore) -> None:
+        """Store the correction whenever it changes, until cancelled."""
+        while True:
+            self._corrected = anyio.Event()
+            ahead = self._ahead if self._ahead >= STORED_MIN else 0
+            if abs(ahead - self._stored) > APART:
+                with suppress(JournalError):  # the next answer of another replica tries again
+                    await store.remember(FACT, b"%d %d" % (ahead, self._wall_clock()) if ahead else None)
+                    self._stored = ahead
+            await self._corrected.wait()
 
     def __call__(self) -> float | None:
         """Return the time for a write; None if this machine does not know it, so that registers count their writes."""
@@ -101,6 +135,7 @@ class SharedTime:
         if is_ahead or most <= APART:
             self._least = most if self._least is None else min(most, self._least)
             self._ahead = self._least if self._least > APART else 0
+            self._announce()
 
     def _check_clock(self) -> None:
         """Forget what was found out about the clock if it was set since."""
@@ -109,3 +144,8 @@ class SharedTime:
         if self._offset is not None and abs(offset - self._offset) > APART:
             self._changes.clear()
             self._offset, self._since, self._ahead, self._least = offset, wall, 0, None
+            self._announce()
+
+    def _announce(self) -> None:
+        if self._corrected is not None and (self._ahead or self._stored):
+            self._corrected.set()

@@ -60,17 +60,18 @@ class Upkeep:
             tasks.start_soon(self._forgetting.run)
 
     async def finish(self) -> None:
-        """Do all steps now if this run was too short for them, and earlier runs have left too many entries."""
+        """Tidy the keys that wait only for this replica's turn. Do all steps if short runs have left too much."""
         left = min(self._keys.position, self._head_at_start) - self._keys.store.checkpoint
-        if left < LEFT_ENTRIES_MAX or self._checkpoints.has_run:
-            return
+        is_overdue = left >= LEFT_ENTRIES_MAX and not self._checkpoints.has_run
         try:
-            await self._checkpoints.checkpoint(skips_large=False)
-            await self._expiring.finish(await self._registers(), FINISHED_KEYS_MAX)
-            await self._checkpoints.checkpoint(skips_large=False)
+            if is_overdue:
+                await self._checkpoints.checkpoint(skips_large=False)
+                await self._expiring.finish(await self._registers(), FINISHED_KEYS_MAX)
+                await self._checkpoints.checkpoint(skips_large=False)
             await self._tidying.finish()
             await self._forgetting.finish()
-            await self._checkpoints.checkpoint(skips_large=False)
+            if is_overdue:
+                await self._checkpoints.checkpoint(skips_large=False)
         except JournalClosedError:
             return
         except (JournalError, MalformedStateError, CrdtError) as error:

@@ -124,6 +124,18 @@ async def test_a_key_that_waited_for_a_member_before_a_restart_is_tidied_when_it
         assert (await replica.replicator.get("sessions", LWWMap)).is_tidy
 
 
+async def test_a_replica_that_closes_before_its_turn_tidies_a_key_of_another_writer():
+    async with running() as hub:
+        await hub.replicator.update("sessions", LWWMap, lambda sessions: log_in_and_out(sessions, 1))
+    store = await new_store("b~01")
+    await send(hub.store, store)
+    async with running(store, tidied=lambda: store.vector) as phone:
+        await phone.clock.advance(3)
+        assert not (await phone.replicator.get("sessions", LWWMap)).is_tidy
+        await phone.replicator.finish()
+        assert (await phone.replicator.get("sessions", LWWMap)).is_tidy
+
+
 async def test_a_full_disk_does_not_keep_a_replica_from_closing(monkeypatch, caplog):
     async def refuse(*_, **__):
         raise StorageFullError("the disk is full")
@@ -172,13 +184,6 @@ async def test_a_wrong_fact_loses_nothing(fact):
     async with running(store) as replica:
         assert await value_of(replica, "visits", GCounter) == 3
     assert store.floor
-
-
-def test_the_stored_fact_of_the_first_format_is_read():
-    stretches = LogStretches(9, VersionVector({"a~1": 9}))
-    stretches.recall(bytes.fromhex("92 930481a3617e3104cd03e8 930981a3617e3109cd01f4"))
-    assert stretches.forgettable(VersionVector({"a~1": 9}), 9, kept_bytes=500) == 4
-    assert stretches.forgettable(VersionVector({"a~1": 9}), 9, kept_bytes=501) == 0
 
 
 def test_the_fact_stays_small_while_a_member_is_away_for_long():

@@ -89,7 +89,7 @@ class Membership:
             self._members.admit(replica_id, now, address)
         fences = msgspec.msgpack.decode(facts.get("fences", b"\x80"), type=dict[str, dict[str, int]])
         removed = [Fence(replica_id, VersionVector(fence)) for replica_id, fence in fences.items()]
-        self._members.fence(removed, self._holdings.vector)
+        self._members.fence_all(removed, self._holdings.vector)
 
     def meet(self, link: Link, now: float, effects: Effects) -> None:
         """Add a peer that has connected to the members, and note that it is alive."""
@@ -220,14 +220,18 @@ class Membership:
             raise ValueError(f"{replica_id!r} is this replica itself; remove it from another replica")
         if replica_id not in self._members:
             raise ValueError(f"{replica_id!r} is not a member of the cluster")
-        self.fence([Fence(replica_id, VersionVector())], effects)
+        self.fence(Fence(replica_id, VersionVector()), effects)
 
-    def fence(self, fences: Sequence[Fence], effects: Effects) -> None:
+    def fence(self, fence: Fence, effects: Effects) -> None:
+        """Note that one replica was removed; see `fence_all`."""
+        self.fence_all([fence], effects)
+
+    def fence_all(self, fences: Sequence[Fence], effects: Effects) -> None:
         """Note that replicas were removed, and which of their entries the remaining replicas hold."""
         if not fences:
             return
         new = {fence.replica_id for fence in fences if fence.replica_id not in self._members.fences}
-        changed = self._members.fence(fences, self._holdings.vector)
+        changed = self._members.fence_all(fences, self._holdings.vector)
         if not changed:
             return
         self._remember_fences(effects)
@@ -248,7 +252,7 @@ class Membership:
         An entry that was already being stored when its writer was removed still counts.
         """
         removed = [replica_id for replica_id in map(replica_of, log_ids) if replica_id in self._members.fences]
-        self.fence([Fence(replica_id, VersionVector()) for replica_id in removed], effects)
+        self.fence_all([Fence(replica_id, VersionVector()) for replica_id in removed], effects)
 
     def failed(self, remember: Remember) -> None:
         """Note that a fact could not be stored. The next round stores its current value."""

@@ -97,7 +97,7 @@ class Reception:
         link.holdings.report(digest.floor, digest.staged)
         link.hold(now, row.vector, parts.holdings.floor)
         link.knowledge.meet(digest.neighbours)
-        parts.membership.fence(digest.fences, effects)
+        parts.membership.fence_all(digest.fences, effects)
         if link.peer in parts.members.fences:
             return  # a fence of this digest, or an earlier one, removes the peer itself
         parts.membership.hear(link, digest, now, effects)

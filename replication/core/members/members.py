@@ -93,11 +93,7 @@ class Members:
         return self._do_all_understand(FORGETS)
 
     def _do_all_understand(self, bits: int) -> bool:
-        recalled = self._recalled
-        return all(
-            (incarnation or (replica_id in recalled and recalled[replica_id].incarnation)) & bits == bits
-            for replica_id, incarnation in self._roster.all_incarnations
-        )
+        return self._roster.do_all_understand(bits, {name: held.incarnation for name, held in self._recalled.items()})
 
     @property
     def changes(self) -> int:
@@ -403,7 +399,11 @@ class Members:
 
     # Removal --------------------------------------------------------------------------------------------------
 
-    def fence(self, fences: Iterable[Fence], held: VersionVector) -> list[str]:
+    def fence(self, fence: Fence, held: VersionVector) -> bool:
+        """Remove one replica as `fence_all` does; return whether this was new."""
+        return bool(self.fence_all([fence], held))
+
+    def fence_all(self, fences: Iterable[Fence], held: VersionVector) -> list[str]:
         """Remove replicas, or raise their fences to what a remaining replica holds; return those that changed."""
         ours: dict[str, dict[str, int]] = {}
         for log_id, number in held.items():
@@ -428,6 +428,11 @@ class Members:
             del self._introduced[replica_id]
             self.introductions += 1
             self._renumber(self._roster.remove(replica_id))
+
+    @property
+    def sorted_fences(self) -> tuple[Fence, ...]:
+        """All fences, in the order of their replica ids."""
+        return tuple([Fence(*item) for item in sorted(self.fences.items())])
 
     def fenced_since(self, changes: int) -> list[tuple[int, Fence]]:
         """Return the fences that were set or raised after a given change, oldest first, each with its number."""

@@ -9,7 +9,7 @@ A fingerprint is a sum over members, so that adding or removing one costs the sa
 and Micciancio, "A New Paradigm for Collision-Free Hashing", EUROCRYPT 1997, section 5).
 """
 
-from collections.abc import Callable, ItemsView, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 from operator import itemgetter
@@ -64,9 +64,18 @@ class Roster:
         return self._incarnations[replica_id]
 
     @property
-    def all_incarnations(self) -> ItemsView[str, int]:
-        """The incarnation of each replica; 0 if it has not been heard."""
-        return self._incarnations.items()
+    def do_all_tidy(self) -> bool:
+        """Whether every replica was heard in an incarnation that understands `Crdt.tidy`."""
+        return self.do_all_understand(TIDIES, {})
+
+    @property
+    def do_all_forget(self) -> bool:
+        """Whether every replica was heard in an incarnation that can forget deleted keys."""
+        return self.do_all_understand(FORGETS, {})
+
+    def do_all_understand(self, bits: int, earlier: Mapping[str, int]) -> bool:
+        """Return whether each replica's incarnation has some bits. `earlier` has those of replicas not heard yet."""
+        return all((heard or earlier.get(name, 0)) & bits == bits for name, heard in self._incarnations.items())
 
     def bit(self, replica_id: str) -> int:
         """Return the bit of a replica."""

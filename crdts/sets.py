@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Generic, Self
 from typing_extensions import TypeVar
 
 from crdts.causality.operation import Operation
-from crdts.causality.packed_dots import EVERYTHING, as_dots, as_tuple
+from crdts.causality.packed_dots import EVERYTHING, FIRST, as_dots, as_tuple
 from crdts.causality.wire import expect
 from crdts.crdt import Crdt
 from crdts.dots import Decoder, DotSets, Encoder, Join, Seen, Stable
@@ -43,9 +43,17 @@ class _Additions(Crdt, Generic[E]):
             TypeError: The value cannot be an element.
             ValueError: NaN, an int beyond 64 bits, text that UTF-8 cannot encode.
         """
-        if type(element) is str and element.isascii():  # type: ignore[attr-defined] # mypy does not narrow E
-            return self._prepare("add", element)
-        return self._prepare("add", identify(element))
+        clock: Any = self._clock
+        past = clock.past
+        if past is None or type(element) is not str or not element.isascii():  # type: ignore[attr-defined] # E is str
+            return self._prepare("add", identify(element))
+        clock.counter = counter = clock.counter + 1  # as `_prepare` does; calling it would take a tenth longer
+        operation = Operation(clock.replica_id, counter, past, clock.type_name, "add", element)
+        if clock.listener is not None:
+            clock.listener(operation)
+        clock.table.dot = counter * FIRST
+        self._effect("add", element, operation)
+        return operation
 
     def __contains__(self, element: object) -> bool:
         return identify(element) in self._adds

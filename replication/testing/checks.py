@@ -42,6 +42,7 @@ class Checks:
         self._trace = trace
         self.trusts_stability = trusts_stability
         self._written: dict[tuple[str, int], Written] = {}
+        self._lost: set[tuple[str, int]] = set()  # entries that their writer has lost by a restore
         self._known: dict[str, Known] = {}
         self._replicas: dict[str, Checked] = {}
         self._numbers = 0
@@ -97,6 +98,11 @@ class Checks:
         known = self._known[replica.replica_id]
         known.told, known.durable = replica.disk.vector, None
         known.stable = VersionVector()
+        self._lost.update(
+            (log_id, number)
+            for log_id, number in self._written
+            if replica_of(log_id) == replica.replica_id and number > known.told[log_id]
+        )
         known.went_back = True
         self._trace.note("goes back", replica.replica_id)
 
@@ -165,6 +171,7 @@ class Checks:
                     "numbers", f"{replica.replica_id} writes {entry.log_id}:{entry.number} again, which {held_by} hold"
                 )
             self._written.pop(name, None)
+            self._lost.discard(name)
             self._written[name] = Written(entry, VersionVector.wrap(held.copy()))
         written = self._written.get(name)
         if written is None:
@@ -174,7 +181,8 @@ class Checks:
         return written
 
     def _saw_stable(self, written: Written, entry: LogEntry, known: Known) -> bool:
-        return written.seen.descends(known.stable) or replica_of(entry.log_id) in self.removed
+        is_excepted = replica_of(entry.log_id) in self.removed or (entry.log_id, entry.number) in self._lost
+        return is_excepted or written.seen.descends(known.stable)
 
     # Messages -----------------------------------------------------------------------------------------------------
 

@@ -6,7 +6,9 @@
 * Durability: a replica only reports or sends what is durable, and a crash loses nothing durable.
 * Quorums: every replica that is counted really held the entry. After a read at a quorum, the replica holds everything
   that enough replicas held when the read started.
-* Stability: no entry arrives whose writer did not know everything that was reported as stable.
+* Stability: no entry arrives whose writer did not know everything that was reported as stable. This is not
+  promised for an entry that its writer has lost by a restore: the only member that holds it may not have reported it
+  yet. Nodes stay equal even if the stable version is too high.
 * Numbers: a number that another replica holds is never used again for another entry.
 * Fences: after a replica was removed, its entries are only accepted up to its *fence*: the version that was known at
   the removal.

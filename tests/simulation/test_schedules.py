@@ -62,6 +62,10 @@ def test_no_promise_is_broken_while_states_travel_in_pieces():
     run_all(BROKEN_ONCE, draw_large_states)
 
 
+def test_replicas_converge_when_an_entry_that_its_writer_has_lost_arrives_after_the_stable_version():
+    run_all([3237, 3924])
+
+
 def test_no_promise_is_broken_while_replicas_restart_repeatedly():
     run_all(range(12), draw_restarts)
 

@@ -1,5 +1,4 @@
 import gc
-import os
 import signal
 import socket
 from collections.abc import Iterator
@@ -79,22 +78,6 @@ def _folder_in_memory() -> Iterator[Path]:
     """A folder for tests that simulate the disk's failures themselves."""
     with folder_in_memory() as folder:
         yield Path(folder)
-
-
-@pytest.fixture
-def one_core() -> Iterator[None]:
-    """Keep the threads of a long test on one core. Passing the interpreter's lock between cores costs a tenth or more.
-
-    The threads still interrupt each other, but never run at the same moment. So a shorter test must run without this.
-    """
-    if not hasattr(os, "sched_setaffinity"):
-        yield
-        return
-    cores = sorted(os.sched_getaffinity(0))
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-    os.sched_setaffinity(0, {cores[worker % len(cores)]})
-    yield
-    os.sched_setaffinity(0, cores)
 
 
 @pytest.fixture

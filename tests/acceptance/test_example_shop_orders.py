@@ -18,9 +18,7 @@ def anyio_backend():
 
 
 @pytest.mark.parametrize("count", [100, pytest.param(10_000, marks=pytest.mark.soak(seconds=160))])
-async def test_every_order_is_completed_or_cancelled_and_the_views_match_the_journal(tmp_path, count, request):
-    if request.node.get_closest_marker("soak"):
-        request.getfixturevalue("one_core")
+async def test_every_order_is_completed_or_cancelled_and_the_views_match_the_journal(tmp_path, count):
     async with shop_in_process(tmp_path) as shop:
         customers = Customers(shop, count)
         await customers.buy()

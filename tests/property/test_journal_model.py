@@ -537,7 +537,6 @@ def test_both_journals_behave_like_the_model():
 
 
 @pytest.mark.soak(seconds=70)
-@pytest.mark.usefixtures("one_core")
 @pytest.mark.parametrize("machine", MACHINES)
 def test_both_journals_behave_like_the_model_for_long(machine):
     run_machine(machine, examples=250, steps_max=60)

@@ -134,7 +134,6 @@ async def test_a_failed_call_loses_and_doubles_nothing(folder_in_memory: Path, s
 
 
 @pytest.mark.soak(seconds=70)
-@pytest.mark.usefixtures("one_core")
 @pytest.mark.parametrize("times", [1, 4])
 @pytest.mark.parametrize("strike", [fail_io, fill_disk])
 async def test_each_call_of_a_long_run_may_fail(folder_in_memory: Path, strike: Strike, times: int) -> None:

@@ -2,8 +2,9 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-# Many tests wait for servers and timers, so two cores can run four workers.
+# Many tests wait for servers and timers, so two cores can run four workers, or six for the long tests.
 WORKERS ?= 4
+LONG_WORKERS ?= 6
 ARGS ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
@@ -11,7 +12,8 @@ unexport PYTHONDONTWRITEBYTECODE
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
 # pip installs the exact versions of $(LOCK), build dependencies included (old and new pips read different variables).
-PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# It compiles no bytecode: that takes a third of its time, and the tests import only a small part of the modules.
+PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--extra dev --no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
@@ -27,7 +29,7 @@ $(VENV)/.ready: pyproject.toml $(LOCK)
 
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	$(PYTHON) -m venv $(VENV)-lowest
-	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[dev]'
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --constraint $(LOWEST) --editable '.[unit-tests]'
 	@touch $@
 
 demo: $(VENV)/.ready  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
@@ -46,7 +48,7 @@ long lowest: export MALLOC_TRIM_THRESHOLD_ = 134217728
 long lowest: export MALLOC_TOP_PAD_ = 16777216
 
 long: $(VENV)/.ready  ## many examples, long simulations, kill and damage sweeps
-	$(BIN)/python -m pytest -n $(WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
+	$(BIN)/python -m pytest -n $(LONG_WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
 lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
 	$(VENV)-lowest/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" tests/unit tests/contract

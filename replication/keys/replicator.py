@@ -368,7 +368,7 @@ class Replicator:
         return Source.from_inlet(lambda: KeyNames(self._store, self._keys, prefix, after))
 
     def stable(self) -> VersionVector:
-        """Return the stable version, which all replicas hold, as a version vector of log ids."""
+        """Return the stable version, which all replicas have held, as a version vector of log ids."""
         return self._agreement.stable
 
     @property

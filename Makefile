@@ -2,12 +2,16 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-# Many tests wait for servers and timers, so two cores can run four workers, or six for the long tests.
+# Many tests wait for servers and timers, so two cores can run four workers.
 WORKERS ?= 4
-LONG_WORKERS ?= 6
 ARGS ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
+
+# A newer Python has other syntax for types, and runs the long tests faster. `make soak` uses one if micromamba can
+# install it. `make soak MICROMAMBA=` uses $(PYTHON) for everything.
+MICROMAMBA ?= $(shell command -v micromamba)
+NEWER := PYTHON=$(VENV)-python/bin/python VENV=$(VENV)-newer
 
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
@@ -18,7 +22,7 @@ PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--extra dev --no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test check docs soak long lowest bench lock clean
+.PHONY: demo test check docs soak soak-tools long newer newer-tools lowest bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/.ready: pyproject.toml $(LOCK)
@@ -40,7 +44,17 @@ test: $(VENV)/.ready  ## the tests that finish within five minutes on two cores
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.
 soak:  ## all slower tests
-	$(MAKE) --jobs=2 lowest long
+	$(MAKE) --jobs=2 lowest $(if $(MICROMAMBA),newer,long)
+
+soak-tools: $(VENV)-lowest/.ready $(if $(MICROMAMBA),newer-tools)  ## only install what `make soak` needs
+
+newer-tools:
+	[ -d $(VENV)-python ] || $(MICROMAMBA) create --quiet --yes --prefix "$(CURDIR)/$(VENV)-python" --channel conda-forge python=3.14
+	$(MAKE) $(NEWER) $(VENV)-newer/.ready
+
+newer: newer-tools  ## the tests of newer syntax, and the long tests, on Python 3.14
+	$(MAKE) $(NEWER) test ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
+	$(MAKE) $(NEWER) long
 
 # glibc keeps freed memory instead of returning it, so that large buffers cause fewer page faults.
 long lowest: export MALLOC_MMAP_THRESHOLD_ = 33554432
@@ -48,7 +62,7 @@ long lowest: export MALLOC_TRIM_THRESHOLD_ = 134217728
 long lowest: export MALLOC_TOP_PAD_ = 16777216
 
 long: $(VENV)/.ready  ## many examples, long simulations, kill and damage sweeps
-	$(BIN)/python -m pytest -n $(LONG_WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
+	$(BIN)/python -m pytest -n $(WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
 lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
 	$(VENV)-lowest/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" tests/unit tests/contract

@@ -16,8 +16,7 @@ NEWER := PYTHON=$(VENV)-python/bin/python VENV=$(VENV)-newer
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
 # pip installs the exact versions of $(LOCK), build dependencies included (old and new pips read different variables).
-# It compiles no bytecode: that takes a third of its time, and the tests import only a small part of the modules.
-PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
+PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--extra dev --no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
@@ -33,7 +32,7 @@ $(VENV)/.ready: pyproject.toml $(LOCK)
 
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	$(PYTHON) -m venv $(VENV)-lowest
-	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --constraint $(LOWEST) --editable '.[unit-tests]'
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[unit-tests]'
 	@touch $@
 
 demo: $(VENV)/.ready  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"

@@ -160,7 +160,8 @@ class Node:
 
         Entering the node raises what entering a journal raises, `JournalBusyError` if another node uses the journal,
         and `ListenError` if the node cannot listen at its address. Leaving it finishes accepted writes and closes
-        everything.
+        everything. Unless the block ended with an error, the node may first write a checkpoint and tidy keys. If that
+        fails or is cancelled, nothing is lost and the node still closes.
 
         A node can lose the connection to the server of its journal for so long that another node takes over the
         journal. The `async with` block is then cancelled and raises `JournalBusyError`.

@@ -403,7 +403,10 @@ class Replicator:
             self._following.close()
 
     async def finish(self) -> None:
-        """Do the upkeep that short runs have left. Call it just before `run` is cancelled."""
+        """Do the upkeep that short runs have left. Call it just before `run` is cancelled.
+
+        An error of the store is logged. After it, or after a cancellation, the rest is left for a later run.
+        """
         await self._upkeep.finish()
 
     async def use_log(self, log_id: str) -> None:

@@ -35,7 +35,8 @@ def encode_held(held: Mapping[str, Held]) -> bytes | None:
     logs = sorted({log_id for vector in groups for log_id in vector})
     if len(logs) * len(groups) > NUMBERS_MAX:
         return None
-    return msgspec.msgpack.encode([logs, [[[vector[log] for log in logs], who] for vector, who in groups.items()]])
+    rows = [[[vector[log] for log in logs], incarnations] for vector, incarnations in groups.items()]
+    return msgspec.msgpack.encode([logs, rows])
 
 
 def decode_held(fact: bytes) -> dict[str, Held]:

@@ -172,7 +172,8 @@ async def test_the_only_member_deletes_the_keys_of_a_removed_one():
         assert await names(b) == []
 
 
-async def test_a_deletion_right_after_a_start_removes_the_time():
+async def store_with_an_expiring_cart():
+    """Return the store of a stopped replica, and an event. The next start finds its expiry times only after that."""
     async with running() as a:
         Wall(a)
         await add(a, "cart")
@@ -184,7 +185,12 @@ async def test_a_deletion_right_after_a_start_removes_the_time():
         return await states(**selection)
 
     a.store.states = slow_states
-    async with running(a.store) as a:
+    return a.store, listed
+
+
+async def test_a_deletion_right_after_a_start_removes_the_time():
+    store, listed = await store_with_an_expiring_cart()
+    async with running(store) as a:
         wall = Wall(a)
         await a.replicator.delete("cart")
         await add(a, "cart")

@@ -6,13 +6,13 @@ import pytest
 from crdts import ORSet
 from replication.keys import expiring
 from tests.unit.replication.keys.replicators import names, running
-from tests.unit.replication.keys.test_expiring import START, Wall, add
+from tests.unit.replication.keys.test_expiring import START, Wall, add, store_with_an_expiring_cart
 
 pytestmark = pytest.mark.anyio
 
 
 async def test_times_that_were_replaced_take_no_memory(monkeypatch):
-    monkeypatch.setattr(expiring, "REPLACED_MIN", 4, raising=False)
+    monkeypatch.setattr(expiring, "REPLACED_MIN", 4)
     async with running() as a:
         wall = Wall(a)
         for key in ("session", "other"):
@@ -30,18 +30,8 @@ async def test_times_that_were_replaced_take_no_memory(monkeypatch):
 
 @pytest.mark.parametrize("is_renewed", [True, False])
 async def test_a_key_that_is_written_right_after_a_start_can_still_get_a_new_time(is_renewed):
-    async with running() as a:
-        Wall(a)
-        await add(a, "cart")
-        await a.replicator.expire("cart", 10)
-    listed, states = anyio.Event(), a.store.states
-
-    async def slow_states(**selection):
-        await listed.wait()
-        return await states(**selection)
-
-    a.store.states = slow_states
-    async with running(a.store) as a:
+    store, listed = await store_with_an_expiring_cart()
+    async with running(store) as a:
         wall = Wall(a, START + 60)
         await a.replicator.update("cart", ORSet, lambda cart: cart.add("tea"))
         listed.set()

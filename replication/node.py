@@ -24,7 +24,7 @@ from typing import Any, Self, cast
 from calliope import Journal, JournalClosedError
 from calliope.limits import checked_text
 from calliope.personal import KeyStore
-from calliope.runtime.owning import OwnedTasks
+from calliope.runtime.background_tasks import OwnedTasks
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite import Durability
 from calliope.stores.versioned import checked_replica_id

@@ -14,7 +14,7 @@ import msgspec
 
 from calliope.errors import CalliopeError
 from calliope.event_log.columns import EXACT_JSON_LINES, EXPORTED_CSV, TIME, Columns
-from calliope.event_log.guarding import guarded
+from calliope.event_log.csv_formulas import guarded
 from calliope.event_log.json_records import exact_json, plain_json
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent

@@ -25,7 +25,7 @@ from operator import attrgetter
 import anyio.to_thread
 
 from calliope.event_log.columns import TIME, LogRow
-from calliope.event_log.ledger import Ledger, fingerprint
+from calliope.event_log.imported_rows import Ledger, fingerprint
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.restoring import RecordedRow, time_of
 from calliope.events.recorded_event import RecordedEvent

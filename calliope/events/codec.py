@@ -16,7 +16,7 @@ from calliope.errors import (
     shortened,
 )
 from calliope.event import EventDefinition, definition_of, redefines
-from calliope.events.guarding import guarded_decoder, guarded_encoder, without_personal_data
+from calliope.events.encryption import guarded_decoder, guarded_encoder, without_personal_data
 from calliope.events.names_in_use import NamesInUse
 from calliope.events.payload import Decoder, Encode, checked_encoder, decoder_from, stored_type_of
 from calliope.events.upcasting import UpcasterError, missing_upcaster

@@ -2,7 +2,7 @@
 
 A source is a recipe. A run pulls elements in chunks through the stages. Read first: `inlet.py` states the rules for
 all stages, `operators/fused.py` explains why synchronous stages cost almost nothing, `running/pump.py` how concurrent
-stages wait for several things at once, and `running/by_hand.py` how a `break` closes everything upstream.
+stages wait for several things at once, and `running/close_on_break.py` how a `break` closes everything upstream.
 """
 
 from calliope.flow.clock import Clock, LoopClock, ManualClock

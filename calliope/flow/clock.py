@@ -11,7 +11,7 @@ from typing import Any, Protocol, runtime_checkable
 
 import anyio
 
-from calliope.flow.running.by_hand import in_trio
+from calliope.flow.running.close_on_break import in_trio
 
 
 @runtime_checkable

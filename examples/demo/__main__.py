@@ -27,7 +27,7 @@ from anyio.abc import TaskStatus
 
 from calliope import CalliopeError
 from calliope.event_log import EventLogError
-from calliope.runtime.owning import single_error
+from calliope.runtime.background_tasks import single_error
 from examples.demo.acts import ACTS, Act
 from examples.demo.acts.finding import find_one_another
 from examples.demo.acts.replaying import check_log

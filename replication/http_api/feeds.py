@@ -18,7 +18,7 @@ import anyio
 from aiohttp import web
 
 from calliope import CalliopeError, Source
-from calliope.runtime.owning import owned
+from calliope.runtime.background_tasks import owned
 from replication.http_api.answers import RefusedRequestError, encoded
 
 FEEDS_MAX = 256

@@ -9,7 +9,7 @@ import anyio
 from aiohttp import web
 
 from calliope.journal import Journal
-from calliope.runtime.owning import owned
+from calliope.runtime.background_tasks import owned
 from replication.addresses import is_loopback, joined, parsed
 from replication.complaints import Complaints
 from replication.http_api import stream_routes

@@ -22,7 +22,7 @@ from replication.http_api.parameters import flag_in, limit_in, name_in, number_i
 from replication.http_api.plain_values import from_json
 from replication.http_api.preconditions import if_match_in
 from replication.http_api.records import record_as_json
-from replication.http_api.taking import (
+from replication.http_api.route_declarations import (
     AFTER,
     AFTER_NAME,
     AFTER_OR_NOW,

@@ -28,7 +28,7 @@ from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_number, checked_text
-from calliope.runtime.owning import owned
+from calliope.runtime.background_tasks import owned
 from calliope.runtime.tracing import span
 from calliope.stores.versioned import checked_replica_id
 from calliope.streams.event_stream import MicrosecondClock, system_clock

@@ -40,9 +40,9 @@ from calliope.flow.arguments import check_callable, check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import TYPE_NAME_BYTES_MAX, checked_text
-from calliope.personal.hiding import hiding
+from calliope.personal.redaction import hiding
+from calliope.runtime.background_tasks import single_error
 from calliope.runtime.instants import datetime_of
-from calliope.runtime.owning import single_error
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 _SINCE_EVER = datetime_of(0)

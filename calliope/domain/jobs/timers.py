@@ -29,8 +29,8 @@ from calliope.flow import Clock, Source
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import checked_text
+from calliope.runtime.background_tasks import owned, single_error
 from calliope.runtime.instants import datetime_of, due_at, microseconds_of
-from calliope.runtime.owning import owned, single_error
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 FIRING_MAX = 256

@@ -15,7 +15,7 @@ from calliope.domain.processes.snapshot import ProcessSnapshot, StateForm
 from calliope.domain.reacting.carried import Carrier
 from calliope.domain.unshared import unshared
 from calliope.events.recorded_event import RecordedEvent
-from calliope.personal.hiding import Hide, unhidden
+from calliope.personal.redaction import Hide, unhidden
 from calliope.streams.event_stream import EventStream
 from calliope.streams.saved_state import OutdatedStateError
 from calliope.streams.snapshots import SnapshotStore, UnreadableSnapshotWarning

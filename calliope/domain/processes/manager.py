@@ -72,8 +72,8 @@ from calliope.flow.arguments import check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
-from calliope.personal.hiding import hiding
-from calliope.runtime.owning import single_error
+from calliope.personal.redaction import hiding
+from calliope.runtime.background_tasks import single_error
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 State = TypeVar("State")

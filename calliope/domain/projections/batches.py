@@ -24,10 +24,10 @@ from calliope.domain.projections.handlers import Handler, Handlers
 from calliope.domain.projections.lineage import lineage_at
 from calliope.domain.projections.progress import Progress
 from calliope.domain.projections.target import AtLeastOnce, Target
+from calliope.domain.reacting.leader_election import TurnLostError
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import Parked, parked_at
 from calliope.domain.reacting.stop import Stop
-from calliope.domain.reacting.turns import TurnLostError
 from calliope.domain.reacting.user_calls import finish
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Backoff, Clock

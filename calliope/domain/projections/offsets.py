@@ -8,7 +8,7 @@ replaced. If it is lost, the one before it counts: some events are handled again
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, runtime_checkable
 
-from calliope.domain.reacting.turns import Turn, queued
+from calliope.domain.reacting.leader_election import Turn, queued
 from calliope.flow import Clock
 from calliope.journal import Journal
 from calliope.limits import checked_number

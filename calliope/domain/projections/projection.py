@@ -64,7 +64,7 @@ from calliope.flow.arguments import check_count
 from calliope.flow.clock import LOOP_CLOCK, check_clock
 from calliope.journal import Journal
 from calliope.limits import checked_number, checked_text
-from calliope.personal.hiding import hiding
+from calliope.personal.redaction import hiding
 
 E = TypeVar("E")
 View = TypeVar("View")

@@ -14,9 +14,9 @@ from calliope.domain.projections.progress import Progress
 from calliope.domain.projections.rebuild_requests import RebuildRequests
 from calliope.domain.projections.selection import head_of
 from calliope.domain.projections.target import Erasable, InMemory, Rebuildable, Target, Traceable
+from calliope.domain.reacting.leader_election import queued
 from calliope.domain.reacting.parked import Parked, in_words
 from calliope.domain.reacting.stop import Stop
-from calliope.domain.reacting.turns import queued
 from calliope.errors import EventsRemovedError
 
 View = TypeVar("View")

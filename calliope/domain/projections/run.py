@@ -15,13 +15,13 @@ from calliope.domain.projections.rebuild_requests import RebuildRequests
 from calliope.domain.projections.reports import Reports
 from calliope.domain.projections.selection import head_of
 from calliope.domain.projections.target import Exclusive, Rebuildable
+from calliope.domain.reacting.leader_election import TurnLostError
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import Parked
 from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
-from calliope.domain.reacting.turns import TurnLostError
 from calliope.errors import JournalClosedError, JournalError
-from calliope.runtime.owning import single_error
+from calliope.runtime.background_tasks import single_error
 
 View = TypeVar("View")
 

@@ -14,7 +14,7 @@ import anyio
 from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.projections.lineage import STALE, lineage_of, with_marks
 from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queueing
-from calliope.domain.reacting.turns import Turn
+from calliope.domain.reacting.leader_election import Turn
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
 

@@ -18,8 +18,8 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Backoff, Clock
 from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.clock import LOOP_CLOCK, check_clock
-from calliope.personal.hiding import without_text
 from calliope.personal.payloads import has_marks
+from calliope.personal.redaction import without_text
 
 REASONS_CHARACTERS_MAX = 64_000
 """How much of the reasons of one rejection is recorded, in all. It must fit into one event, next to the command."""

@@ -16,7 +16,7 @@ from typing import TypeVar
 from calliope.errors import JournalBusyError, KeyPendingError, StorageError, StorageFullError
 from calliope.flow import Backoff
 from calliope.flow.clock import LOOP_CLOCK
-from calliope.personal.hiding import Hide, unhidden
+from calliope.personal.redaction import Hide, unhidden
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from calliope.errors import CorruptRecordError, JournalError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent
-from calliope.personal.hiding import Hide, unhidden, without_text
+from calliope.personal.redaction import Hide, unhidden, without_text
 
 ERROR_CHARACTERS_MAX = 4_000
 """How much of an error's text is recorded. The text may quote a whole event, and would then not fit into another."""

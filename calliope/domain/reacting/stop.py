@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import anyio
 
-from calliope.runtime.owning import owned
+from calliope.runtime.background_tasks import owned
 
 T = TypeVar("T")
 

@@ -31,10 +31,10 @@ from calliope.domain.processes.process import Send
 from calliope.domain.reacting.carried import Carrier
 from calliope.domain.reacting.delivering import Deliver, Delivery
 from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.leader_election import Turn, TurnLostError, queued
 from calliope.domain.reacting.outages import Outages, is_outage
 from calliope.domain.reacting.start import After, checked_after
 from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
-from calliope.domain.reacting.turns import Turn, TurnLostError, queued
 from calliope.domain.receptors.commands import ReceptorCommands
 from calliope.domain.receptors.events import ReceptorParked
 from calliope.domain.receptors.run import ReceptorRun
@@ -46,8 +46,8 @@ from calliope.flow.arguments import check_callable, check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import checked_text
-from calliope.personal.hiding import hiding
-from calliope.runtime.owning import single_error
+from calliope.personal.redaction import hiding
+from calliope.runtime.background_tasks import single_error
 
 Event = TypeVar("Event")
 

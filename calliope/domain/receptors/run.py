@@ -17,12 +17,12 @@ from anyio.abc import TaskGroup
 
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Following
+from calliope.domain.reacting.leader_election import Turn
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.own_streams import reserved_name
 from calliope.domain.reacting.parked import Parked, parked_at
 from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop
-from calliope.domain.reacting.turns import Turn
 from calliope.domain.receptors.answered import AnsweredCommands
 from calliope.domain.receptors.commands import ReceptorCommand, ReceptorCommands
 from calliope.domain.receptors.events import ReceptorParked

@@ -15,7 +15,7 @@ from calliope.flow.clock import LOOP_CLOCK, Clock, check_clock
 from calliope.journal import Journal
 from calliope.retention.choosing import Choice
 from calliope.retention.remover import Removed
-from calliope.runtime.owning import owned
+from calliope.runtime.background_tasks import owned
 
 _logger = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ from typing import BinaryIO, NamedTuple
 from unicodedata import normalize
 
 from calliope.event_log.columns import EXPORTED_CSV, Columns, LogRow, row_from
-from calliope.event_log.guarding import unguarded
+from calliope.event_log.csv_formulas import unguarded
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.reading.dates import Order
 from calliope.event_log.reading.table import HEADER_LINES_MAX, SEPARATORS, Table, found_table, plain_name

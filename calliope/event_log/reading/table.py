@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 
 from calliope.event_log.columns import Columns
-from calliope.event_log.guarding import unguarded
+from calliope.event_log.csv_formulas import unguarded
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.reading.tabs import has_literal_quotes
 

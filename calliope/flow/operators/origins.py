@@ -16,7 +16,7 @@ from typing import Any, Generic, Never, TypeVar
 
 from calliope.flow.inlet import CHUNK, Inlet
 from calliope.flow.operators.pace import give_way
-from calliope.flow.running.by_hand import foreign
+from calliope.flow.running.close_on_break import foreign
 
 T = TypeVar("T")
 S = TypeVar("S")

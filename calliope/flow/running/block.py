@@ -12,7 +12,7 @@ from typing import Protocol, cast
 import anyio
 from anyio.lowlevel import checkpoint_if_cancelled
 
-from calliope.flow.running.by_hand import in_trio
+from calliope.flow.running.close_on_break import in_trio
 
 
 class Block(Protocol):

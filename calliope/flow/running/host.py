@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 import anyio
 
-from calliope.flow.running.by_hand import in_trio, is_by_hand, loaded_trio
+from calliope.flow.running.close_on_break import in_trio, is_by_hand, loaded_trio
 
 
 class WakeUp(Protocol):

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet
-from calliope.flow.running.by_hand import dropper
+from calliope.flow.running.close_on_break import dropper
 from calliope.flow.running.closing import close
 
 T = TypeVar("T")

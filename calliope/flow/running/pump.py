@@ -12,7 +12,7 @@ import anyio
 
 from calliope.flow.inlet import Inlet
 from calliope.flow.running import host
-from calliope.flow.running.by_hand import is_by_hand
+from calliope.flow.running.close_on_break import is_by_hand
 from calliope.flow.running.closing import close
 
 T = TypeVar("T")

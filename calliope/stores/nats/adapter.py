@@ -7,8 +7,8 @@ import anyio.to_thread
 
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.connection import NatsConnection
-from calliope.stores.nats.client.crossing import NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError, translated
+from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.store import NatsStore
 from calliope.stores.nats.streams import is_there as stream_is_there
 

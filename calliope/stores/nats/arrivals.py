@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from calliope.errors import CalliopeError, CorruptJournalError
-from calliope.stores.nats.client.crossing import Call, Crossing, NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError
+from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.history import NatsHistory
 from calliope.stores.nats.log import Raw

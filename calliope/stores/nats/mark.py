@@ -20,9 +20,9 @@ import msgspec
 
 from calliope.errors import CalliopeError, CorruptJournalError
 from calliope.stores.nats.client.connection import NatsConnection
-from calliope.stores.nats.client.crossing import NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.stream_info import StreamState
 

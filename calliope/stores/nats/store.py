@@ -17,7 +17,7 @@ JetStream stream, and each event stream is one subject of it:
   time has the lease on it (`lease.py`).
 
 nats-py supports only asyncio, so a separate thread runs an asyncio loop. Calls are passed to it in groups
-(`crossing.py`).
+(`thread_calls.py`).
 
 A user that only uses the journal NAME needs permission to publish to `calliope.NAME.>`, `$JS.API.STREAM.INFO.*`,
 `$JS.API.STREAM.MSG.GET.*`, `$JS.API.DIRECT.GET.*`, `$JS.API.STREAM.PURGE.NAME_notes` and, for a node,
@@ -40,8 +40,8 @@ from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.connection import NatsConnection
-from calliope.stores.nats.client.crossing import Crossing, NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError, translated
+from calliope.stores.nats.client.thread_calls import Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.listing import NatsListing
 from calliope.stores.nats.log import NatsLog

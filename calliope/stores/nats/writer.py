@@ -22,9 +22,9 @@ from itertools import chain, count, islice
 from calliope.errors import CalliopeError, JournalBusyError
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims, StaleEndError
-from calliope.stores.nats.client.crossing import Call, Crossing, NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError, translated
 from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.mark import BEHIND_SECONDS
 from calliope.stores.nats.message import Composition

@@ -35,7 +35,7 @@ from calliope.stores.postgres.replica.log import StoredLog
 from calliope.stores.postgres.replica.log_reader import PostgresLogReader
 from calliope.stores.postgres.schema import create_or_check
 from calliope.stores.postgres.writing.batches import Hold, Request, SaveSnapshot
-from calliope.stores.postgres.writing.wanted import FOREIGN_LOG_BYTES_MAX
+from calliope.stores.postgres.writing.prefetch import FOREIGN_LOG_BYTES_MAX
 from calliope.stores.postgres.writing.writer import PostgresWriter
 from calliope.stores.protocol import AppendRequest, Page, StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord

@@ -12,7 +12,7 @@ from replication.http_api.cluster.metrics import CONTENT_TYPE, metrics
 from replication.http_api.cluster.openapi import description, path_of, public_routes
 from replication.http_api.feeds import FEEDS
 from replication.http_api.node_key import NODE
-from replication.http_api.taking import ADDRESS, PLAIN, described_by, takes
+from replication.http_api.route_declarations import ADDRESS, PLAIN, described_by, takes
 from replication.http_api.traffic import TRAFFIC
 from replication.node import Node
 

@@ -7,7 +7,7 @@ import msgspec
 from aiohttp import web
 
 from replication.http_api.access import PAGE
-from replication.http_api.taking import NAME, Parameter, described_by, taken_by
+from replication.http_api.route_declarations import NAME, Parameter, described_by, taken_by
 
 _ERROR = {
     "type": "object",

@@ -27,7 +27,7 @@ from replication.http_api.parameters import (
 )
 from replication.http_api.plain_values import as_json
 from replication.http_api.preconditions import IfMatch, if_match_in
-from replication.http_api.taking import (
+from replication.http_api.route_declarations import (
     AFTER_NAME,
     CRDT_TYPE,
     ETAG,
@@ -41,7 +41,7 @@ from replication.http_api.taking import (
     VERSION,
     takes,
 )
-from replication.http_api.taking import OBSERVED as WITH_OBSERVED
+from replication.http_api.route_declarations import OBSERVED as WITH_OBSERVED
 from replication.keys.updates import Update
 from replication.keys.version_token import VersionToken
 from replication.node import Node

@@ -9,7 +9,7 @@ import pytest
 from calliope import Journal
 from calliope.domain import InMemory, Projection
 from calliope.flow import Sink, Source
-from calliope.runtime.owning import OwnedTasks, owned
+from calliope.runtime.background_tasks import OwnedTasks, owned
 from replication import Node
 from tests.unit.calliope.orders import Paid
 

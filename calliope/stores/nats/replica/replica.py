@@ -16,7 +16,7 @@ from calliope.errors import JournalClosedError
 from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.log_tail import LogTail
 from calliope.stores.nats.arrivals import Arrivals
-from calliope.stores.nats.client.crossing import NatsThread
+from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.listing import NatsListing
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.publishing import Publisher

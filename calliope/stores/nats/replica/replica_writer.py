@@ -37,9 +37,9 @@ from calliope.errors import (
 from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.nats.arrivals import Arrivals
 from calliope.stores.nats.client.address import NatsAddress
-from calliope.stores.nats.client.crossing import NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError, translated
 from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.message import sequence_of
 from calliope.stores.nats.replica.commit import Commit, fields_of, new_name
 from calliope.stores.nats.replica.commits import NOTHING_STORED, NatsCommits, StoredCommit

@@ -12,7 +12,7 @@ from itertools import islice, takewhile
 from typing import cast
 
 from calliope.errors import CorruptJournalError, EventsRemovedError, MalformedEntryError
-from calliope.stores.nats.client.crossing import NatsThread
+from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.reader import NatsReader
 from calliope.stores.nats.replica.commit import VersionChange

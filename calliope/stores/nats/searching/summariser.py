@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from calliope.errors import CalliopeError, CorruptRecordError
 from calliope.stores.nats.arrivals import Arrivals
-from calliope.stores.nats.client.crossing import NatsThread
 from calliope.stores.nats.client.errors import NoAnswerError
+from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.mark import Place
 from calliope.stores.nats.message import position_of

@@ -30,9 +30,9 @@ from calliope.stores.postgres.replica.log import PostgresLog, StoredLog, grant_t
 from calliope.stores.postgres.replica.log_reader import PostgresLogReader
 from calliope.stores.postgres.writing.at_once import are_known_appends, stage_appends, write_at_once
 from calliope.stores.postgres.writing.batches import Hold, Request, Requests
+from calliope.stores.postgres.writing.prefetch import Wanted
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.postgres.writing.streams import PostgresStreams
-from calliope.stores.postgres.writing.wanted import Wanted
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import new_log_id

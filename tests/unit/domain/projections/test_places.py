@@ -11,7 +11,7 @@ from calliope import Journal
 from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffsets, ParkedEvents, Projection
 from calliope.domain.projections.errors import ProjectionParkedError, ProjectionTimeoutError
 from calliope.domain.projections.progress import ProjectionState
-from calliope.domain.reacting.turns import LOST_SECONDS, Note, queued
+from calliope.domain.reacting.leader_election import LOST_SECONDS, Note, queued
 from calliope.testing import ManualClock
 from tests.unit.domain.projections.of_numbers import Counted, Failing, Happened, counted, summing
 

@@ -22,7 +22,7 @@ from calliope.errors import CalliopeError
 from calliope.event import event
 from calliope.flow import Clock
 from calliope.journal import Journal
-from calliope.runtime.owning import single_error
+from calliope.runtime.background_tasks import single_error
 
 LOOK_SECONDS = 0.5
 """How often a waiting process checks whether its turn has come."""

@@ -34,7 +34,7 @@ from calliope.shared_keys.stream import KeyStream
 from calliope.shared_keys.writing import WritingKeys
 from calliope.stores.opening import Durability, opener
 from calliope.stores.opening import path_of as path_of  # this module is its public import path
-from calliope.stores.protocol import EventStore, StreamSummary
+from calliope.stores.protocol import EventStore, StreamSummary, head_of
 from calliope.stores.removing import checked_removing
 from calliope.stores.replica_store import ReplicaStore
 from calliope.streams.backwards import backward_source
@@ -265,6 +265,10 @@ class Journal:
         """
         check_unreserved("stream_id", stream_id)
         return await Remover(self._store, self.reader, self._clock()).delete_stream(stream_id)
+
+    async def head(self) -> int:
+        """Return the highest position in the journal, also if another process wrote it; 0 if there are no events."""
+        return await head_of(self._store)
 
     def now(self) -> int:
         """Return the time of the journal's clock, in microseconds since 1970 UTC."""

@@ -10,12 +10,12 @@ from calliope.copying.place import Place, found_place, note
 from calliope.copying.removed import RemovedEvents
 from calliope.copying.requests import CopyRequest, requests_of
 from calliope.copying.summary import CopyProgress, CopySummary
-from calliope.copying.walking import Walk, head_of
+from calliope.copying.walking import Walk
 from calliope.errors import ExpectedVersionError
 from calliope.journal import Journal
 from calliope.retention.reader import WholeReader
 from calliope.runtime.submitting import submitted_in_order
-from calliope.stores.protocol import EventStore
+from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica_store import ReplicaStore
 

@@ -10,11 +10,11 @@ import msgspec
 from calliope.copying.content import content_of, place_in_words
 from calliope.copying.errors import CopyRefusedError
 from calliope.copying.removed import REMOVED_MEANWHILE
-from calliope.copying.walking import SideBySide, Walk, head_of
+from calliope.copying.walking import SideBySide, Walk
 from calliope.limits import POSITION_MAX
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import version_of
-from calliope.stores.protocol import EventStore, StoredSnapshot
+from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.streams.event_stream import system_clock
 

@@ -7,12 +7,11 @@ from msgspec import structs
 
 from calliope.copying.errors import CopyError
 from calliope.copying.requests import CopyRequest
-from calliope.copying.walking import head_of
 from calliope.retention.archive import STEPS_ID
 from calliope.retention.ledger import LEDGER_ID, Ledger, change_ledger, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
-from calliope.stores.protocol import EventStore
+from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.removing import checked_removing
 from calliope.streams.event_stream import system_clock
 

@@ -9,11 +9,6 @@ PAGE_RECORDS = 4_096
 """The number of records to read and submit together; a page with large records ends earlier."""
 
 
-async def head_of(store: EventStore) -> int:
-    """Return the journal's current highest position, even if another process has written since."""
-    return (await store.read_all(Selection(skip_removed=True), after=store.tail.position, limit=1)).head
-
-
 class Walk:
     """Reads the records of a journal, page by page, except its ledger of removed events.
 

@@ -13,7 +13,6 @@ from datetime import datetime
 from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.rebuild_requests import RebuildRequests
 from calliope.domain.projections.reports import REPORT_PREFIX, Report
-from calliope.domain.projections.selection import head_of
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Checkpoint
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
@@ -96,7 +95,7 @@ async def _add_lag(journal: Journal, projection: Follower) -> None:
     saved = await journal.snapshots.load_snapshot(REPORT_PREFIX + projection.name, Report)
     if saved is None:
         return
-    report, head = saved.state, await head_of(journal)
+    report, head = saved.state, await journal.head()
     if projection.position is None:  # an offset in the journal is more exact than the report
         projection.position, projection.saved = report.position, saved.timestamp
     waiting = journal.records(

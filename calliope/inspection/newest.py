@@ -4,7 +4,6 @@ from typing import NamedTuple
 
 import anyio
 
-from calliope.domain.projections.selection import head_of
 from calliope.errors import EventsRemovedError
 from calliope.events.codec import EventCodec, UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
@@ -50,7 +49,7 @@ async def newest_records(
         hides_own: leave out the events that Calliope writes for processes, jobs and timers.
         seconds: the search pauses after the page during which this time ends.
     """
-    end = await head_of(journal) if before is None else before - 1
+    end = await journal.head() if before is None else before - 1
     decode = recorded_event_decoder(_plain_data, journal.id).decode
     found: list[RecordedEvent[UntypedEvent]] = []
     ends_at = anyio.current_time() + seconds

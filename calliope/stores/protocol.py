@@ -218,3 +218,8 @@ class EventStore(Protocol):
     async def aclose(self) -> None:
         """Complete the accepted requests, then release all resources. A second call does nothing."""
         ...
+
+
+async def head_of(store: EventStore) -> int:
+    """Return the journal's current highest position, even if another process has written since."""
+    return (await store.read_all(Selection(skip_removed=True), after=store.tail.position, limit=1)).head

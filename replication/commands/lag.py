@@ -6,7 +6,6 @@ import anyio
 import click
 import msgspec
 
-from calliope.domain.projections.selection import head_of
 from calliope.inspection.followers import Follower, followers_of
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
@@ -30,7 +29,7 @@ def show_lag(named: str | None, journal: str | None, form: str) -> None:
 
 async def _show(opened: Journal, form: str) -> None:
     async with opened as journal:
-        head = await head_of(journal)
+        head = await journal.head()
         for follower in await followers_of(journal):
             click.echo(_as_text(follower, head) if form == "text" else _as_json(follower, head))
 

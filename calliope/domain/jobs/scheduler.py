@@ -31,8 +31,8 @@ from calliope.domain.jobs.outages import JournalOutages
 from calliope.domain.jobs.run import SchedulerRun
 from calliope.domain.jobs.schedule import Every, Once, Schedule
 from calliope.domain.jobs.streams import JobStreams
-from calliope.domain.jobs.timers import NAME_BYTES_MAX
 from calliope.domain.jobs.work import JobRun, JobWork
+from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
 from calliope.errors import ExpectedVersionError
 from calliope.flow import Backoff, Clock

@@ -19,7 +19,6 @@ from calliope.domain.jobs.events import (
     JobSucceeded,
 )
 from calliope.domain.jobs.job import Job, job_of
-from calliope.domain.projections.selection import head_of
 from calliope.domain.reacting.following import Following
 from calliope.domain.reacting.own_streams import OwnStreams
 from calliope.errors import CalliopeError, EventsRemovedError
@@ -84,7 +83,7 @@ class JobStreams:
 
     async def open_ids(self) -> tuple[int, list[str]]:
         """Return a position of the journal, and the sorted ids of all jobs that may be open at that position."""
-        position = await head_of(self._journal)
+        position = await self._journal.head()
         checkpoint = Following(self._journal, self.name, self.live_records, _ignored)
         open_ids = set(await checkpoint.load())
         try:

@@ -23,6 +23,7 @@ from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.delivering import derived_id
 from calliope.domain.reacting.following import Following
 from calliope.domain.reacting.outages import Outages, is_journal_away
+from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.errors import ExpectedVersionError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock, Source
@@ -35,9 +36,6 @@ from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 FIRING_MAX = 256
 """The maximum number of timers that fire together."""
-
-NAME_BYTES_MAX = 128
-"""The longest name of a set of timers, a process manager, a receptor or a scheduler, in UTF-8 bytes."""
 
 
 class Timers:

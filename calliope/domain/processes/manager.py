@@ -53,7 +53,6 @@ import anyio
 from typing_extensions import TypeForm
 
 from calliope.domain.errors import CommandExpiredError
-from calliope.domain.jobs.timers import NAME_BYTES_MAX
 from calliope.domain.processes.events import CommandParked, CommandRetried
 from calliope.domain.processes.instance import INSTANCE
 from calliope.domain.processes.parts import PROCESS, ProcessParts
@@ -63,6 +62,7 @@ from calliope.domain.processes.snapshot import StateForm
 from calliope.domain.reacting.carried import Carrier
 from calliope.domain.reacting.delivering import Deliver, Delivery
 from calliope.domain.reacting.outages import Outages, is_outage
+from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.start import After, checked_after
 from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
 from calliope.domain.rejection import Rejection

@@ -7,7 +7,6 @@ lineage names the journal and the event at the offset.
 
 from contextlib import suppress
 
-from calliope.domain.projections.selection import head_of
 from calliope.errors import CorruptRecordError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
@@ -53,7 +52,7 @@ async def belongs(journal: Journal, offset: int, lineage: str | None) -> bool:
         offset: the position up to which the view includes its journal.
         lineage: the saved lineage; None if an earlier version saved none, so that only the offset can be checked.
     """
-    if lineage == STALE or offset > await head_of(journal):
+    if lineage == STALE or offset > await journal.head():
         return False
     if lineage is None or offset == 0:
         return True

@@ -12,7 +12,7 @@ from calliope.domain.projections.feed import Feed
 from calliope.domain.projections.handlers import Handlers
 from calliope.domain.projections.lineage import DISORDERED, belongs, forgotten_in, lineage_at
 from calliope.domain.projections.progress import Progress
-from calliope.domain.projections.selection import ProjectionSelection, Repositories, head_of
+from calliope.domain.projections.selection import ProjectionSelection, Repositories
 from calliope.domain.projections.target import Target, Traceable
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.outages import Outages
@@ -68,7 +68,7 @@ class ProjectionParts(Generic[View]):
 
     async def feed_beside(self, rebuilt: Target[View], stop: Stop, progress: Progress) -> Feed[View]:
         """Return a feed for a view that is being rebuilt while the old one is still used."""
-        head, progress.forgotten = await head_of(self.journal), await self.forgotten_count()
+        head, progress.forgotten = await self.journal.head(), await self.forgotten_count()
         return await self._feed_into(rebuilt, stop, progress, anyio.Lock(), in_order_until=head)
 
     async def recall_order(self) -> None:

@@ -50,7 +50,7 @@ from calliope.domain.projections.handlers import Handlers
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.progress import Progress, ProjectionState, ProjectionStatus
 from calliope.domain.projections.run import ProjectionRun
-from calliope.domain.projections.selection import ProjectionSelection, Repositories, head_of
+from calliope.domain.projections.selection import ProjectionSelection, Repositories
 from calliope.domain.projections.target import Rebuildable, Target
 from calliope.domain.projections.waiting import Waiting
 from calliope.domain.reacting.follower_log import FollowerLog
@@ -253,7 +253,7 @@ class Projection(Generic[View]):
             await self._run.load()
             parked = await self._parked()
         state = ProjectionState.PARKED if parked else progress.state
-        seen, head = progress.seen, await head_of(self._journal)
+        seen, head = progress.seen, await self._journal.head()
         lag = head - seen if seen < head and await self._has_any(seen, head) else 0
         return ProjectionStatus(state, seen, head, lag, parked)
 

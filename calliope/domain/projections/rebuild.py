@@ -12,7 +12,6 @@ from calliope.domain.projections.lineage import STALE, lineage_at
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.progress import Progress
 from calliope.domain.projections.rebuild_requests import RebuildRequests
-from calliope.domain.projections.selection import head_of
 from calliope.domain.projections.target import Erasable, InMemory, Rebuildable, Target, Traceable
 from calliope.domain.reacting.leader_election import queued
 from calliope.domain.reacting.parked import Parked, in_words
@@ -129,7 +128,7 @@ class Rebuild(Generic[View]):
         if is_foreign:
             await self._forget_offset()
         while not self._stop.requested:
-            parked = await self._catch_up(feed, await head_of(parts.journal))
+            parked = await self._catch_up(feed, await parts.journal.head())
             if parked is not None or self._stop.requested:
                 return parked
             async with parts.lane:
@@ -174,7 +173,7 @@ class Rebuild(Generic[View]):
         parts = self._parts
         return (
             f"has handled events up to position {await parts.target.offset(parts.name)}, but not of this journal, which"
-            f" ends at {await head_of(parts.journal)}: the journal was deleted, restored from a backup, or replaced."
+            f" ends at {await parts.journal.head()}: the journal was deleted, restored from a backup, or replaced."
             " Open the journal to which the view belongs; or give the projection a new name and an empty view, and"
             " after=… to start after the events that must not be handled again"
         )

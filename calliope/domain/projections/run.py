@@ -13,7 +13,6 @@ from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.rebuild import Rebuild
 from calliope.domain.projections.rebuild_requests import RebuildRequests
 from calliope.domain.projections.reports import Reports
-from calliope.domain.projections.selection import head_of
 from calliope.domain.projections.target import Exclusive, Rebuildable
 from calliope.domain.reacting.leader_election import TurnLostError
 from calliope.domain.reacting.outages import Outages
@@ -80,7 +79,7 @@ class ProjectionRun(Generic[View]):
         """Handle the events that are stored now."""
         self._begin()
         try:
-            head = await self._parts.outages.through(partial(head_of, self._parts.journal))
+            head = await self._parts.outages.through(self._parts.journal.head)
             is_done = False
             while not is_done and not self._stop.requested:
                 is_done = bool(await self._outlast(partial(self._catch_up_in_turn, head)))
@@ -243,7 +242,7 @@ class ProjectionRun(Generic[View]):
             return parked
         feed = await parts.feed(self._stop)
         self.begun.set()
-        parked = await feed.catch_up(await head_of(parts.journal))
+        parked = await feed.catch_up(await parts.journal.head())
         if parked is not None or self._stop.requested:
             return parked
         parts.outages.over()

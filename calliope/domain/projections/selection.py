@@ -3,7 +3,6 @@
 from collections.abc import Collection, Sequence
 from typing import Any, Union
 
-from calliope.copying.walking import head_of as _head_of
 from calliope.domain.aggregates.repository import Repository
 from calliope.domain.projections.handlers import Handlers
 from calliope.events.codec import UntypedEvent, event_classes, stored_names
@@ -109,8 +108,3 @@ class ProjectionSelection:
             "event_type": self.event_type,
             "skip_removed": self._skip_removed,
         }
-
-
-async def head_of(journal: Journal) -> int:
-    """Return the journal's highest position; 0 if it has no events."""
-    return await _head_of(journal.store)

@@ -7,7 +7,6 @@ import anyio
 from calliope.domain.projections.errors import ProjectionParkedError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.run import ProjectionRun
-from calliope.domain.projections.selection import head_of
 from calliope.errors import UnreadableEventError
 
 View = TypeVar("View")
@@ -32,7 +31,7 @@ class Waiting(Generic[View]):
         """Return when the view includes a position; see `Projection.wait_for`."""
         if self._run.is_running and self._parts.progress.seen >= position:
             return
-        head = await head_of(self._parts.journal)
+        head = await self._parts.journal.head()
         if position > head:
             raise ValueError(f"the journal has no position {position} yet; its last is {head}")
         pause_seconds, longest_seconds = LOOK_SECONDS

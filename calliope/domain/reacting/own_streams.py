@@ -15,6 +15,9 @@ from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 
+NAME_BYTES_MAX = 128
+"""The longest name of a set of timers, a process manager, a receptor or a scheduler, in UTF-8 bytes."""
+
 IsOwn = Callable[[RecordedEvent[UntypedEvent], str], bool]
 """Tells from the first event of a stream with an old id whether the stream belongs to a timer, job or process."""
 

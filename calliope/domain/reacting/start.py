@@ -6,7 +6,6 @@ run, even if that run was killed, if several processes started together, or if t
 
 from typing import Literal
 
-from calliope.copying.walking import head_of
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.journal import Journal
 from calliope.limits import checked_number
@@ -37,7 +36,7 @@ async def first_position(journal: Journal, log: FollowerLog, after: After) -> in
         return log.started_at
     if after == 0:
         return 0
-    head = await head_of(journal.store)
+    head = await journal.head()
     if after == "now":
         return await log.start_at(head)
     if after > head:

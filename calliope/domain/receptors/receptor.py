@@ -26,13 +26,13 @@ import anyio
 from typing_extensions import TypeForm
 
 from calliope.domain.errors import CommandExpiredError
-from calliope.domain.jobs.timers import NAME_BYTES_MAX
 from calliope.domain.processes.process import Send
 from calliope.domain.reacting.carried import Carrier
 from calliope.domain.reacting.delivering import Deliver, Delivery
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.leader_election import Turn, TurnLostError, queued
 from calliope.domain.reacting.outages import Outages, is_outage
+from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.start import After, checked_after
 from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
 from calliope.domain.receptors.commands import ReceptorCommands

@@ -8,7 +8,6 @@ from aiohttp import web
 
 from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
 from calliope.domain.parked import ParkedEvents
-from calliope.domain.projections.selection import head_of
 from calliope.domain.reacting.parked import Parked
 from calliope.inspection.followers import followers_of, request_rebuild
 from calliope.inspection.jobs import JOBS_MAX, KnownJob, jobs_of, latest_runs, run_now, timers_of
@@ -75,7 +74,7 @@ async def show_followers(request: web.Request) -> web.Response:
         }
         for each in await followers_of(journal)
     ]
-    return answer({"head": await head_of(journal), "followers": followers})
+    return answer({"head": await journal.head(), "followers": followers})
 
 
 @routes.post(f"{PAGE}/data/parked")

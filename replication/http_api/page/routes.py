@@ -5,7 +5,6 @@ from typing import Any
 
 from aiohttp import web
 
-from calliope.domain.projections.selection import head_of
 from calliope.journal import Journal
 from replication.http_api.access import PAGE, PAGE_FILES
 from replication.http_api.answers import RefusedRequestError, answer
@@ -66,7 +65,7 @@ async def show_about(request: web.Request) -> web.Response:
     journal, node = request.app[JOURNAL], request.app.get(NODE)
     about: dict[str, Any] = {
         "journal": journal.id,
-        "head": await head_of(journal),
+        "head": await journal.head(),
         "replica_id": None if node is None else node.replica_id,
         "allow_changes": request.app[SETTINGS].allow_changes,
     }

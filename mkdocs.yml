@@ -94,6 +94,7 @@ nav:
       - reference/limits.md
       - reference/errors.md
       - reference/stored-formats.md
+      - reference/compatibility.md
       - calliope: reference/calliope.md
       - calliope.flow: reference/flow.md
       - calliope.domain: reference/domain.md

@@ -1,21 +1,29 @@
 """Lists what a release offers, so that a test can check that later releases still offer it.
 
-    python -m tests.architecture.list_api > tests/architecture/released_api_0.2.4.txt
+    python -m tests.architecture.list_api > tests/architecture/released_api_0.3.0.txt
 
-It prints each module with its names, and for the public modules also arguments and members. Run it on the commit that
-is released.
+It prints each module of `docs/reference/compatibility.md` with its names, their arguments and their members. Run it on
+the commit that is released.
 """
 
 import ast
 import importlib
 import inspect
-import pkgutil
-import warnings
+import re
 from collections.abc import Iterator
+from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar
 
 PACKAGES = ("calliope", "crdts", "replication")
+
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "compatibility.md"
+
+
+def public_modules() -> list[str]:
+    """Return the modules in the table of the page on compatibility."""
+    rows = [line for line in PAGE.read_text().splitlines() if line.startswith("|")]
+    return sorted(re.findall(r"`([\w.]+)`", "".join(rows)))
 
 
 def arguments(function: Any) -> str:
@@ -48,13 +56,13 @@ def described(name: str, value: Any) -> Iterator[str]:
 def listed(module: ModuleType) -> Iterator[str]:
     """Yield a module and its names."""
     yield module.__name__
-    public = getattr(module, "__all__", None)
-    if hasattr(module, "__path__") and public is not None:
-        for name in sorted(public):
-            yield from described(name, getattr(module, name))
-        return
-    for name in sorted(defined_in(module)):
-        yield f"  {name}"
+    for name in sorted(public_names(module)):
+        yield from described(name, getattr(module, name))
+
+
+def public_names(module: ModuleType) -> list[str]:
+    """Return the names in `__all__`, or else those that the module defines."""
+    return getattr(module, "__all__", None) or list(defined_in(module))
 
 
 def defined_in(module: ModuleType) -> Iterator[str]:
@@ -70,14 +78,8 @@ def defined_in(module: ModuleType) -> Iterator[str]:
 
 def main() -> None:
     """Print the list."""
-    warnings.simplefilter("ignore")
-    for package in map(importlib.import_module, PACKAGES):
-        names = [
-            package.__name__,
-            *(each.name for each in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")),
-        ]
-        for name in sorted(names):
-            print(*listed(importlib.import_module(name)), sep="\n")
+    for name in public_modules():
+        print(*listed(importlib.import_module(name)), sep="\n")
 
 
 if __name__ == "__main__":

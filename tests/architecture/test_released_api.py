@@ -1,7 +1,7 @@
 """Programs keep working: what a released version offered can still be imported and called.
 
-`released_api_….txt` lists the modules of a release with their names; for public ones also arguments and members.
-`list_api.py` writes this list.
+`released_api_….txt` lists the public modules of a release with their names, arguments and members. `list_api.py`
+writes such a list. The lists of 0.1.0 and 0.2.4 also have the internal names that their manuals and examples used.
 """
 
 import importlib

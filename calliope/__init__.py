@@ -57,9 +57,11 @@ from calliope.flow import (
     TooManyGroupsError,
 )
 from calliope.journal import Journal
+from calliope.runtime.background_tasks import single_error
+from calliope.stores.opening import path_of
 from calliope.stores.protocol import EventStore, StreamSummary
 from calliope.streams.concurrent_versions import ConcurrentVersions
-from calliope.streams.event_stream import EventStream
+from calliope.streams.event_stream import EventStream, MicrosecondClock, system_clock
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.streams.snapshots import Restored, Snapshot, SnapshotStore, SnapshotSummary, UnreadableSnapshotWarning
 
@@ -95,6 +97,7 @@ __all__ = [
     "LogEntryError",
     "LogGapError",
     "MalformedEntryError",
+    "MicrosecondClock",
     "MissingKeyError",
     "MissingUpcasterError",
     "Overflow",
@@ -125,6 +128,9 @@ __all__ = [
     "caused_by",
     "current_metadata",
     "event",
+    "path_of",
+    "single_error",
+    "system_clock",
     "upcast",
     "with_metadata",
 ]

@@ -3,6 +3,7 @@
 Start reading at `node.py`.
 """
 
+from replication.core.agreement import Replicas
 from replication.core.replica import MemberReport as Member
 from replication.core.settings import Settings
 from replication.errors import (
@@ -34,6 +35,7 @@ __all__ = [
     "PeerRefusedError",
     "QuorumTimeoutError",
     "ReplicaRemovedError",
+    "Replicas",
     "ReplicationError",
     "Replicator",
     "Settings",

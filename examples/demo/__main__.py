@@ -25,9 +25,8 @@ from time import perf_counter
 import anyio
 from anyio.abc import TaskStatus
 
-from calliope import CalliopeError
+from calliope import CalliopeError, single_error
 from calliope.event_log import EventLogError
-from calliope.runtime.background_tasks import single_error
 from examples.demo.acts import ACTS, Act
 from examples.demo.acts.finding import find_one_another
 from examples.demo.acts.replaying import check_log

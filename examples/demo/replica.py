@@ -12,8 +12,7 @@ from calliope.stores.replica_store import ReplicaStore
 from crdts import Crdt, ORSet, PNCounter
 from examples.demo.ledger import Json, fingerprint
 from examples.demo.severable_transport import SeverableTransport
-from replication import Node, Replicator, VersionToken
-from replication.core.agreement import Replicas
+from replication import Node, Replicas, Replicator, VersionToken
 
 C = TypeVar("C", bound=Crdt)
 

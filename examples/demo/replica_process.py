@@ -16,8 +16,7 @@ from collections.abc import Iterator
 
 import anyio
 
-from calliope import CalliopeError, Journal
-from calliope.journal import path_of
+from calliope import CalliopeError, Journal, path_of
 from examples.demo.ledger import Json
 from examples.demo.replica import Replica
 from examples.demo.severable_transport import SeverableTransport

@@ -5,9 +5,8 @@ and continues to work alone.
 """
 
 from replication import ConnectionLostError
-from replication.transports.protocol import Accept
+from replication.transports import Accept, Connection
 from replication.transports.websocket import WebSocketTransport
-from replication.transports.websocket_connection import WebSocketConnection
 
 
 class SeverableTransport:
@@ -41,7 +40,7 @@ class SeverableTransport:
         await self._inner.start(accept)
         self.address = self._inner.address
 
-    async def connect(self, address: str) -> WebSocketConnection:
+    async def connect(self, address: str) -> Connection:
         """Connect to an address. This fails at once while the network is cut.
 
         Raises:

@@ -4,9 +4,8 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
-from calliope import Journal
+from calliope import Journal, MicrosecondClock, system_clock
 from calliope.flow import Clock, LoopClock
-from calliope.streams.event_stream import MicrosecondClock, system_clock
 from examples.shop.http_interface import Endpoint
 
 

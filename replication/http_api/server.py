@@ -14,6 +14,7 @@ from replication.addresses import is_loopback, joined, parsed
 from replication.complaints import Complaints
 from replication.http_api import stream_routes
 from replication.http_api.access import IS_BEYOND_LIMIT, ON_ASKED, TOKEN, answering, counting, greeting, sending
+from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.bodies import BODY_BYTES_MAX
 from replication.http_api.cluster import cluster_routes
 from replication.http_api.feeds import FEEDS, Feeds
@@ -21,7 +22,7 @@ from replication.http_api.keys import key_routes
 from replication.http_api.keys.conditional import CONDITIONAL, ConditionalChanges
 from replication.http_api.keys.observed import OBSERVED, ObservedValues
 from replication.http_api.node_key import NODE
-from replication.http_api.page.routes import add_page
+from replication.http_api.page.routes import HEADERS, add_page, show_file
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.protocol import protocol_of
 from replication.http_api.traffic import TRAFFIC, Traffic
@@ -29,6 +30,27 @@ from replication.node import Node
 from replication.transports.listening import listening
 from replication.transports.server_log import ServerLog
 from replication.transports.strangers import Strangers
+
+__all__ = [
+    "ASKING_SECONDS",
+    "CONNECTIONS_MAX",
+    "ENDING_SECONDS",
+    "HEADERS",
+    "IDLE_SECONDS",
+    "REFUSALS_MAX",
+    "TOKEN_BYTES_MIN",
+    "IsBeyondLimit",
+    "OnAsked",
+    "RefusedRequestError",
+    "answer",
+    "application",
+    "checked_place",
+    "guarded",
+    "serving",
+    "serving_application",
+    "serving_journal",
+    "show_file",
+]
 
 TOKEN_BYTES_MIN = 16
 """A shorter token could be guessed."""

@@ -1,12 +1,14 @@
 """The packages export exactly the names they declare, and their files follow the architecture's layout."""
 
 import importlib
+import re
 import sys
 from types import ModuleType
 
 import pytest
 
 from tests.architecture.imports import MODULES, PACKAGES, ROOT, Import, outline_of
+from tests.architecture.list_api import public_modules, public_names
 
 THIRD_PARTY = {
     "aiohttp", "anyio", "apsw", "click", "cronsim", "cryptography", "hypothesis", "ifaddr", "msgpack", "msgspec",
@@ -50,6 +52,21 @@ def test_the_names_a_user_needs_are_importable_from_the_top_level():
 @pytest.mark.parametrize("package", PACKAGES)
 def test_every_package_says_that_it_is_typed(package):
     assert (ROOT / package / "py.typed").is_file()
+
+
+def test_the_manual_the_examples_and_the_notebooks_import_only_public_names():
+    public = {name: public_names(importlib.import_module(name)) for name in public_modules()}
+    patterns = ("README.md", "docs/**/*.md", "examples/**/*.py", "notebooks/*.ipynb")
+    statement = re.compile(rf"from ((?:{'|'.join(PACKAGES)})[\w.]*) import (\([^)]*\)|[\w, ]+)")
+    imported = [
+        (file.name, module, name)
+        for pattern in patterns
+        for file in ROOT.glob(pattern)
+        for module, names in statement.findall(file.read_text().replace("\\n", "\n"))
+        for name in re.findall(r"(\w+)(?: as \w+)?", names)
+    ]
+    assert len(imported) > 100
+    assert [(file, module, name) for file, module, name in imported if name not in public.get(module, ())] == []
 
 
 def test_a_module_has_a_docstring_and_a_descriptive_name():

@@ -5,8 +5,7 @@ from functools import partial
 
 import anyio.to_thread
 
-from calliope import Journal, JournalError, UntypedEvent
-from calliope.journal import path_of
+from calliope import Journal, JournalError, UntypedEvent, path_of
 from calliope.stores.replica_store import ReplicaStore
 from calliope.verification import verify_journal
 from crdts import VersionVector

@@ -13,9 +13,16 @@ from examples.demo.acts.quorums import CART, VISITS
 from examples.demo.cluster import Cluster
 from examples.demo.remote_replica import CommandFailedError, RemoteReplica, ReplicaGoneError
 from examples.demo.stage import Stage
-from replication.http_api.answers import RefusedRequestError, answer
-from replication.http_api.page.routes import HEADERS, show_file
-from replication.http_api.server import IsBeyondLimit, OnAsked, guarded, serving_application
+from replication.http_api.server import (
+    HEADERS,
+    IsBeyondLimit,
+    OnAsked,
+    RefusedRequestError,
+    answer,
+    guarded,
+    serving_application,
+    show_file,
+)
 
 FOLDER = Path(__file__).parent
 PORT = 7420

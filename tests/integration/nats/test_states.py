@@ -13,7 +13,6 @@ from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica import state_writer
-from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.state_writer import StateWriter
 from calliope.stores.nats.streams import subjects_of
 from calliope.stores.replica_store import StoredState
@@ -250,9 +249,3 @@ async def test_a_placeholder_is_no_state_and_does_not_shorten_a_page(store: Nats
     await store._run(lambda: StateWriter(*parts_of(store))._published(0, StoredState.absent("b"), 0))
     assert (await store.load_state("b"), await messages_of(store, "b")) == (None, 1)
     assert [await store.states(limit=limit) for limit in (1, 2, 3, 4)] == [states[:1], states[:2], states, states]
-
-
-async def test_the_released_way_to_write_one_state_still_works(store: NatsStore) -> None:
-    state = state_of("k", LARGE)
-    await store._run(lambda: NatsNotes(*parts_of(store)).put_state(1, state))
-    await check_that_only_this_is_stored(store, state)

@@ -13,7 +13,6 @@ deletes states.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
-from importlib import import_module
 from random import uniform
 from typing import Any, TypeVar
 from zlib import crc32
@@ -130,11 +129,6 @@ class NatsNotes:
     def forget(self) -> None:
         """Forget the last messages of all notes, because other processes have written."""
         self._places.clear()
-
-    async def put_state(self, commit: int, state: StoredState) -> None:
-        """Replace a state. Deprecated: `StateWriter` writes all states of a commit together."""
-        writer = import_module("calliope.stores.nats.replica.state_writer").StateWriter  # it imports this module
-        await writer(self._publisher, self.stream, self._subjects).write(commit, [state])
 
     async def versions(self, stream_id: str) -> StreamVersions:
         """Return the versions of a replicated stream's writers."""

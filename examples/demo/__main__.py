@@ -5,6 +5,7 @@
     python -m examples.demo --store postgres
     python -m examples.demo --store nats
     python -m examples.demo --ui
+    python -m examples.demo --discover
 
 The program ends in less than a minute and leaves nothing behind. It exits with 0 only if the three replicas are equal
 at the end and have every acknowledged write. Otherwise it prints the differences and exits with 1. If it cannot start,
@@ -19,6 +20,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from time import perf_counter
 
@@ -69,12 +71,20 @@ class TerminatedError(Exception):
 
 
 async def demonstrate(
-    log: Log, folder: Path, acts: Sequence[Act], display: Display, store: Store, journals: Journals, port: int
+    log: Log,
+    folder: Path,
+    acts: Sequence[Act],
+    display: Display,
+    store: Store,
+    journals: Journals,
+    port: int,
+    *,
+    discovers: bool,
 ) -> None:
     """Perform the acts. All replica processes have ended when this returns or raises."""
     with single_error():
         async with anyio.create_task_group() as tasks:
-            stage = Stage(Cluster(folder, journals, tasks), Clerk(), display, log, store, port)
+            stage = Stage(Cluster(folder, journals, tasks, discovers=discovers), Clerk(), display, log, store, port)
             await tasks.start(_end_when_told)
             with display.following(stage.cluster), anyio.fail_after(None if acts is PLAY else SECONDS_MAX):
                 for act in acts:
@@ -104,6 +114,7 @@ def main(arguments: Sequence[str] | None = None, acts: Sequence[Act] = ACTS) -> 
     parser.add_argument(
         "--ui", type=int, nargs="?", const=PORT, metavar="PORT", help="serve a page to play with the replicas yourself"
     )
+    parser.add_argument("--discover", action="store_true", help="let the replicas find each other by multicast")
     options = parser.parse_args(arguments)
     if options.ui is not None:
         acts = PLAY
@@ -118,15 +129,17 @@ def main(arguments: Sequence[str] | None = None, acts: Sequence[Act] = ACTS) -> 
             check_log(log)
         except (ValueError, EventLogError) as error:
             parser.error(str(error) if options.input is None else f"{options.input}: {error}")
-        return _performed(log, acts, Display(), store, options.ui or 0)
+        return _performed(log, acts, Display(), store, options.ui or 0, discovers=options.discover)
 
 
-def _performed(log: Log, acts: Sequence[Act], display: Display, store: Store, port: int) -> int:
+def _performed(log: Log, acts: Sequence[Act], display: Display, store: Store, port: int, *, discovers: bool) -> int:
     """Perform the acts and return the exit code."""
     begun = perf_counter()
     try:
         with tempfile.TemporaryDirectory(prefix="calliope-") as folder, store.journals(Path(folder)) as journals:
-            anyio.run(demonstrate, log, Path(folder), acts, display, store, journals, port)
+            anyio.run(
+                partial(demonstrate, log, Path(folder), acts, display, store, journals, port, discovers=discovers)
+            )
     except FAILURES as failure:
         display.failed(f"\n{failure}")
         return 1

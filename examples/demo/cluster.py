@@ -30,13 +30,11 @@ class Cluster:
         folder: where the replicas can store files.
         journals: returns the URL of each replica's journal.
         tasks: runs the tasks that read from the processes. Cancelling it kills the processes.
-
-    Attributes:
         discovers: whether the replicas find each other by multicast. Otherwise they get addresses.
     """
 
-    def __init__(self, folder: Path, journals: Journals, tasks: TaskGroup) -> None:
-        self.discovers = True
+    def __init__(self, folder: Path, journals: Journals, tasks: TaskGroup, *, discovers: bool = False) -> None:
+        self.discovers = discovers
         self._tasks = tasks
         self._news = anyio.Event()
         name = f"demo-{secrets.token_hex(4)}"
@@ -59,12 +57,11 @@ class Cluster:
         await self.until(self.is_whole, "the replicas find each other", FINDING_SECONDS)
 
     async def connect(self) -> None:
-        """Restart all replicas with each other's addresses and wait until they are connected.
+        """Start or restart all replicas with each other's addresses and wait until they are connected.
 
         Raises:
             TimeoutError: they did not connect in time.
         """
-        self.discovers = False
         await self.together(RemoteReplica.stop)
         for replica, address in zip(self, _free_addresses(len(REPLICA_IDS)), strict=True):
             replica.address = address

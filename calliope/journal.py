@@ -29,6 +29,7 @@ from calliope.retention.choosing import Choice, check_unreserved
 from calliope.retention.ledger import ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
+from calliope.shared_keys.forgotten import Forgotten
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import KeyStream
 from calliope.shared_keys.writing import WritingKeys
@@ -479,8 +480,8 @@ class Journal:
         return recorded_event_decoder(across, self._store.journal_id)
 
     @property
-    def _forgotten(self) -> EventStream[forgetting.KeysDestroyed]:
-        return self.event_stream(forgetting.STREAM_ID, forgetting.KeysDestroyed)
+    def _forgotten(self) -> Forgotten:
+        return Forgotten(self._store, lambda stream_id: self.event_stream(stream_id, forgetting.KeysDestroyed))
 
     @property
     def _store(self) -> EventStore:

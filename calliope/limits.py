@@ -51,6 +51,12 @@ EVOLVE_VERSION_MAX = 2**32 - 1
 TIMESTAMP_MAX = 253_402_300_799_999_999
 """The latest timestamp of an event, in microseconds since 1970 UTC: the end of the year 9999."""
 
+RESERVED = "calliope:"
+"""How the ids of Calliope's own streams, snapshots and keys begin. The HTTP API and imports refuse such names."""
+
+RESERVED_TYPES = "calliope."
+"""How the stored type names of Calliope's own events begin."""
+
 
 def checked_text(name: str, value: object, bytes_max: int) -> str:
     """Return `value` if it is a valid identifier; otherwise raise an error that names it.

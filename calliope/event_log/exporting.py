@@ -19,6 +19,7 @@ from calliope.event_log.json_records import exact_json, plain_json
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.source import Source
+from calliope.limits import RESERVED
 
 Record = RecordedEvent[UntypedEvent]
 
@@ -71,10 +72,27 @@ async def export_csv(
     The first line must name every field of every record, so this reads the records twice. Therefore the source must
     end, and must yield the same records again; any additional records of the second run are left out.
 
+    CSV cannot restore Calliope's own streams. So they are left out, unless the source has no other records.
+
     Raises:
         ExportError: a field of an event has the name of a column, or a value is neither text nor representable as
             JSON.
     """
+    ordinary = records.filter(lambda record: not record.stream_id.startswith(RESERVED))
+    names, count = await _names_and_count(ordinary, columns)
+    if count:
+        records = ordinary
+    else:
+        names, count = await _names_and_count(records, columns)
+    writer = csv.writer(_CsvLines(file), delimiter=delimiter)
+    writer.writerow(map(guarded, names))
+    async for record in records.take(count):
+        row = _row(record, columns)
+        writer.writerow([_cell(record.position, name, row.get(name)) for name in names])
+    return count
+
+
+async def _names_and_count(records: Source[Record], columns: Columns) -> tuple[list[str], int]:
     names, count = dict.fromkeys(columns.required), 0
     async for record in records:
         for name in _fields(record):
@@ -83,12 +101,7 @@ async def export_csv(
                 raise ExportError(record.position, reason, "form")
             names[name] = None
         count += 1
-    writer = csv.writer(_CsvLines(file), delimiter=delimiter)
-    writer.writerow(map(guarded, names))
-    async for record in records.take(count):
-        row = _row(record, columns)
-        writer.writerow([_cell(record.position, name, row.get(name)) for name in names])
-    return count
+    return list(names), count
 
 
 class _CsvLines:

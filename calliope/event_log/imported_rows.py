@@ -85,6 +85,7 @@ class Ledger:
 
     Attributes:
         is_empty: whether no stored event was added yet.
+        taken: how many stored events rows have matched.
     """
 
     def __init__(self) -> None:
@@ -94,6 +95,7 @@ class Ledger:
         self._connection.execute(_TABLES)
         self._connection.execute("BEGIN")
         self.is_empty = True
+        self.taken = 0
 
     def version(self, stream_id: str) -> int | None:
         """Return the last known sequence number of a stream, or None if the stream is unknown."""
@@ -113,7 +115,9 @@ class Ledger:
     def take(self, mark: bytes) -> bool:
         """Return whether a stored event matches a row; the event then matches no other row."""
         self._connection.execute("UPDATE found SET times = times - 1 WHERE fingerprint = ? AND times > 0", (mark,))
-        return self._connection.changes() > 0
+        matched = self._connection.changes()
+        self.taken += matched
+        return matched > 0
 
     def add_id(self, stream_id: str, event_id: str, mark: bytes) -> None:
         """Record the id and the fingerprint of an event that is stored or will be."""

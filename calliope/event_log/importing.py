@@ -27,19 +27,21 @@ import anyio.to_thread
 from calliope.event_log.columns import TIME, LogRow
 from calliope.event_log.imported_rows import Ledger, fingerprint
 from calliope.event_log.problems import EventLogError
+from calliope.event_log.reserved import OwnStreams, check_restorable
 from calliope.event_log.restoring import RecordedRow, time_of
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
+from calliope.limits import RESERVED
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import AppendRequest, EventStore
-from calliope.stores.record import StoredRecord
+from calliope.stores.record import StoredRecord, encode_attributes
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 BATCH_ROWS_MAX = 4_096
 """The maximum number of rows to submit together."""
 
 BATCH_BYTES_MAX = 16 * 1024 * 1024
-"""A batch ends when its payloads are larger than this."""
+"""A batch ends when its payloads, tags and metadata are larger than this."""
 
 PAGE_RECORDS = 1_024
 """The number of stored records to read at once."""
@@ -81,7 +83,8 @@ async def import_rows(
         on_progress: called after each batch.
 
     Raises:
-        EventLogError: a row cannot be imported; all rows before it are stored.
+        EventLogError: a row cannot be imported, or names a reserved stream outside a restore (see `reserved.py`); all
+            rows before it are stored.
         ExpectedVersionError: another writer uses a stream of the log; import again to continue.
         CalliopeError: the store failed; import again to continue.
 
@@ -93,10 +96,10 @@ async def import_rows(
     try:
         while True:
             batch, error = await anyio.to_thread.run_sync(next, batches)
-            added = await importer.add(batch)
-            summary = ImportSummary(summary.added + added, summary.known + len(batch) - added, importer.stream_count)
+            added, known, refusal = await importer.add(batch)
+            summary = ImportSummary(summary.added + added, summary.known + known, importer.stream_count)
             on_progress(summary)
-            if error is not None:
+            if (error := refusal or error) is not None:
                 raise error
             if not batch:
                 return summary
@@ -113,8 +116,11 @@ def _batches(rows: Iterable[LogRow]) -> Iterator[tuple[list[LogRow], EventLogErr
         byte_count = 0
         try:
             while len(batch) < BATCH_ROWS_MAX and byte_count < BATCH_BYTES_MAX:
-                batch.append(next(remaining))
-                byte_count += len(batch[-1].event.payload)
+                row = next(remaining)
+                check_restorable(row)
+                batch.append(row)
+                event = row.event
+                byte_count += len(event.payload) + len(encode_attributes(event.attributes))
         except StopIteration:
             pass
         except EventLogError as bad_row:
@@ -136,15 +142,25 @@ class _Importer:
         self._clock = clock
         self._ledger = Ledger()
         self._nothing_stored = store.tail.position == 0
+        self._own_streams = OwnStreams(store)
+        self._added = 0
         self.stream_count = 0
 
-    async def add(self, batch: list[LogRow]) -> int:
-        """Store the rows that are not stored yet; return their number."""
+    async def add(self, batch: list[LogRow]) -> tuple[int, int, EventLogError | None]:
+        """Store the rows that are not stored yet. Return how many were new and known, and the error that ends them."""
         await self._learn_all({row.stream_id: row for row in batch})
-        new = [found for row in batch if (found := self._new(row)) is not None]
+        found = [self._new(row) for row in batch]
+        refusal = None
+        for place, row in enumerate(found):
+            if row is not None and row.stream_id.startswith(RESERVED):
+                refusal = await self._own_streams.refusal(row, self._added + self._ledger.taken)
+                found = found if refusal is None else found[:place]
+                break
+        new = [row for row in found if row is not None]
         appends = [partial(self._append, run) for run in self._runs(new)]
         await submitted_in_order(appends, one_by_one=not self._store.places_in_order)
-        return len(new)
+        self._added += len(new)
+        return len(new), len(found) - len(new), refusal
 
     def close(self) -> None:
         self._ledger.close()

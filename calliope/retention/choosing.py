@@ -7,7 +7,7 @@ from functools import partial
 from typing import Self
 
 from calliope.errors import shortened
-from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
+from calliope.limits import RESERVED, STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.snapshots import is_encrypted
 from calliope.retention.snapshots.stream import SNAPSHOTS_KEPT, covered_by_kept, needs_archive, snapshots_id
 from calliope.retention.stream_ends import PAGE_RECORDS, last_record, last_removed, records_left
@@ -16,9 +16,6 @@ from calliope.stores.protocol import EventStore, StreamSummary
 from calliope.stores.record import Selection, StoredRecord, StreamKind
 from calliope.streams.persisting import checked_tags
 from crdts import VersionVector
-
-RESERVED = "calliope:"
-"""The beginning of the ids of the library's own streams."""
 
 
 @dataclass(frozen=True)

@@ -12,9 +12,9 @@ from functools import partial
 from itertools import takewhile
 
 from calliope.errors import ArchiveError, StreamKindError
-from calliope.limits import POSITION_MAX
+from calliope.limits import POSITION_MAX, RESERVED
 from calliope.retention.archive import STEPS_ID, Archive
-from calliope.retention.choosing import RESERVED, Choice, Cut, cut_of_snapshots
+from calliope.retention.choosing import Choice, Cut, cut_of_snapshots
 from calliope.retention.deleting import delete_streams
 from calliope.retention.ledger import LEDGER_ID, Deletion, Ledger, change_ledger, ledger_of
 from calliope.retention.reader import WholeReader

@@ -25,6 +25,7 @@ from calliope.event_log import (
     reader_of,
     uncompressed,
     with_own_times,
+    without_reserved,
 )
 from calliope.journal import Journal
 from calliope.stores.opening import is_on_server
@@ -61,6 +62,7 @@ FINDINGS_SHOWN_MAX = 20
     "  [default: detected]",
 )
 @click.option("--skip-incomplete", is_flag=True, help="Skip rows without a stream, type or time, such as totals.")
+@click.option("--skip-reserved", is_flag=True, help="Skip rows of Calliope's own streams, which begin with calliope:.")
 @click.option(
     "--keep-time",
     is_flag=True,
@@ -82,6 +84,7 @@ def import_log(
     encoding: str | None,
     time_format: str | None,
     skip_incomplete: bool,
+    skip_reserved: bool,
     keep_time: bool,
     time_zone: str | None,
     dry_run: bool,
@@ -119,6 +122,8 @@ def import_log(
         )
     with click.open_file(file, "rb") as source, findings.shown(file):
         rows = read(uncompressed(cast(BinaryIO, source)), columns)
+        if skip_reserved:
+            rows = without_reserved(rows, findings.add)
         if keep_time:
             rows = with_own_times(rows, zone)
         log = _Log(file, cast(BinaryIO, source), rows)

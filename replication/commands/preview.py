@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from calliope.event_log import LogRow
+from calliope.event_log.reserved import check_restorable
 from calliope.event_log.restoring import RecordedRow, time_of
 from calliope.events.values.offsets import decode_data, times_from_text
 from replication.complaints import printable
@@ -24,6 +25,7 @@ def preview(rows: Iterable[LogRow]) -> Iterator[str]:
     """
     count, streams = 0, set[int]()
     for row in rows:
+        check_restorable(row)
         count += 1
         streams.add(hash(row.stream_id))
         if count <= EVENTS_SHOWN_MAX:

@@ -5,10 +5,11 @@ from typing import cast, get_args
 
 from aiohttp import web
 
-from calliope.limits import POSITION_MAX
+from calliope.limits import POSITION_MAX, RESERVED
 from replication.core.agreement import Replicas
 from replication.http_api.answers import RefusedRequestError
 from replication.http_api.offsets import Offsets
+from replication.keys.names import EXPIRY, is_hidden
 
 LIMIT_DEFAULT, LIMIT_MAX = 100, 1_000
 """How many elements a page has."""
@@ -48,13 +49,40 @@ def name_in(request: web.Request) -> str:
     3986, section 5.2.4), even if they are percent-encoded. Only the parameter reaches a key with such a name.
 
     Raises:
-        RefusedRequestError: the parameter is missing.
+        RefusedRequestError: the parameter is missing, or the request would change a reserved name.
     """
-    for name in request.match_info.values():
-        return name
-    if "name" not in request.query:
+    name = next(iter(request.match_info.values()), request.query.get("name"))
+    if name is None:
         raise RefusedRequestError(400, f"{request.path} needs the parameter name, as in {request.path}?name=..")
-    return request.query["name"]
+    if name.startswith(RESERVED) and request.method not in ("GET", "HEAD"):
+        raise RefusedRequestError(
+            403, f"{name!r:.100} is reserved, like every name that begins with {RESERVED!r}; nothing was written"
+        )
+    return name
+
+
+def key_in(request: web.Request) -> str:
+    """Return the key that a request names.
+
+    Raises:
+        RefusedRequestError: as for `name_in`, or the key is one that the node keeps for itself.
+    """
+    key = name_in(request)
+    if is_hidden(key, ""):
+        raise RefusedRequestError(403, f"the key {key!r:.100} is reserved: the node keeps it for itself")
+    return key
+
+
+def key_prefix_in(request: web.Request) -> str:
+    """Return the beginning of the keys that a request asks for.
+
+    Raises:
+        RefusedRequestError: the node keeps such keys for itself.
+    """
+    prefix = text_in(request, "prefix")
+    if prefix.startswith(EXPIRY):
+        raise RefusedRequestError(403, f"keys that begin with {EXPIRY!r} are reserved: the node keeps them for itself")
+    return prefix
 
 
 def number_in(request: web.Request, name: str, default: int, *, minimum: int = 0, maximum: int = POSITION_MAX) -> int:

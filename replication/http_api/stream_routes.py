@@ -9,7 +9,7 @@ from aiohttp import web
 
 from calliope import EventStream, RecordedEvent, ReplicatedEventStream, Source, StreamSummary, UntypedEvent
 from calliope.context import with_metadata
-from calliope.limits import POSITION_MAX
+from calliope.limits import POSITION_MAX, RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import StreamKind
 from crdts import VersionVector
@@ -78,6 +78,9 @@ async def append_event(request: web.Request) -> web.Response:
     """Append an event. The answer has its position, and events that were written concurrently."""
     asked = await body_of(request, EventRequest)
     node, stream_id = request.app[NODE], name_in(request)
+    if asked.type.startswith(RESERVED_TYPES):
+        reason = f"the type {asked.type!r:.100} is reserved, like every type that begins with {RESERVED_TYPES!r}"
+        raise RefusedRequestError(403, f"{reason}; nothing was written")
     with refusing():
         kind = asked.kind or await _kind_of(node, stream_id) or "replicated"
         if kind == "plain" and asked.replicas != 1:

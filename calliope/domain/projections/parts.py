@@ -20,7 +20,6 @@ from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.flow import Clock
 from calliope.journal import Journal
-from calliope.personal.forgetting import STREAM_ID, KeysDestroyed
 
 View = TypeVar("View")
 
@@ -87,8 +86,7 @@ class ProjectionParts(Generic[View]):
     async def heed_forgotten(self) -> bool:
         """Have the view rebuilt whenever a person is forgotten, until cancelled; True: it has no personal data."""
         while self.selection.has_personal_data and self.journal.keyring is not None:
-            forgotten = self.journal.event_stream(STREAM_ID, KeysDestroyed)
-            await forgotten.live_query(await self.forgotten_count()).run_first()
+            await self.journal._forgotten.wait(await self.forgotten_count())  # noqa: SLF001 - no part of the public API
             await self.recall_order()
         return True
 

@@ -18,8 +18,9 @@ from replication.http_api.offsets import Offsets, in_units
 from replication.http_api.pages import page
 from replication.http_api.parameters import (
     flag_in,
+    key_in,
+    key_prefix_in,
     limit_in,
-    name_in,
     offsets_in,
     replicas_in,
     text_in,
@@ -55,7 +56,7 @@ async def list_keys(request: web.Request) -> web.Response:
     """List the keys, one page at a time. `next` is the key to continue after, or null on the last page."""
     limit = limit_in(request)
     with refusing():
-        source = request.app[NODE].replicator.keys(text_in(request, "prefix"), text_in(request, "after"))
+        source = request.app[NODE].replicator.keys(key_prefix_in(request), text_in(request, "after"))
     return answer(await page("keys", source, limit, str, str))
 
 
@@ -67,7 +68,7 @@ async def show_key(request: web.Request) -> web.Response:
 
     The `ETag` names the version of the value. Send it as `observed` with a change that is based on this value.
     """
-    node, key = request.app[NODE], name_in(request)
+    node, key = request.app[NODE], key_in(request)
     replicas, timeout = replicas_in(request), timeout_in(request)
     crdt_type = type_named(request.query["type"]) if "type" in request.query else None
     if "version" in request.query:
@@ -96,7 +97,7 @@ async def update_key(request: web.Request) -> web.Response:
     With `observed`, an index means the item that it named in that version. With an `If-Match` header, the status is 412
     if the key has changed since, or if the header is `*` and the key does not exist.
     """
-    node, key, condition = request.app[NODE], name_in(request), if_match_in(request)
+    node, key, condition = request.app[NODE], key_in(request), if_match_in(request)
     asked = await body_of(request, OperationRequest)
     crdt_type, change = change_of(asked.type, asked.method, asked.arguments, offsets=asked.offsets)
     # The quorum comes last: the time is set even if the quorum fails, and the next conditional change need not wait.
@@ -122,7 +123,7 @@ async def update_key(request: web.Request) -> web.Response:
 @takes(REPLICAS, TIMEOUT, is_named=True, headers=(IF_MATCH,))
 async def delete_key(request: web.Request) -> web.Response:
     """Clear the value of a key. With an `If-Match` header, the status is 412 if the key has changed since."""
-    node, key, condition = request.app[NODE], name_in(request), if_match_in(request)
+    node, key, condition = request.app[NODE], key_in(request), if_match_in(request)
     replicas, timeout = replicas_in(request), timeout_in(request)
     with refusing():
         if condition is None:
@@ -142,7 +143,7 @@ async def follow_key(request: web.Request) -> web.StreamResponse:
     """Send the value of a key, and its newest value after each change, until the client leaves."""
     observed = request.app[OBSERVED] if flag_in(request, "observed") else None
     with refusing():
-        source: Source[Update[Any]] = request.app[NODE].replicator.updates(name_in(request))
+        source: Source[Update[Any]] = request.app[NODE].replicator.updates(key_in(request))
     return await feed(request, source.map(lambda update: (None, _updated(update, observed))))
 
 
@@ -225,7 +226,7 @@ async def follow_keys(request: web.Request) -> web.StreamResponse:
     observed = request.app[OBSERVED] if flag_in(request, "observed") else None
     offsets = offsets_in(request)
     with refusing():
-        source: Source[Update[Any]] = request.app[NODE].replicator.updates(prefix=text_in(request, "prefix"))
+        source: Source[Update[Any]] = request.app[NODE].replicator.updates(prefix=key_prefix_in(request))
     return await feed(
         request,
         source.map(lambda update: (None, {**_updated(update, observed), "changes": _changes(update, offsets)})),

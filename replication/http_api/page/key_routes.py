@@ -14,7 +14,7 @@ from crdts.causality.version_vector import NOTHING_SEEN
 from replication.http_api.access import PAGE
 from replication.http_api.answers import answer
 from replication.http_api.page.settings import JOURNAL
-from replication.http_api.parameters import check_parameters, text_in
+from replication.http_api.parameters import check_parameters, key_in
 from replication.keys.past_values import changes_of, operations_of
 
 CHANGES = 50
@@ -29,10 +29,10 @@ routes = web.RouteTableDef()
 async def show_changes(request: web.Request) -> web.Response:
     """List the changes of a key that are among the newest entries of the log, the oldest first."""
     check_parameters(request, "name")
-    store, newest = request.app[JOURNAL].store, deque[Versioned](maxlen=CHANGES)
+    key, store, newest = key_in(request), request.app[JOURNAL].store, deque[Versioned](maxlen=CHANGES)
     if isinstance(store, ReplicaStore):
         head = (await store.read_log(have=NOTHING_SEEN, after=0, bytes_max=1)).head
-        async with aclosing(changes_of(store, text_in(request, "name"), max(head - LOG_POSITIONS, 0))) as changes:
+        async with aclosing(changes_of(store, key, max(head - LOG_POSITIONS, 0))) as changes:
             async for change in changes:
                 newest.append(change)
     return answer({"changes": [_as_json(change) for change in newest]})

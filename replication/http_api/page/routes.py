@@ -73,8 +73,9 @@ async def show_about(request: web.Request) -> web.Response:
 
 
 def _file(name: str) -> web.Response:
-    file = files("replication.http_api.page") / "files" / name
+    # The name never becomes a path: aiohttp decodes %2F after it has matched the route.
+    file = next((each for each in (files("replication.http_api.page") / "files").iterdir() if each.name == name), None)
     kind = TYPES.get(name[name.rfind(".") :])
-    if kind is None or not file.is_file():
+    if kind is None or file is None:
         raise RefusedRequestError(404, f"the page has no file {name!r:.100}")
     return web.Response(body=file.read_bytes(), content_type=kind, charset="utf-8", headers=HEADERS)

@@ -31,7 +31,7 @@ _NUMBERS = {"int", "float", "bool", "NoneType"}
 _OF_PROCESS = "calliope.process.snapshot"
 """The library's only type of snapshots that contains a program's state."""
 
-_OWN_IDS = ("calliope:progress:", "calliope:lineage:", "calliope:answered:")
+_OWN_IDS = ("calliope:progress:", "calliope:erased:", "calliope:lineage:", "calliope:answered:")
 """How the ids of the library's snapshots begin whose type names do not show that they are its own."""
 
 _PAGE_RECORDS = 2_048

@@ -29,18 +29,10 @@ def shape_of_type(state_type: Any) -> bytes:
     It changes if a field is added, removed or renamed, or gets another type. It does not change with a default, a
     method, the order of the fields, or the name of a class. If the type declares no fields, the result is `NO_SHAPE`.
     """
-    return _digest(_Describer(is_alias).text_of(state_type))
+    return _digest(_Describer().text_of(state_type))
 
 
 shape_of: Callable[[type], bytes] = lru_cache(SHAPES_REMEMBERED_MAX)(shape_of_type)
-
-
-def former_shape_of(state_type: Any) -> bytes:
-    """Return the shape as release 0.2.0 saved it, with only the name of each `type` statement.
-
-    Such a snapshot must stay usable, because the events before it may be deleted.
-    """
-    return _digest(_Describer(lambda hint: is_alias(hint) and type(hint).__module__ != "typing").text_of(state_type))
 
 
 def _digest(described: str) -> bytes:
@@ -52,14 +44,9 @@ class _TooManyPathsError(Exception):
 
 
 class _Describer:
-    """Describes one type as text.
+    """Describes one type as text."""
 
-    Args:
-        expands: returns whether a type is an alias that is replaced by its value.
-    """
-
-    def __init__(self, expands: Callable[[Any], bool]) -> None:
-        self._expands = expands
+    def __init__(self) -> None:
         self._paths = 0
         self._hints = cache(_hints_of)
         self._by_level: dict[tuple[type, int], str] = {}
@@ -96,7 +83,7 @@ class _Describer:
 
     def _described(self, declared: Any, of_class: Callable[[type], str], aliases: tuple[Any, ...] = ()) -> str:
         """Describe a type. `aliases` has those that were expanded since the innermost class."""
-        if self._expands(declared) and declared not in aliases:
+        if is_alias(declared) and declared not in aliases:
             return self._described(declared.__value__, of_class, (*aliases, declared))
         origin, arguments = get_origin(declared), get_args(declared)
         describe = partial(self._described, of_class=of_class, aliases=aliases)

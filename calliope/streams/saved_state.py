@@ -17,7 +17,7 @@ import msgspec
 from calliope.event import EventDefinition, definition_of
 from calliope.events.codec import event_classes
 from calliope.events.payload import Encode, checked_encoder, current_decoder, decoder_from
-from calliope.events.shapes import NO_SHAPE, SHAPE_BYTES, former_shape_of, shape_of, shape_of_type
+from calliope.events.shapes import NO_SHAPE, SHAPE_BYTES, shape_of, shape_of_type
 from calliope.events.upcasting import missing_upcaster
 from calliope.limits import SNAPSHOT_BYTES_MAX
 from calliope.runtime.hints import unaliased
@@ -77,7 +77,7 @@ def decoded_state(payload: bytes, state_type: Any, stored_type: StoredType, evol
     if saved_version != evolve_version:
         raise OutdatedStateError
     reader = _reader_of(state_type, stored_type)
-    if shape is not None and reader.shape is not None and shape not in (reader.shape, reader.former_shape):
+    if shape is not None and reader.shape is not None and shape != reader.shape:
         raise OutdatedStateError
     state = reader.decode(payload)
     if shape is None and reader.shape is not None and not _has_all_fields(payload, state):
@@ -96,12 +96,10 @@ class _Reader(NamedTuple):
         decode: decodes a payload.
         shape: the shape that the saved state must have. None if the type declares no fields, or if upcasters convert
             older shapes.
-        former_shape: the shape that release 0.2.0 saved for the same type.
     """
 
     decode: Decode
     shape: bytes | None
-    former_shape: bytes
 
 
 def _reader_of(state_type: Any, stored_type: StoredType) -> _Reader:
@@ -123,9 +121,9 @@ def _new_reader(state_type: Any, stored_type: StoredType) -> _Reader:
         if stored_type.name in definition.names:
             is_current = stored_type.schema_version == definition.version
             decode = _decoder_from(state_class, definition, stored_type.schema_version)
-            return _Reader(decode, shape_of(state_class) if is_current else None, former_shape_of(state_class))
+            return _Reader(decode, shape_of(state_class) if is_current else None)
     if is_plain:
-        return _Reader(current_decoder(state_type).one, _known(shape_of_type(state_type)), former_shape_of(state_type))
+        return _Reader(current_decoder(state_type).one, _known(shape_of_type(state_type)))
     raise ValueError(f"its type is {stored_type.name!r}, not {' or '.join(c.__name__ for c in state_classes)}")
 
 

@@ -151,12 +151,6 @@ def test_a_snapshot_is_outdated_when_the_type_behind_an_alias_changes(program):
         decoded_state(saved, program("type Total = float", BASKET).Basket, StoredType("Basket", 1), 1)
 
 
-@from_3_12
-def test_a_snapshot_that_release_0_2_0_saved_with_an_alias_stays_usable(program):
-    saved = bytes.fromhex("c70c535fd2ba2c24e0697a0000000181a5746f74616c03")  # on Python 3.13
-    assert decoded_state(saved, program("type Total = int", BASKET).Basket, StoredType("Basket", 1), 1).total == 3
-
-
 @pytest.mark.parametrize(("last", "is_marked"), [("str", False), ("Annotated[str, MARK]", True)])
 def test_a_class_that_many_fields_lead_to_is_searched_for_marks_once(program, last, is_marked):
     """There are 2**60 paths to the last class here. The types behind pydantic's `SecretStr` are like this."""

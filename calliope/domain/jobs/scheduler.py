@@ -23,6 +23,7 @@ from typing import Any, get_args
 from uuid import uuid4
 
 import anyio
+from anyio.abc import TaskGroup
 from msgspec.structs import replace
 
 from calliope.domain.jobs.events import JobCancelled, JobScheduled, Missed
@@ -33,7 +34,7 @@ from calliope.domain.jobs.schedule import Every, Once, Schedule
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.jobs.work import JobRun, JobWork
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
 from calliope.errors import ExpectedVersionError
 from calliope.flow import Backoff, Clock
 from calliope.flow.arguments import check_callable, check_count, check_seconds
@@ -41,7 +42,6 @@ from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import TYPE_NAME_BYTES_MAX, checked_text
 from calliope.personal.redaction import hiding
-from calliope.runtime.background_tasks import single_error
 from calliope.runtime.instants import datetime_of
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
@@ -210,20 +210,18 @@ class Scheduler:
 
     async def run(self) -> None:
         """Run jobs until cancelled. Runs under way are then cancelled, and begun again by the next scheduler."""
-        await self._run(Stop(), anyio.Event())
+        await run_work(self._run)
 
-    async def _run(self, stop: Stop, begun: anyio.Event) -> None:
-        with single_error():
-            async with anyio.create_task_group() as tasks:
-                await SchedulerRun(
-                    self._journal,
-                    self._streams,
-                    self._work,
-                    self._late,
-                    self._parallelism,
-                    self._wall_clock,
-                    self._clock,
-                    self._outages,
-                    stop,
-                    tasks,
-                ).run()
+    async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
+        await SchedulerRun(
+            self._journal,
+            self._streams,
+            self._work,
+            self._late,
+            self._parallelism,
+            self._wall_clock,
+            self._clock,
+            self._outages,
+            stop,
+            tasks,
+        ).run()

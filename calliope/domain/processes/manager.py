@@ -50,6 +50,7 @@ from typing import Any, Generic, TypeVar
 from uuid import uuid4
 
 import anyio
+from anyio.abc import TaskGroup
 from typing_extensions import TypeForm
 
 from calliope.domain.errors import CommandExpiredError
@@ -64,7 +65,7 @@ from calliope.domain.reacting.delivering import Deliver, Delivery
 from calliope.domain.reacting.outages import Outages, is_outage
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.start import After, checked_after
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
 from calliope.domain.rejection import Rejection
 from calliope.events.codec import NO_TYPE, event_classes
 from calliope.flow import Backoff, Clock
@@ -73,7 +74,6 @@ from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.redaction import hiding
-from calliope.runtime.background_tasks import single_error
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 State = TypeVar("State")
@@ -256,9 +256,7 @@ class ProcessManager(Generic[State, Event]):
         After a cancellation, a command that was under way may or may not have been executed. The next manager that runs
         delivers it again. An event may or may not have been received; the next manager recognises it if it was.
         """
-        await self._run(Stop(), anyio.Event())
+        await run_work(self._run)
 
-    async def _run(self, stop: Stop, begun: anyio.Event) -> None:
-        with single_error():
-            async with anyio.create_task_group() as tasks:
-                await ProcessRun(self._parts, stop, tasks).run(begun)
+    async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
+        await ProcessRun(self._parts, stop, tasks).run(begun)

@@ -5,8 +5,9 @@ from contextlib import asynccontextmanager
 from typing import TypeVar
 
 import anyio
+from anyio.abc import TaskGroup
 
-from calliope.runtime.background_tasks import owned
+from calliope.runtime.background_tasks import owned, single_error
 
 T = TypeVar("T")
 
@@ -44,24 +45,33 @@ class Stop:
         return None
 
 
+Work = Callable[[Stop, anyio.Event, TaskGroup], Awaitable[None]]
+"""Gets the request to stop, an event that it sets when it knows where it starts, and a group for its tasks."""
+
+
+async def run_work(work: Work, stop: Stop | None = None, begun: anyio.Event | None = None) -> None:
+    """Run until the work and its tasks have ended. An error of one of them cancels the others, and is raised."""
+    with single_error():
+        async with anyio.create_task_group() as tasks:
+            await work(stop or Stop(), begun or anyio.Event(), tasks)
+
+
 @asynccontextmanager
-async def stoppable(
-    run: Callable[[Stop, anyio.Event], Awaitable[None]], stop_seconds: float, *, when_begun: bool
-) -> AsyncIterator[None]:
+async def stoppable(work: Work, stop_seconds: float, *, when_begun: bool) -> AsyncIterator[None]:
     """Run something until the block ends. Its error cancels the block and is raised in its place.
 
     Leaving the block requests a stop and waits until the run has ended, at most `stop_seconds`; then the run is
     cancelled. Leaving the block with an error cancels the run immediately.
 
     Args:
-        run: gets the request to stop, and an event that it sets when it knows where it starts.
+        work: what to run.
         stop_seconds: see above.
-        when_begun: enter the block only after `run` has set the event.
+        when_begun: enter the block only after the work knows where it starts.
     """
     stop, begun, ended = Stop(), anyio.Event(), anyio.Event()
 
     async def until_ended() -> None:
-        await run(stop, begun)
+        await run_work(work, stop, begun)
         ended.set()
 
     async with owned(until_ended):

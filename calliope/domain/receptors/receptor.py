@@ -23,6 +23,7 @@ from random import random as any_chance
 from typing import Any, Generic, TypeVar
 
 import anyio
+from anyio.abc import TaskGroup
 from typing_extensions import TypeForm
 
 from calliope.domain.errors import CommandExpiredError
@@ -34,7 +35,7 @@ from calliope.domain.reacting.leader_election import Turn, TurnLostError, queued
 from calliope.domain.reacting.outages import Outages, is_outage
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.start import After, checked_after
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
 from calliope.domain.receptors.commands import ReceptorCommands
 from calliope.domain.receptors.events import ReceptorParked
 from calliope.domain.receptors.run import ReceptorRun
@@ -47,7 +48,6 @@ from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
 from calliope.limits import checked_text
 from calliope.personal.redaction import hiding
-from calliope.runtime.background_tasks import single_error
 
 Event = TypeVar("Event")
 
@@ -145,7 +145,7 @@ class Receptor(Generic[Event]):
 
     async def run(self) -> None:
         """Run until cancelled. Commands that were running are then delivered again by the next run."""
-        await self._run(Stop(), anyio.Event())
+        await run_work(self._run)
 
     # Parked commands.
 
@@ -169,34 +169,32 @@ class Receptor(Generic[Event]):
             self._journal, self.name, self._react, self._carrier, self._delivery, log, self._outages
         )
 
-    async def _run(self, stop: Stop, begun: anyio.Event) -> None:
+    async def _run(self, stop: Stop, begun: anyio.Event, _tasks: TaskGroup) -> None:
         while not stop.requested:
             try:
                 async with queued(self._journal, f"receptor:{self.name}", self._clock) as turn:
-                    await self._run_in_turn(turn, stop, begun)
+                    await run_work(partial(self._run_in_turn, turn), stop, begun)  # the tasks end with the turn
             except TurnLostError as error:
                 _logger.info("%s", error)
             except Exception as error:
                 await stop.unless_requested(partial(self._outages.wait, error))
 
-    async def _run_in_turn(self, turn: Turn, stop: Stop, begun: anyio.Event) -> None:
+    async def _run_in_turn(self, turn: Turn, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         log = self._log
-        with single_error():
-            async with anyio.create_task_group() as tasks:
-                run = ReceptorRun(
-                    self._journal,
-                    self.name,
-                    self._records,
-                    self._commands(log),
-                    log,
-                    self._after,
-                    self._parallelism,
-                    self._outages,
-                    turn,
-                    stop,
-                    tasks,
-                )
-                await run.run(begun)
+        run = ReceptorRun(
+            self._journal,
+            self.name,
+            self._records,
+            self._commands(log),
+            log,
+            self._after,
+            self._parallelism,
+            self._outages,
+            turn,
+            stop,
+            tasks,
+        )
+        await run.run(begun)
 
     def _records(self, after: int, until: int | None) -> Source[RecordedEvent[Event]]:
         chosen: Any = {"types": self._classes, "prefix": self._prefix, "event_type": self._events}

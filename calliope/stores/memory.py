@@ -12,7 +12,7 @@ import msgspec
 from anyio.lowlevel import cancel_shielded_checkpoint, checkpoint
 
 from calliope.errors import EventsRemovedError, ExpectedVersionError, JournalClosedError, StreamKindError
-from calliope.limits import POSITION_MAX
+from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.lanes.event_loop import EventLoop
 from calliope.stores.log_tail import LogTail
 from calliope.stores.memory_log import MemoryLog
@@ -23,6 +23,7 @@ from calliope.stores.replica.entry_checks import check_whole, checked_changes
 from calliope.stores.replica.log_state import check_forgettable, new_log_id
 from calliope.stores.replica.stream_versions import StreamVersions, appended_before, new_events, unobserved
 from calliope.stores.replica_store import Appended, LogPage, StoredState, Writing
+from calliope.stores.rows.placing import NEEDS_WRITER, check_start
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
@@ -86,9 +87,11 @@ class MemoryStore:
     async def append(self, request: AppendRequest) -> list[StoredRecord]:
         """Store the events of a request; see `EventStore.append`."""
         await self._turn()
+        if request.starts_after:
+            check_start(request)
         if request.kind != "plain":
             self._check_kind(request)
-            raise ValueError("a replicated stream needs a writer: use append_replicated")
+            raise ValueError(NEEDS_WRITER)
         earlier = self._written_before(request)
         if earlier is not None:
             return earlier
@@ -312,6 +315,7 @@ class MemoryStore:
         self._log.remove_events(after, archived)
 
     def _remove_first(self, stream_id: str, kind: StreamKind, through: int) -> int:
+        checked_number("through", through)
         records = self._removable(stream_id, kind)
         superfluous = [record for record in records[:-1] if record.sequence_number <= through]
         if superfluous:
@@ -322,6 +326,7 @@ class MemoryStore:
     async def delete_stream(self, stream_id: str, *, last_position: int = POSITION_MAX) -> bool:
         """Delete a stream; see `RemovingStore.delete_stream`."""
         await self._turn()
+        checked_number("last_position", last_position)
         records = self._removable(stream_id, "plain")
         if records and records[-1].position > min(last_position, len(self._records) - 1):
             return False

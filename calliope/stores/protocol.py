@@ -142,7 +142,8 @@ class EventStore(Protocol):
         Raises:
             ExpectedVersionError: the stream has another version; nothing was written.
             StreamKindError: the stream is of another kind; nothing was written.
-            ValueError: the request is for a replicated stream: see `ReplicaStore.append_replicated`.
+            ValueError: the request is for a replicated stream (see `ReplicaStore.append_replicated`), or its
+                `starts_after` is out of range; nothing was written.
             StorageFullError: the storage is full; nothing was written.
             StorageError: the outcome is unknown.
             JournalClosedError: the store is closed; nothing was written.

@@ -44,6 +44,7 @@ class RemovingStore(EventStore, Protocol):
 
         Raises:
             StreamKindError: the stream is replicated; nothing was removed.
+            ValueError: the number is negative or above `POSITION_MAX`; nothing was removed.
         """
         ...
 
@@ -63,6 +64,7 @@ class RemovingStore(EventStore, Protocol):
 
         Raises:
             StreamKindError: the stream is replicated; nothing was removed.
+            ValueError: the number is negative or above `POSITION_MAX`; nothing was removed.
         """
         ...
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from calliope.errors import EventsRemovedError, ExpectedVersionError, StreamKindError
 from calliope.limits import POSITION_MAX
@@ -50,6 +51,31 @@ class RemovalContract:
         assert await everything(store, Selection(stream_id="b")) == [
             record for record in log if record.stream_id == "b"
         ]
+
+    async def test_a_new_stream_can_start_after_events_that_are_elsewhere(self, store: EventStore) -> None:
+        (first,) = await store.append(replace(append_of("a", expected_version=0), starts_after=5))
+        (second,) = await store.append(replace(append_of("a"), starts_after=9))
+        assert (first.sequence_number, second.sequence_number) == (6, 7)
+        assert (await store.read_stream("a", after=5, limit=10)).records == [first, second]
+        with pytest.raises(EventsRemovedError) as raised:
+            await store.read_stream("a", after=0, limit=10)
+        assert raised.value.through == 5
+
+    async def test_a_stream_cannot_start_outside_the_sequence_numbers(self, store: EventStore) -> None:
+        for starts_after in (-5, POSITION_MAX):
+            with pytest.raises(ValueError, match=f"starts_after must be from 0 to .*, not {starts_after}"):
+                await store.append(replace(append_of("a"), starts_after=starts_after))
+        assert await everything(store, LEFT) == []
+        assert (await store.append(append_of("a")))[0].sequence_number == 1
+
+    async def test_a_removal_with_a_number_out_of_range_is_refused(self, store: EventStore) -> None:
+        log = await _written(store)
+        for number in (-1, POSITION_MAX + 1):
+            with pytest.raises(ValueError, match=f"through must be from 0 to .*, not {number}"):
+                await removing(store).remove_events("a", through=number)
+            with pytest.raises(ValueError, match=f"last_position must be from 0 to .*, not {number}"):
+                await removing(store).delete_stream("a", last_position=number)
+        assert await everything(store, Selection()) == log
 
     async def test_a_read_that_starts_before_removed_events_is_an_error(self, store: EventStore) -> None:
         log = await _written(store)

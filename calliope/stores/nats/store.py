@@ -34,7 +34,7 @@ import anyio
 import anyio.to_thread
 
 from calliope.errors import CalliopeError, EventsRemovedError, JournalClosedError
-from calliope.limits import POSITION_MAX
+from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.lanes.forks import fork_count
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims
@@ -67,6 +67,7 @@ from calliope.stores.protocol import (
 )
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.archiving import ArchivedLog, entry_removal
+from calliope.stores.rows.placing import check_start
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
 
@@ -159,6 +160,8 @@ class NatsStore(NatsReplica):
     def append(self, request: AppendRequest) -> Coroutine[Any, Any, list[StoredRecord]]:
         """Write a request durably; see `EventStore.append`."""
         self._check_usable()
+        if request.starts_after:
+            check_start(request)
         append = self._writer.append
         return cast(Coroutine[Any, Any, list[StoredRecord]], self._crossing.call(lambda call: append(request, call)))
 
@@ -178,14 +181,17 @@ class NatsStore(NatsReplica):
 
     async def remove_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first events of a stream; see `RemovingStore.remove_events`."""
+        checked_number("through", through)
         return await self._in_steps(lambda: self._remover.remove(stream_id, through))
 
     async def delete_stream(self, stream_id: str, *, last_position: int = POSITION_MAX) -> bool:
         """Delete a stream; see `RemovingStore.delete_stream`."""
+        checked_number("last_position", last_position)
         return await self._in_steps(lambda: self._remover.delete(stream_id, last_position))
 
     async def remove_replicated_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first messages of a replicated stream; see `ArchivingReplicaStore`."""
+        checked_number("through", through)
         if not self._trimmer.is_done:
             await self._in_steps(lambda: self._trimmer.step(self._head))
         return await self._in_steps(lambda: self._remover.remove(stream_id, through, "replicated"))

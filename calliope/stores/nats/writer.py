@@ -32,7 +32,7 @@ from calliope.stores.nats.publishing import Publisher, Single
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord, StreamKind
-from calliope.stores.rows.placing import check_may_follow
+from calliope.stores.rows.placing import NEEDS_WRITER, check_may_follow
 
 STREAMS_REMEMBERED_MAX = 65_536
 """The maximum number of streams whose end is remembered; the oldest are forgotten first."""
@@ -393,7 +393,7 @@ class _StreamLane:
                     self._finish(pending, records)
                     return
             check_may_follow(request, end.kind if end.version else request.kind, end.version)
-            raise ValueError("a replicated stream needs a writer: use append_replicated")
+            raise ValueError(NEEDS_WRITER)
         except (CalliopeError, NoAnswerError, ValueError) as error:
             self._fail(pending, error)
 

@@ -29,7 +29,7 @@ from calliope.stores.postgres.client.errors import is_lost, translated
 from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.postgres.reading.readers import PostgresReaders
-from calliope.stores.postgres.removing.steps import Progress, RemovalStep
+from calliope.stores.postgres.removing.steps import RemovalStep
 from calliope.stores.postgres.replica.lease import LOOK_SECONDS, PostgresLease
 from calliope.stores.postgres.replica.log import StoredLog
 from calliope.stores.postgres.replica.log_reader import PostgresLogReader
@@ -41,7 +41,9 @@ from calliope.stores.protocol import AppendRequest, Page, StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.archiving import ArchivedLog, entry_removal
 from calliope.stores.replica.replica_backed import LogReader, ReplicaBacked
+from calliope.stores.rows.placing import check_start
 from calliope.stores.rows.reader_backed import ReaderBacked
+from calliope.stores.rows.removal import Progress, Removal, removed_in_steps
 from calliope.stores.rows.snapshot_rows import snapshot_row
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
@@ -113,6 +115,8 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
     def append(self, request: AppendRequest) -> Coroutine[Any, Any, list[StoredRecord]]:
         """Write a request durably; see `EventStore.append`."""
         self._check_usable()
+        if request.starts_after:
+            check_start(request)
         return self._lane.submit(request)  # type: ignore[return-value] # the reply to an append is a list of records
 
     async def save_snapshot(self, snapshot: StoredSnapshot) -> None:
@@ -130,27 +134,24 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
 
     async def remove_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first events of a stream; see `RemovingStore.remove_events`."""
-        return (await self._remove(RemovalStep(stream_id, through))).through
+        return await removed_in_steps(Removal.of_events(stream_id, through), self._take_step) or 0
 
     async def delete_stream(self, stream_id: str, *, last_position: int = POSITION_MAX) -> bool:
         """Delete a stream; see `RemovingStore.delete_stream`."""
-        return not (await self._remove(RemovalStep(stream_id, None, last_position))).exists
+        return await removed_in_steps(Removal.of_stream(stream_id, last_position), self._take_step) is None
 
     async def remove_replicated_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first rows of a replicated stream; see `ArchivingReplicaStore`."""
-        return (await self._remove(RemovalStep(stream_id, through, kind="replicated"))).through
+        return await removed_in_steps(Removal.of_events(stream_id, through, "replicated"), self._take_step) or 0
 
     async def remove_event_entries(self, after: int, archived: ArchivedLog) -> None:
         """Delete archived entries from the log; see `ArchivingReplicaStore`."""
         await self._write(allow_removals)
         await self._write(entry_removal(after, archived))
 
-    async def _remove(self, step: RemovalStep) -> Progress:
-        while True:
-            async with self._removing:  # otherwise appends would wait behind one step of every caller
-                progress = cast(Progress, await self._write(step))
-            if progress.is_done:
-                return progress
+    async def _take_step(self, removal: Removal) -> Progress:
+        async with self._removing:  # otherwise appends would wait behind one step of every caller
+            return cast(Progress, await self._write(RemovalStep(removal)))
 
     async def aclose(self) -> None:
         """Complete the accepted requests, then close all connections. A second call, or a call in a fork, does nothing.

@@ -10,6 +10,7 @@ from bisect import bisect_right
 from collections.abc import Collection, Iterable
 from heapq import heappop, heappush
 from operator import itemgetter
+from sys import maxsize
 from zlib import crc32
 
 import msgspec
@@ -77,17 +78,20 @@ def digests(names: Collection[str]) -> bytes | None:
     return b"".join([_digest(name.encode()) for name in sorted(names)]) if len(names) <= NAMES_MAX else None
 
 
-def id_ranges(stream_ids: Iterable[str]) -> list[tuple[str, str]]:
-    """Return the lowest and the highest id of a few ranges that include all these ids.
+def id_ranges(
+    stream_ids: Iterable[str], count_max: int = ID_RANGES_MAX, characters: int = ID_CHARACTERS_MAX
+) -> list[tuple[str, str]]:
+    """Return the lowest and the highest id of at most `count_max` ranges that include all ids, cut to `characters`.
 
     The range whose ids have the shortest common beginning is divided first. So one "parked-7" gets a range of its own
     among thousands of "order-…" and "user-…".
     """
-    ids = sorted({stream_id[:ID_CHARACTERS_MAX] for stream_id in stream_ids})
-    if len(ids) <= ID_RANGES_MAX:
+    # Unlike a set, a dict keeps runs of ascending ids, which sort faster.
+    ids = sorted({stream_id[:characters]: None for stream_id in dict.fromkeys(stream_ids)})
+    if len(ids) <= count_max:
         return list(zip(ids, ids, strict=True))
     ranges = [(_common_length(ids[0], ids[-1]), 0, len(ids) - 1)]
-    while len(ranges) < ID_RANGES_MAX:
+    while len(ranges) < count_max:
         common, first, last = heappop(ranges)
         middle = bisect_right(ids, ids[first][: common + 1], first, last, key=itemgetter(slice(common + 1)))
         for low, high in ((first, middle - 1), (middle, last)):
@@ -97,7 +101,7 @@ def id_ranges(stream_ids: Iterable[str]) -> list[tuple[str, str]]:
 
 def _common_length(low: str, high: str) -> int:
     """Return the length of the common beginning. Equal ids get the highest value, because they cannot be divided."""
-    return next((n for n in range(len(high)) if low[n : n + 1] != high[n]), ID_CHARACTERS_MAX)
+    return next((n for n in range(len(high)) if low[n : n + 1] != high[n]), maxsize)
 
 
 def _may_have(digested: bytes | None, name: str) -> bool:

@@ -1,8 +1,20 @@
 """Checks what a request expects of its stream, and gives its events their positions and sequence numbers."""
 
 from calliope.errors import ExpectedVersionError, StreamKindError
+from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import StoredRecord
+
+NEEDS_WRITER = "a replicated stream needs a writer: use append_replicated"
+
+
+def check_start(request: AppendRequest) -> None:
+    """Check that `starts_after` leaves valid sequence numbers for all events of a request.
+
+    Raises:
+        TypeError, ValueError: it does not.
+    """
+    checked_number("starts_after", request.starts_after, maximum=POSITION_MAX - len(request.events))
 
 
 def check_may_follow(request: AppendRequest, kind: StreamKind, sequence_number: int) -> None:

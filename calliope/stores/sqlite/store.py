@@ -18,7 +18,7 @@ import anyio.to_thread
 import apsw
 
 from calliope.errors import JournalClosedError
-from calliope.limits import POSITION_MAX, checked_number
+from calliope.limits import POSITION_MAX
 from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.lanes.forks import fork_count
 from calliope.stores.lanes.read_lane import ReadLane
@@ -28,7 +28,9 @@ from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.archiving import ArchivedLog, entry_removal
 from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica.replica_backed import LogReader, ReplicaBacked
+from calliope.stores.rows.placing import check_start
 from calliope.stores.rows.reader_backed import ReaderBacked
+from calliope.stores.rows.removal import Progress, Removal, removed_in_steps
 from calliope.stores.rows.snapshot_rows import snapshot_row
 from calliope.stores.searching import BackwardPage
 from calliope.stores.sqlite.connection import connected
@@ -39,7 +41,6 @@ from calliope.stores.sqlite.opening import opened
 from calliope.stores.sqlite.read_only import ReadingConnection, is_protected, opened_to_read
 from calliope.stores.sqlite.reader import SqliteReader
 from calliope.stores.sqlite.readers import SqliteReaders
-from calliope.stores.sqlite.removal.steps import Progress, Removal
 from calliope.stores.sqlite.search.blocks import Summaries
 from calliope.stores.sqlite.writer import Advance, Request, SqliteWriter
 from calliope.stores.tail import Tail
@@ -72,7 +73,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
 
     def __init__(self, path: Path, writer: SqliteWriter, readers: SqliteReaders) -> None:
         self.path = path
-        self.journal_id = writer.journal_id.hex()
+        self.journal_id = writer.journal_id
         self.tail = Tail(writer.head)
         self.log_tail = LogTail(writer.log.position)
         self._log: LogState = writer.log
@@ -116,6 +117,8 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
     def append(self, request: AppendRequest) -> Coroutine[Any, Any, list[StoredRecord]]:
         """Write a request durably; see `EventStore.append`."""
         self._check_usable()
+        if request.starts_after:
+            check_start(request)
         return self._lane.submit(request)  # type: ignore[return-value] # the reply to an append is a list of records
 
     async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
@@ -148,11 +151,11 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
 
     async def remove_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first events of a stream; see `RemovingStore.remove_events`."""
-        return await self._remove(Removal(stream_id, checked_number("through", through))) or 0
+        return await removed_in_steps(Removal.of_events(stream_id, through), self._take_step) or 0
 
     async def remove_replicated_events(self, stream_id: str, *, through: int) -> int:
         """Remove the first rows of a replicated stream; see `ArchivingReplicaStore`."""
-        return await self._remove(Removal(stream_id, checked_number("through", through), kind="replicated")) or 0
+        return await removed_in_steps(Removal.of_events(stream_id, through, "replicated"), self._take_step) or 0
 
     async def remove_event_entries(self, after: int, archived: ArchivedLog) -> None:
         """Delete archived entries from the log; see `ArchivingReplicaStore`."""
@@ -160,7 +163,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
 
     async def delete_stream(self, stream_id: str, *, last_position: int = POSITION_MAX) -> bool:
         """Delete a stream; see `RemovingStore.delete_stream`."""
-        return await self._remove(Removal(stream_id, None, checked_number("last_position", last_position))) is None
+        return await removed_in_steps(Removal.of_stream(stream_id, last_position), self._take_step) is None
 
     async def aclose(self) -> None:
         """Complete the accepted requests, then close all connections. A second call, or a call in a fork, does nothing.
@@ -177,11 +180,8 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             self.tail.close()
             self.log_tail.close()
 
-    async def _remove(self, removal: Removal) -> int | None:
-        while True:
-            progress = cast(Progress, await self._write(removal))
-            if progress.is_finished:
-                return progress.through
+    async def _take_step(self, removal: Removal) -> Progress:
+        return cast(Progress, await self._write(removal))
 
     async def _write(self, write: Request) -> object:
         self._check_usable()

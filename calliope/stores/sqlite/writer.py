@@ -20,16 +20,15 @@ from typing import cast
 import apsw
 
 from calliope.errors import CalliopeError, CorruptJournalError, CorruptRecordError, StreamKindError
-from calliope.limits import POSITION_MAX
 from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.protocol import AppendRequest, StreamKind
-from calliope.stores.record import StoredRecord, StoredType, position_of_minted_id
+from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
 from calliope.stores.replica.stream_versions import StreamVersions
-from calliope.stores.rows.event_rows import KnownType, checksum_seed, row_of, rows_of
-from calliope.stores.rows.placing import check_may_follow, placed
+from calliope.stores.rows.removal import Removal
+from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, Stream, stage_events, stage_plain
 from calliope.stores.sqlite.connection import WritingConnection, has_log
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.high_water_mark import HighWaterMark, Marked
@@ -37,15 +36,12 @@ from calliope.stores.sqlite.log import SqliteLog
 from calliope.stores.sqlite.log_reader import entries_after, log_state, stream_versions
 from calliope.stores.sqlite.reader import SqliteReader, held_by
 from calliope.stores.sqlite.removal.gaps import was_removed
-from calliope.stores.sqlite.removal.steps import Removal, take_step
+from calliope.stores.sqlite.removal.steps import take_step
 from calliope.stores.sqlite.schema import HEAD_OF_STREAM, has_removals, transaction
 from calliope.stores.sqlite.search.blocks import Summaries, save_summaries
 from calliope.stores.sqlite.search.open_block import OpenBlock
 from calliope.stores.sqlite.staged import Staged
 from calliope.stores.versioned import LogEntry
-
-STREAMS_REMEMBERED_MAX = 65_536
-"""The maximum number of remembered streams; the oldest are forgotten first."""
 
 FOREIGN_RECORDS_MAX = 1_024
 """How many records of other processes are read into the tail at once; beyond that, readers read pages."""
@@ -67,21 +63,6 @@ Write = Callable[[apsw.Connection], object]
 Request = AppendRequest | ReplicatedAppend | Receive | LogWrite | Removal | Write
 
 Requests = Sequence[Pending[Request, object]]
-
-
-@dataclass(slots=True)
-class _Stream:
-    """What the writer remembers of a stream. Number 0 means that the stream has no row yet.
-
-    `types` contains the number and the checksum seed of each event type that was written to the stream. `versions`
-    contains the versions of the writers of a replicated stream.
-    """
-
-    number: int
-    kind: StreamKind
-    sequence_number: int
-    types: dict[StoredType, KnownType] = field(default_factory=dict)
-    versions: StreamVersions | None = None
 
 
 @dataclass(slots=True)
@@ -115,7 +96,7 @@ class SqliteWriter:
         held: what the journal contains now.
 
     Attributes:
-        journal_id: the journal's id, as in the file.
+        journal_id: the journal's id.
         head: the highest position.
         log: the committed state of the log.
         summaries: the summaries of blocks. The next commit stores the new ones.
@@ -128,7 +109,7 @@ class SqliteWriter:
         held: Marked,
     ) -> None:
         self._storage = storage
-        self.journal_id = held.journal_id
+        self.journal_id = held.journal_id.hex()
         self._mark = mark
         self.summaries = Summaries()
         self._open_block = OpenBlock(self.summaries)
@@ -230,12 +211,12 @@ class SqliteWriter:
         if self._mark is not None:
             log = self._storage.log_after_commit(log_salts)
             with suppress(OSError):  # the data is durable; with an older mark only less damage is noticed
-                self._mark.write(self.journal_id, self.head, self._other_writes, *log)
+                self._mark.write(bytes.fromhex(self.journal_id), self.head, self._other_writes, *log)
 
     def _forget(self) -> None:
         """Forget everything read from the tables. After a rollback, their numbers can be given to other rows."""
         self._reader = SqliteReader(self._connection)
-        self._streams: dict[StreamKind, dict[str, _Stream]] = {"plain": {}, "replicated": {}}
+        self._streams: dict[StreamKind, dict[str, Stream]] = {"plain": {}, "replicated": {}}
         self._log_numbers: dict[str, int] = {}
         self._types: dict[StoredType, int] = {}
 
@@ -307,7 +288,7 @@ class SqliteWriter:
             return
         try:
             if isinstance(request, AppendRequest):
-                pending.reply = self._staged_append(request, staged)
+                pending.reply = stage_plain(self, request, staged)
                 return
             if isinstance(request, ReplicatedAppend):
                 pending.reply = staged_append(request, self, staged)
@@ -333,37 +314,9 @@ class SqliteWriter:
             self._streams["plain"].pop(removal.stream_id, None)
             staged.count_removal()
 
-    def _start_later(self, request: AppendRequest, stream: _Stream, staged: Staged) -> None:
-        """Create a stream whose first events are elsewhere."""
-        highest = POSITION_MAX - len(request.events)
-        if not 0 <= request.starts_after <= highest:
-            raise ValueError(
-                f"starts_after must be from 0 to {highest}, not {request.starts_after}; nothing was written"
-            )
-        self._create(request.stream_id, stream)
-        stream.sequence_number = request.starts_after
-        staged.starts.append((stream.number, request.starts_after, self.head))
-        staged.count_removal()
+    # The methods of `EventTables` and `StreamTables`.
 
-    def _staged_append(self, request: AppendRequest, staged: Staged) -> list[StoredRecord]:
-        """Check a request and stage its rows. Nothing of a rejected request is staged."""
-        kind = request.kind
-        stream = self.stream(request.stream_id, kind)
-        if request.event_id is not None and stream.number and stream.kind == kind == "plain":
-            earlier = self._written_before(request, request.event_id, stream, staged)
-            if earlier is not None:
-                return earlier
-        check_may_follow(request, stream.kind, stream.sequence_number)
-        if kind != "plain":
-            raise ValueError("a replicated stream needs a writer: use append_replicated")
-        if request.starts_after and not stream.number:
-            self._start_later(request, stream, staged)
-        records = self.stage_events(request, stream, staged)
-        if request.event_id is not None:
-            staged.named[stream.number, request.event_id] = records
-        return records
-
-    def versions(self, stream: _Stream) -> StreamVersions:
+    def versions(self, stream: Stream) -> StreamVersions:
         """Return the versions of a stream's writers; see `StreamTables`."""
         if stream.versions is None:
             stream.versions = stream_versions(self._connection, stream.number)
@@ -373,58 +326,42 @@ class SqliteWriter:
         """Return stored records of a replicated stream; see `StreamTables`."""
         return self._reader.stream_page_now(stream_id, after, limit, "replicated").records
 
-    def stage_events(self, request: AppendRequest, stream: _Stream, staged: Staged) -> list[StoredRecord]:
+    def stage_events(self, request: AppendRequest, stream: Stream, staged: Staged) -> list[StoredRecord]:
         """Give events their places and stage their rows; see `StreamTables`."""
-        if stream.number == 0:
-            self._create(request.stream_id, stream)
-        records = placed(request, self.head, stream.sequence_number)
-        last = records[-1]
-        if len(records) == 1:
-            known = stream.types.get(last.type) or self._known(last.type, request.stream_id, stream)
-            staged.add(row_of(last, stream.number, known), last.attributes.tags)
-        else:
-            self._stage_rows(records, stream, staged)
-        self.head, stream.sequence_number = last.position, last.sequence_number
-        staged.records += records
-        return records
+        return stage_events(self, request, stream, staged)
 
-    def _stage_rows(self, records: Sequence[StoredRecord], stream: _Stream, staged: Staged) -> None:
-        stream_id = records[0].stream_id
-        for row, tags in rows_of(records, stream.number, lambda each: self._known(each, stream_id, stream)):
-            staged.add(row, tags)
-
-    def _known(self, stored_type: StoredType, stream_id: str, stream: _Stream) -> KnownType:
-        known = stream.types.get(stored_type)
-        if known is None:
-            known = stream.types[stored_type] = self._type_number(stored_type), checksum_seed(stream_id, stored_type)
-        return known
-
-    def stream(self, stream_id: str, kind: StreamKind) -> _Stream:
+    def stream(self, stream_id: str, kind: StreamKind) -> Stream:
         """Return the stream of this kind. If it does not exist, return the one of the other kind, or a new one."""
         return self._streams[kind].get(stream_id) or self._stored_stream(stream_id, kind)
 
-    def new_stream(self, kind: StreamKind) -> _Stream:
+    def new_stream(self, kind: StreamKind) -> Stream:
         """Return a new stream that has no row yet."""
-        return _Stream(0, kind, 0)
+        return Stream(0, kind, 0)
 
-    def _stored_stream(self, stream_id: str, kind: StreamKind) -> _Stream:
+    def _stored_stream(self, stream_id: str, kind: StreamKind) -> Stream:
         row = self._connection.execute(
             f"SELECT id, kind, {HEAD_OF_STREAM} FROM stream WHERE stream_id = ? ORDER BY kind = ? DESC LIMIT 1",
             (stream_id, kind),
         ).fetchone()
         if row is None:
-            return _Stream(0, kind, 0)
-        stream = _Stream(*row)
+            return Stream(0, kind, 0)
+        stream = Stream(*row)
         if stream.kind == kind:
             self._streams[kind][stream_id] = stream
         return stream
 
-    def _create(self, stream_id: str, stream: _Stream) -> None:
-        self._connection.execute("INSERT INTO stream (stream_id, kind) VALUES (?, ?)", (stream_id, stream.kind))
+    def create(self, request: AppendRequest, stream: Stream, staged: Staged) -> None:
+        """Give a new stream its row; see `EventTables`."""
+        row = request.stream_id, stream.kind
+        self._connection.execute("INSERT INTO stream (stream_id, kind) VALUES (?, ?)", row)
         stream.number = self._connection.last_insert_rowid()
-        self._streams[stream.kind][stream_id] = stream
+        self._streams[stream.kind][request.stream_id] = stream
+        if request.starts_after:
+            staged.starts.append((stream.number, request.starts_after, self.head))
+            staged.count_removal()
 
-    def _type_number(self, stored_type: StoredType) -> int:
+    def type_number(self, stored_type: StoredType, staged: Staged) -> int:
+        """Return the number of an event type; a new type gets one."""
         number = self._types.get(stored_type)
         if number is None:
             row = self._connection.execute(
@@ -436,22 +373,11 @@ class SqliteWriter:
             number = self._types[stored_type] = cast(int, row[0])
         return number
 
-    def _written_before(
-        self, request: AppendRequest, event_id: str, stream: _Stream, staged: Staged
-    ) -> list[StoredRecord] | None:
-        """Return the records of an earlier request with the same event id, or None if the request is new."""
-        records = self.named(event_id, stream, staged)
-        if records is not None:
-            return records
-        position = position_of_minted_id(event_id, self.journal_id.hex())
-        stored_through = self.head - len(staged.records)
-        if position is None or position > stored_through or was_removed(self._connection, position, position):
-            return None
-        (record,) = self._reader.log(position - 1, 1)
-        minted = (record.stream_id, record.kind, record.attributes.event_id)
-        return [record] if minted == (request.stream_id, "plain", None) else None
+    def record_at(self, position: int) -> StoredRecord | None:
+        """Return the stored record at a position, or None if it was removed."""
+        return None if was_removed(self._connection, position, position) else self._reader.log(position - 1, 1)[0]
 
-    def named(self, event_id: str, stream: _Stream, staged: Staged) -> list[StoredRecord] | None:
+    def named(self, event_id: str, stream: Stream, staged: Staged) -> list[StoredRecord] | None:
         """Return the records of the request with an event id in a stream, or None."""
         records = staged.named.get((stream.number, event_id))
         if records is not None:

@@ -10,11 +10,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from calliope.errors import StreamKindError
-from calliope.limits import POSITION_MAX
 from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS, allow_removals
 from calliope.stores.postgres.client.rows import Connection, fetched, insert_statement, inserted
-from calliope.stores.record import StreamKind, decode_attributes
+from calliope.stores.record import decode_attributes
+from calliope.stores.rows.removal import FoundStream, Progress, Removal
 from calliope.stores.rows.removed_ranges import PositionRange
 
 STEP_ROWS_MAX = 500
@@ -53,20 +52,6 @@ _PUT_START = (
 )
 
 
-class Progress(NamedTuple):
-    """The reply to a step.
-
-    Attributes:
-        is_done: whether another step would remove nothing.
-        through: the sequence number of the stream's last removed event.
-        exists: whether the stream still exists.
-    """
-
-    is_done: bool
-    through: int = 0
-    exists: bool = True
-
-
 class _Deleted(NamedTuple):
     first: int
     last: int
@@ -76,19 +61,9 @@ class _Deleted(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RemovalStep:
-    """A request to remove rows of a stream. It needs a transaction of its own, because it does not see staged rows.
+    """The next step of a removal. It needs a transaction of its own, because it does not see staged rows."""
 
-    Attributes:
-        stream_id: the stream.
-        through: the sequence number of the last event to remove; None: delete the stream.
-        last_position: the stream is not deleted if it has an event above this position.
-        kind: the kind that the stream must have.
-    """
-
-    stream_id: str
-    through: int | None
-    last_position: int = POSITION_MAX
-    kind: StreamKind = "plain"
+    removal: Removal
 
     def __call__(self, connection: Connection) -> Progress:
         """Remove the next rows.
@@ -96,31 +71,27 @@ class RemovalStep:
         Raises:
             StreamKindError: the stream has the other kind.
         """
-        found = fetched(connection, _STREAM, {"stream_id": self.stream_id})
+        found = fetched(connection, _STREAM, {"stream_id": self.removal.stream_id})
         if not found:
             return self._without_stream(connection)
         stream, kind, version, position, head, form = found[0]
-        if kind != self.kind:
-            raise StreamKindError(self.stream_id, self.kind, kind)
+        goal, is_whole = self.removal.goal_in(FoundStream(kind, version, position, head)), self.removal.through is None
         removed = _removed_through(connection, stream) if form >= FORMAT_WITH_REMOVALS else 0
-        if self.through is None and (position == head or position > self.last_position):
-            return Progress(True, removed)
-        through = version if self.through is None else min(self.through, version - 1)
-        last = _delete_rows(connection, stream, removed, through)
-        if self.through is None and (last is None or last.sequence_number == version):
+        if goal is None:
+            return Progress(removed)
+        last = _delete_rows(connection, stream, removed, goal)
+        if is_whole and (last is None or last.sequence_number == version):
             _delete_stream(connection, stream)
             return self._without_stream(connection)
         if last is None:
-            return Progress(True, removed)
-        connection.execute(
-            _PUT_START, (stream, last.sequence_number, last.last, version if self.through is None else 0)
-        )
-        return Progress(last.sequence_number == through, last.sequence_number)
+            return Progress(removed)
+        connection.execute(_PUT_START, (stream, last.sequence_number, last.last, version if is_whole else 0))
+        return Progress(last.sequence_number, is_finished=last.sequence_number == goal)
 
     def _without_stream(self, connection: Connection) -> Progress:
-        if self.through is None:
-            connection.execute("DELETE FROM snapshot WHERE snapshot_id = %s", (self.stream_id,))
-        return Progress(True, exists=False)
+        if self.removal.through is None:
+            connection.execute("DELETE FROM snapshot WHERE snapshot_id = %s", (self.removal.stream_id,))
+        return Progress(None)
 
 
 def start_after(connection: Connection, stream: int, through: int, position: int) -> None:

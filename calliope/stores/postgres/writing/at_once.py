@@ -25,6 +25,7 @@ from calliope.stores.postgres.client.rows import Connection, insert_statement
 from calliope.stores.postgres.writing.staged import EVENTS, KEYS, TAGS, Staged
 from calliope.stores.postgres.writing.streams import PostgresStreams
 from calliope.stores.protocol import AppendRequest
+from calliope.stores.rows.staging import stage_plain
 
 Batch = Sequence[Pending[Any, object]]
 
@@ -79,7 +80,7 @@ def stage_appends(batch: Batch, streams: PostgresStreams, staged: Staged) -> boo
     for pending in batch:
         pending.error = None
         try:
-            pending.reply = streams.stage_append(pending.request, staged)
+            pending.reply = stage_plain(streams, pending.request, staged)
         except (CalliopeError, ValueError) as error:
             pending.error = error
             may = may and pending.request.event_id is None

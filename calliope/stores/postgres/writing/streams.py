@@ -1,11 +1,9 @@
-"""`PostgresStreams`: what a writer remembers of streams and types, and how it gives events their places.
+"""`PostgresStreams`: what a writer remembers of streams and types.
 
 This memory is valid only while no other process writes. When another process has written, the writer forgets it.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from functools import partial
 from itertools import islice
 from typing import cast
 
@@ -15,29 +13,14 @@ from calliope.stores.postgres.removing.steps import start_after
 from calliope.stores.postgres.replica.log_reader import STREAM_VERSIONS, stream_versions
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.protocol import AppendRequest, StreamKind
-from calliope.stores.record import StoredRecord, StoredType, position_of_minted_id
+from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.replica.stream_versions import StreamVersions
-from calliope.stores.rows.event_rows import KnownType, checksum_seed, row_of, rows_of
-from calliope.stores.rows.placing import check_may_follow, placed
-
-STREAMS_REMEMBERED_MAX = 65_536
-"""The maximum number of remembered streams; the oldest are forgotten first."""
+from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, Stream, stage_events
 
 STREAMS = f"SELECT stream_id, id, kind, {HEAD_OF_STREAM} FROM stream WHERE stream_id = ANY (%s::text[])"
 """Finds streams by their ids: see `PostgresStreams.learn`."""
 
 _TYPES = "SELECT name, schema_version, id FROM event_type"
-
-
-@dataclass(slots=True)
-class Stream:
-    """What is remembered of a stream. Number 0: it has no row yet. `versions`: the writers, if it is replicated."""
-
-    number: int
-    kind: StreamKind
-    sequence_number: int
-    types: dict[StoredType, KnownType] = field(default_factory=dict)
-    versions: StreamVersions | None = None
 
 
 class PostgresStreams:
@@ -49,12 +32,13 @@ class PostgresStreams:
         head: the highest position.
 
     Attributes:
+        journal_id: as given.
         head: the highest position, including staged records.
     """
 
     def __init__(self, journal_id: str, reader: PostgresReader, head: int) -> None:
         self.head = head
-        self._journal_id = journal_id
+        self.journal_id = journal_id
         self._reader = reader
         self._types: dict[StoredType, int] = {}
         self._streams: dict[str, list[Stream]] = {}
@@ -110,7 +94,7 @@ class PostgresStreams:
                 versions = connection.cursor(binary=True).execute(STREAM_VERSIONS.encode(), (list(replicated),))
             self.learn(streams.fetchall(), versions.fetchall())
 
-    # The methods of `StreamTables`.
+    # The methods of `EventTables` and `StreamTables`.
 
     def stream(self, stream_id: str, kind: StreamKind) -> Stream:
         """Return the stream of this kind. If it does not exist, return the one of the other kind, or a new one."""
@@ -149,70 +133,30 @@ class PostgresStreams:
         """Return stored records of a replicated stream."""
         return self._reader.stream_page(stream_id, after, limit, "replicated").records
 
-    def stage_append(self, request: AppendRequest, staged: Staged) -> list[StoredRecord]:
-        """Check a request for a plain stream, and stage its rows."""
-        stream = self.stream(request.stream_id, request.kind)
-        if request.event_id is not None and stream.number and stream.kind == request.kind == "plain":
-            earlier = self._written_before(request, request.event_id, stream, staged)
-            if earlier is not None:
-                return earlier
-        if request.expected_version is not None or stream.kind != request.kind:
-            check_may_follow(request, stream.kind, stream.sequence_number)
-        if request.kind != "plain":
-            raise ValueError("a replicated stream needs a writer: use append_replicated")
-        if request.starts_after and not stream.number:
-            start_after(self._reader.connection, staged.stream_count + 1, request.starts_after, self.head)
-            stream.sequence_number = request.starts_after
-        records = self.stage_events(request, stream, staged)
-        if request.event_id is not None:
-            staged.named[stream.number, request.event_id] = records
-        return records
-
     def stage_events(self, request: AppendRequest, stream: Stream, staged: Staged) -> list[StoredRecord]:
         """Give events their places. Stage their rows, and the row of the stream if it is new."""
-        if stream.number == 0:
-            stream.number = staged.new_stream(request.stream_id, stream.kind)
-            self._streams.setdefault(request.stream_id, []).append(stream)
-        records = placed(request, self.head, stream.sequence_number)
-        if len(records) == 1:
-            (record,) = records
-            known = stream.types.get(record.type) or self._known(record.type, record.stream_id, stream, staged)
-            staged.add(row_of(record, stream.number, known), record.attributes.tags)
-        else:
-            known_type = partial(self._known, stream_id=request.stream_id, stream=stream, staged=staged)
-            for row, tags in rows_of(records, stream.number, known_type):
-                staged.add(row, tags)
-        self.head, stream.sequence_number = records[-1].position, records[-1].sequence_number
-        staged.records += records
-        return records
+        return stage_events(self, request, stream, staged)
 
-    def _known(self, stored_type: StoredType, stream_id: str, stream: Stream, staged: Staged) -> KnownType:
-        known = stream.types.get(stored_type)
-        if known is None:
-            number = self._types.get(stored_type)
-            if number is None:
-                rows = self._reader.connection.execute(_TYPES).fetchall()
-                self._types |= {StoredType(row[0], row[1]): row[2] for row in cast(list[tuple[str, int, int]], rows)}
-                number = self._types.get(stored_type) or staged.new_type(stored_type)
-                self._types[stored_type] = number
-            known = stream.types[stored_type] = number, checksum_seed(stream_id, stored_type)
-        return known
+    def create(self, request: AppendRequest, stream: Stream, staged: Staged) -> None:
+        """Give a new stream its number, and stage its row."""
+        if request.starts_after:  # first, because the role may lack the right
+            start_after(self._reader.connection, staged.stream_count + 1, request.starts_after, self.head)
+        stream.number = staged.new_stream(request.stream_id, stream.kind)
+        self._streams.setdefault(request.stream_id, []).append(stream)
 
-    def _written_before(
-        self, request: AppendRequest, event_id: str, stream: Stream, staged: Staged
-    ) -> list[StoredRecord] | None:
-        """Return the records of an earlier request with the same event id, or None if the request is new."""
-        records = self.named(event_id, stream, staged)
-        if records is not None:
-            return records
-        minted = position_of_minted_id(event_id, self._journal_id)
-        if minted is None or minted > self.head - len(staged.records):
-            return None
+    def type_number(self, stored_type: StoredType, staged: Staged) -> int:
+        """Return the number of an event type; a new type gets one."""
+        if stored_type not in self._types:
+            rows = self._reader.connection.execute(_TYPES).fetchall()
+            self._types |= {StoredType(row[0], row[1]): row[2] for row in cast(list[tuple[str, int, int]], rows)}
+            self._types[stored_type] = self._types.get(stored_type) or staged.new_type(stored_type)
+        return self._types[stored_type]
+
+    def record_at(self, position: int) -> StoredRecord | None:
+        """Return the stored record at a position, or None if it was removed."""
         try:
-            (record,) = self._reader.log(minted - 1, 1)
+            return self._reader.log(position - 1, 1)[0]
         except CorruptRecordError:
-            if self._reader.was_removed(minted):
+            if self._reader.was_removed(position):
                 return None
             raise
-        found = record.stream_id, record.kind, record.attributes.event_id
-        return [record] if found == (request.stream_id, "plain", None) else None

@@ -37,6 +37,7 @@ from calliope.stores.protocol import AppendRequest
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
+from calliope.stores.rows.staging import stage_plain
 from calliope.stores.versioned import replica_of
 
 LOCK_JOURNAL = "SELECT head, streams, types FROM journal FOR UPDATE"
@@ -239,7 +240,7 @@ class Transactions:
         pending.error = None
         try:
             if isinstance(request, AppendRequest):
-                pending.reply = self._streams.stage_append(request, staged)
+                pending.reply = stage_plain(self._streams, request, staged)
             elif isinstance(request, ReplicatedAppend):
                 pending.reply = staged_append(request, self._streams, staged)
             elif isinstance(request, Hold):

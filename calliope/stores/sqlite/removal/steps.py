@@ -6,14 +6,14 @@ wrong index entry could delete an event of another stream, and a lost event woul
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple, Protocol, cast
+from typing import Protocol, cast
 
 import apsw
 
-from calliope.errors import CorruptRecordError, StreamKindError
-from calliope.limits import POSITION_MAX
+from calliope.errors import CorruptRecordError
 from calliope.stores.record import StreamKind, decode_attributes
 from calliope.stores.rows.event_rows import Row
+from calliope.stores.rows.removal import FoundStream, Progress, Removal
 from calliope.stores.sqlite.files.page import PAGE_BYTES
 from calliope.stores.sqlite.removal.gaps import note_ranges, note_start, removed_through
 from calliope.stores.sqlite.schema import HEAD_OF_STREAM, STREAM_INDEXES
@@ -46,34 +46,6 @@ class StreamReader(Protocol):
         ...
 
 
-class Removal(NamedTuple):
-    """A request for the next step of a removal.
-
-    Attributes:
-        stream_id: the stream.
-        through: the sequence number of the last event to remove; None deletes the whole stream.
-        last_position: a stream with an event after this position is not deleted.
-        kind: the kind that the stream must have.
-    """
-
-    stream_id: str
-    through: int | None
-    last_position: int = POSITION_MAX
-    kind: StreamKind = "plain"
-
-
-class Progress(NamedTuple):
-    """The result of a step.
-
-    Attributes:
-        through: the sequence number of the stream's last removed event; None if the stream does not exist now.
-        is_finished: whether another step would remove nothing.
-    """
-
-    through: int | None
-    is_finished: bool
-
-
 def take_step(reader: StreamReader, removal: Removal) -> Progress:
     """Remove the next events. The caller has started a write transaction on the reader's connection.
 
@@ -86,24 +58,20 @@ def take_step(reader: StreamReader, removal: Removal) -> Progress:
     if found is None:
         if removal.through is None:
             _delete_snapshots(connection, stream_id)
-        return Progress(None, is_finished=True)
-    stream, kind, version = cast(tuple[int, str, int], found)
-    if kind != removal.kind:
-        raise StreamKindError(stream_id, removal.kind, kind)
-    removed = removed_through(connection, stream)
+        return Progress(None)
+    stream, kind, version = cast(tuple[int, StreamKind, int], found)
     last = connection.execute(f"SELECT max(position) FROM ({_POSITION})", (stream, version)).get or 0
-    if removal.through is None and last > min(removal.last_position, reader.head() - 1):
-        return Progress(removed, is_finished=True)
-    goal = version if removal.through is None else min(removal.through, version - 1)
-    rows = _next_rows(reader, stream_id, stream, removed, goal)
+    goal = removal.goal_in(FoundStream(kind, version, last, reader.head()))
+    removed = removed_through(connection, stream)
+    rows = [] if goal is None else _next_rows(reader, stream_id, stream, removed, goal)
     if not rows:
-        return Progress(removed, is_finished=True)
+        return Progress(removed)
     position, through = rows[-1][:2]
     with _overwriting(connection):
         _delete_rows(connection, stream, rows)
         if through == version:
             _delete_stream(connection, stream_id, stream)
-            return Progress(None, is_finished=True)
+            return Progress(None)
         # Readers across streams skip a deleted stream without an error, so they also skip one that is half deleted.
         note_start(connection, stream, through, 0 if removal.through is None else position)
     return Progress(through, is_finished=through == goal)

@@ -6,15 +6,14 @@ It is stored as a msgpack array of its fields, followed by the CRC-32 of that ar
 starts with the number of the block.
 """
 
-from bisect import bisect_left, bisect_right
-from collections import deque
-from collections.abc import Collection, Iterable, Sequence
-from operator import itemgetter
+from bisect import bisect_left
+from collections.abc import Collection, Iterable
 from zlib import crc32
 
 import msgspec
 
 from calliope.stores.record import Selection
+from calliope.stores.rows.block_summary import id_ranges
 
 ID_RANGES_MAX = 40
 """The maximum number of ranges of stream ids in a summary."""
@@ -76,8 +75,7 @@ def summary_of(stream_ids: Iterable[str], types: Iterable[int | bytes], timestam
     Raises:
         msgspec.DecodeError, TypeError: a type is damaged.
     """
-    ids = sorted(dict.fromkeys(stream_ids))  # unlike a set, this keeps runs of ascending ids, which sort faster
-    bounds = [ids[index][:ID_CHARACTERS] for start, end in _id_ranges(ids) for index in (start, end - 1)]
+    bounds = [bound for ends in id_ranges(stream_ids, ID_RANGES_MAX, ID_CHARACTERS) for bound in ends]
     return Summary(min(timestamps), max(timestamps), sorted(_type_numbers(types)), bounds)
 
 
@@ -99,35 +97,3 @@ def _checksum(block: int, body: bytes) -> bytes:
 
 def _type_numbers(types: Iterable[int | bytes]) -> set[int]:
     return {number for each in set(types) for number in ([each] if isinstance(each, int) else _decode_types(each))}
-
-
-def _id_ranges(ids: Sequence[str]) -> list[tuple[int, int]]:
-    """Divide sorted ids into slices at the upper levels of their prefix tree.
-
-    So "order-…" is separated from "user-…" before one order is separated from another.
-    """
-    waiting = deque([(0, len(ids))] if ids else [])
-    ranges: list[tuple[int, int]] = []
-    while waiting:
-        start, end = waiting.popleft()
-        branches = _branches(ids, start, end, ID_RANGES_MAX - len(waiting) - len(ranges))
-        if branches:
-            waiting += branches
-        else:
-            ranges.append((start, end))
-    return sorted(ranges)
-
-
-def _branches(ids: Sequence[str], start: int, end: int, count_max: int) -> list[tuple[int, int]]:
-    """Divide a slice by the first character in which its ids differ; return nothing if there are too many parts."""
-    if end - start == 1 or count_max == 1:
-        return []
-    first, last = ids[start], ids[end - 1]
-    shared = next((place for place, character in enumerate(first) if character != last[place]), len(first))
-    beginning = itemgetter(slice(shared + 1))
-    branches: list[tuple[int, int]] = []
-    while start < end and len(branches) < count_max:
-        following = bisect_right(ids, beginning(ids[start]), start, end, key=beginning)
-        branches.append((start, following))
-        start = following
-    return branches if start == end else []

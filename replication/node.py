@@ -37,6 +37,7 @@ from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
 from replication.engine.archiving import whole_log
 from replication.engine.engine import Engine
+from replication.engine.old_previews import end_old_preview
 from replication.keys.arguments import checked_timeout
 from replication.keys.replicator import Replicator
 from replication.node_lock import file_of, held, held_by_server, server_of
@@ -234,6 +235,7 @@ class Node:
     async def _start(self, stack: AsyncExitStack, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = cast(ReplicaStore, self.journal.store)
         facts = await store.remembered()
+        await end_old_preview(store, facts, self.replica_id)
         keeper = self._log_keeper
         await keeper.start(facts, has_peers=self._listens or bool(self._peers))
         self._core = core = ReplicaCore(

@@ -27,7 +27,6 @@ from replication.core.effects import (
     Receive,
     Refuse,
     Send,
-    ShowStates,
     Stage,
 )
 from replication.core.replica import ReplicaCore
@@ -160,5 +159,3 @@ class EffectQueue:
             self.add(self._core.merged(now, persist))
         elif isinstance(persist, Install):
             self.add(self._core.installed(now, persist))
-        elif isinstance(persist, ShowStates):
-            self.add(self._core.shown(now))

@@ -78,15 +78,7 @@ class Remember:
     fact: bytes | None
 
 
-@dataclass(frozen=True, slots=True)
-class ShowStates:
-    """Merge the states of a preview into ours, durably, but only after `record` is durable."""
-
-    record: Remember
-    states: tuple[StoredState, ...]
-
-
-Persist = UseLog | Receive | Stage | StagePiece | Unstage | MergeStates | Install | Remember | ShowStates
+Persist = UseLog | Receive | Stage | StagePiece | Unstage | MergeStates | Install | Remember
 
 
 class Read(Struct, frozen=True):
@@ -128,17 +120,7 @@ class ReadPiece:
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReadChanges:
-    """Read the small states that entries after a vector have changed, and pass them to `changes_loaded`."""
-
-    peer: str
-    since: VersionVector
-    bytes_max: int
-    epoch: int
-
-
-Reading = Read | ReadStates | ReadChanges | ReadStaged | ReadPiece
+Reading = Read | ReadStates | ReadStaged | ReadPiece
 
 
 class Send(Struct, frozen=True):

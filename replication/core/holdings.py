@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from calliope.stores.versioned import LogEntry, replica_of
 from crdts import VersionVector
 from crdts.causality.large_vector import compact
-from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.fingerprints import fingerprint as fingerprint
 
 
@@ -25,8 +24,6 @@ class Holdings:
         waiting_bytes: the size of the entries from peers that wait to be stored.
         is_whole: whether the vector covers everything that our states contain. It does not while a snapshot is being
             applied.
-        previewed: how far the states of a preview reach, as long as the vector does not cover that.
-        is_ahead: whether new entries may depend on previewed operations that we cannot send to a peer.
     """
 
     def __init__(self, vector: VersionVector, floor: VersionVector, head: int) -> None:
@@ -35,9 +32,6 @@ class Holdings:
         self.head = head
         self.waiting_bytes = 0
         self.is_whole = True
-        self.previewed = NOTHING_SEEN
-        self.is_ahead = False
-        self._least_floor = NOTHING_SEEN
         self._promised = dict(vector.items())
         self._report_floor()
 
@@ -61,22 +55,8 @@ class Holdings:
 
     def compacted(self, floor: VersionVector) -> None:
         """Note that operations up to a floor are no longer in our log."""
-        self.floor = floor.merge(self._least_floor) if self._least_floor else floor
+        self.floor = floor
         self._report_floor()
-
-    def preview(self, reach: VersionVector, *, is_adopted: bool) -> None:
-        """Note that states may contain operations up to a vector; see `snapshots/previewed.py`."""
-        self.previewed = reach
-        self.is_ahead = bool(reach) and not is_adopted
-
-    def catch_up_with_preview(self) -> None:
-        """Note that the vector covers the previewed operations. Peers get them only in states."""
-        self._least_floor, self.previewed, self.is_ahead = self.previewed, NOTHING_SEEN, False
-        self.compacted(self.floor)
-
-    def can_pass_on(self, held: VersionVector) -> bool:
-        """Return whether a peer with a vector holds all previewed operations that it cannot get from us."""
-        return not self.is_ahead or held.descends(self.previewed)
 
     def install(self, vector: VersionVector) -> None:
         """Note that everything up to the cut of a snapshot is durable."""

@@ -8,8 +8,7 @@ Acknowledgement  these entries are durable at the sender
 Entries          log entries that the receiver lacks, each after its causal past
 SnapshotRequest  the sender is new, or lacks entries that the receiver's log no longer has: send states
 SnapshotChunk    some states, in the order of their keys, or some entries
-LargeChunk       a chunk whose last state follows in pieces (`PieceRequest`, `Piece`); only to peers of 0.2.0 or later
-ChangesRequest   a newcomer asks for small states that have changed (`ChangedStates`); only peers of 0.2.4 or later
+LargeChunk       a chunk whose last state follows in pieces (`PieceRequest`, `Piece`)
 Question/Answer  what does the receiver hold at this moment? (for reads at a quorum)
 """
 
@@ -239,20 +238,6 @@ class Piece(MessagePart, frozen=True, tag="piece"):
     content: Annotated[bytes, Meta(min_length=1)]
 
 
-class ChangesRequest(MessagePart, frozen=True, tag="changed?"):
-    """Asks for the small states that the next entries after a vector have changed."""
-
-    since: VersionVector
-
-
-class ChangedStates(MessagePart, frozen=True, tag="changed"):
-    """Small states that the entries up to `through` have changed. They contain nothing beyond `reach`."""
-
-    states: States
-    through: VersionVector
-    reach: VersionVector
-
-
 class Question(MessagePart, frozen=True, tag="question"):
     """Asks what a replica holds. It is passed on to replicas that are not connected with the asker.
 
@@ -286,8 +271,6 @@ Message = (
     | LargeChunk
     | PieceRequest
     | Piece
-    | ChangesRequest
-    | ChangedStates
     | Question
     | Answer
 )

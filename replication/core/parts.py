@@ -20,9 +20,6 @@ from replication.core.quorums.questions import Questions
 from replication.core.quorums.tally import Tally
 from replication.core.scrutiny import Scrutiny
 from replication.core.settings import Settings
-from replication.core.snapshots.preview import Preview
-from replication.core.snapshots.previewed import Previewed, PreviewRecord
-from replication.core.snapshots.refresh import Refresh
 from replication.core.snapshots.source import SnapshotSource
 from replication.core.snapshots.takeover import Takeover
 from replication.core.snapshots.target import SnapshotTarget
@@ -80,10 +77,6 @@ class Parts:
         self.target = target = SnapshotTarget(
             progress, start.now, holdings, scrutiny, members, links, takeover, settings
         )
-        record = PreviewRecord.among(facts)
-        self.previewed = Previewed(record, start.fresh_log_id, holdings, members, links, target, settings)
-        self.refresh = Refresh(self.previewed, holdings, scrutiny, links, settings)
-        self.preview = Preview(self.previewed, self.refresh, holdings, scrutiny, links, target, settings)
         self.gossip = Gossip(said, log, holdings, members, links, target, settings, start.random)
         self.intake = Intake(holdings, scrutiny, members, links, self.gossip, takeover, settings)
         self.membership.recall(start.now, facts)

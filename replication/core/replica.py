@@ -16,7 +16,7 @@ missing entries. The head of each module explains its part:
 * `tally`, `quorum`, `questions`: wait until enough replicas hold an entry, or ask replicas what they hold.
 * `rounds`: everything that is done as time passes; `reception` handles messages, `outcomes` the results of store calls.
 * `source`, `target`, `bootstrap`, `takeover` (in `snapshots/`): send states to replicas that need entries which logs no
-  longer have. `preview`, `refresh`, `previewed`: a newcomer shows small keys while it waits for large ones.
+  longer have.
 
 The parts share `holdings` (what is durable here), `members` (what is known of other replicas) and `neighbours` (the
 connected peers). No part changes another part's state. The caller carries out the effects and reports each result to
@@ -40,7 +40,6 @@ from replication.core.effects import (
     MergeStates,
     Persist,
     Read,
-    ReadChanges,
     ReadStates,
     Receive,
     Stage,
@@ -50,7 +49,7 @@ from replication.core.inputs.reception import Reception
 from replication.core.inputs.rounds import Rounds
 from replication.core.members.member import MemberState
 from replication.core.membership import MemberReport as MemberReport
-from replication.core.messages import ChangedStates, Message, Piece, SnapshotChunk
+from replication.core.messages import Message, Piece, SnapshotChunk
 from replication.core.parts import Parts, Start
 from replication.core.quorums.quorum import required
 from replication.core.settings import Settings
@@ -311,13 +310,6 @@ class ReplicaCore:
         self._parts.target.stored(now, effects)
         return effects
 
-    def shown(self, now: float) -> Effects:
-        """Continue after states of a preview were merged into ours durably."""
-        effects = Effects()
-        self._parts.refresh.done()
-        self._parts.preview.shown(now, effects)
-        return effects
-
     def part_loaded(self, now: float, chunk: SnapshotChunk | None) -> Effects:
         """Apply a part of a snapshot that was read; None means that it could not be read."""
         effects = Effects()
@@ -357,14 +349,6 @@ class ReplicaCore:
         link = self._parts.neighbours.get(read.peer)
         if link is not None and link.epoch == read.epoch:
             self._parts.source.send_states(link, read, states, after_key, held, effects, complete=complete)
-        return effects
-
-    def changes_loaded(self, now: float, read: ReadChanges, changed: ChangedStates) -> Effects:
-        """Send a newcomer the changed states that were read for it."""
-        effects = Effects()
-        link = self._parts.neighbours.get(read.peer)
-        if link is not None and link.epoch == read.epoch:
-            self._parts.source.send_changes(link, changed, effects)
         return effects
 
     def expect(self, replica_count: int) -> Effects:

@@ -34,7 +34,6 @@ from replication.core.effects import (
     Dial,
     Effects,
     Read,
-    ReadChanges,
     Reading,
     ReadPiece,
     ReadStaged,
@@ -43,7 +42,7 @@ from replication.core.effects import (
     Send,
     Stable,
 )
-from replication.core.messages import ChangedStates, Digest, SnapshotRequest
+from replication.core.messages import Digest, SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
 from replication.engine.log_follower import LogFollower
@@ -214,7 +213,7 @@ class Engine:
         match action:
             case Send():
                 self._send(action)
-            case Read() | ReadStates() | ReadChanges() | ReadStaged() | ReadPiece():
+            case Read() | ReadStates() | ReadStaged() | ReadPiece():
                 self._read(action)
             case Refuse():
                 self._refuse(action)
@@ -279,17 +278,13 @@ class Engine:
         else:
             self._tasks.start_soon(self._read_from_store, read)
 
-    async def _read_from_store(self, read: Read | ReadStates | ReadChanges) -> None:
+    async def _read_from_store(self, read: Read | ReadStates) -> None:
         try:
             if isinstance(read, Read):
                 page = await self._served.read_log(have=read.have, after=read.after, bytes_max=read.bytes_max)
                 self._core.compacted(page.floor.merge(self._store.floor))  # so that no page with gaps is sent
                 self._note_own(max([e.number for e in page.entries if e.log_id == self._store.log_id], default=0))
                 self._do(self._core.loaded(self._clock(), read, page))
-            elif isinstance(read, ReadChanges):
-                changed, through = await self._replicator.export_changes(read.since, read.bytes_max)
-                answer = ChangedStates(tuple(changed), through, self._store.vector)
-                self._do(self._core.changes_loaded(self._clock(), read, answer))
             else:
                 states, after_key, complete = await self._replicator.export_states(read.after_key, read.bytes_max)
                 now, held = self._clock(), self._store.vector

@@ -21,7 +21,6 @@ from replication.core.effects import (
     Persist,
     Receive,
     Remember,
-    ShowStates,
     Stage,
     StagePiece,
     Unstage,
@@ -30,7 +29,6 @@ from replication.core.effects import (
 from replication.core.replica import ReplicaCore
 from replication.engine.staging import StagingArea
 from replication.errors import MalformedStateError
-from replication.keys.names import EXPIRY
 from replication.keys.replicator import Replicator
 from replication.keys.snapshots import check_states
 
@@ -133,10 +131,6 @@ class PersistLane:
                 await self._staging.clear()
             case MergeStates():
                 await self._merge(persist.states)
-            case ShowStates():
-                await self._persist(persist.record)
-                # The times at which keys expire wait for the snapshot: they may concern keys that are missing.
-                await self._replicator.merge_states([s for s in persist.states if not s.key.startswith(EXPIRY)])
             case Install():
                 await self._replicator.install(persist.vector)
 

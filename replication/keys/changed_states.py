@@ -1,4 +1,4 @@
-"""Exports the small states that entries have changed, for a newcomer that waits for a large one."""
+"""Implements `Replicator.export_changes`: the small states that entries have changed. Nodes do not use it."""
 
 from contextlib import suppress
 

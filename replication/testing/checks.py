@@ -17,7 +17,6 @@ from replication.core.quorums.quorum import required
 from replication.core.settings import Settings
 from replication.testing.disk import Commit, Disk
 from replication.testing.known import Asked, Checked, Known, Wait, Written
-from replication.testing.previews import Previews
 from replication.testing.promises import Promise, SimulationError
 from replication.testing.trace import Trace
 
@@ -46,7 +45,6 @@ class Checks:
         self._lost: set[tuple[str, int]] = set()  # entries that their writer has lost by a restore
         self._known: dict[str, Known] = {}
         self._replicas: dict[str, Checked] = {}
-        self._previews = Previews()
         self._numbers = 0
         self._largest_message = 0
         self._true_claims: dict[tuple[int, VersionVector], int] = {}
@@ -78,7 +76,6 @@ class Checks:
 
     def what_was_written(self, disk: Disk, through: VersionVector) -> Disk:
         """Apply everything that was ever written up to a version to an empty disk, in order, and return the disk."""
-        disk.values.merge(self._previews.states(through))
         for log_id, number in self._written:
             if number <= through[log_id]:
                 disk.take_effect(self._written[log_id, number].entry)
@@ -147,8 +144,6 @@ class Checks:
                     "causal delivery",
                     f"{replica.replica_id} holds {log_id}:{number} without its past {written.seen}: {has}",
                 )
-            if written.previewed and isinstance(commit, Receive):
-                self._check_previewed(replica, written, has)
             if self.trusts_stability and not self._saw_stable(written, entry, known):
                 self.fail(
                     "stability", f"{log_id}:{number} comes to {replica.replica_id} and had not seen {known.stable}"
@@ -159,28 +154,18 @@ class Checks:
     def installed(self, replica: Checked) -> None:
         """A replica installed a snapshot, and now holds everything up to its version."""
         disk = replica.disk
-        self._previews.installed(replica.replica_id, disk, {log_id for log_id, _ in self._written})
-        beyond = disk.values.beyond(self._previews.with_adopted(disk.vector.merge(disk.previewed)))
+        beyond = disk.values.beyond(disk.vector)
         if beyond:
             self.fail("causal delivery", f"{replica.replica_id} has {beyond} in states, and says {replica.disk.vector}")
         known = self._known[replica.replica_id]
         known.ever = known.ever.merge(replica.disk.vector)
         self._trace.note("installed", replica.replica_id)
 
-    def _check_previewed(self, replica: Checked, written: Written, has: VersionVector) -> None:
-        if not self._previews.with_adopted(has).descends(written.previewed):
-            name = f"{written.entry.log_id}:{written.entry.number}"
-            self.fail("causal delivery", f"{replica.replica_id} holds {name} without {written.previewed}: {has}")
-
     def _written_by(self, replica: Checked, entry: LogEntry, held: dict[str, int], *, is_own: bool) -> Written:
         name = entry.log_id, entry.number
         if is_own:
             others = [other for other in self._replicas.values() if other is not replica]
-            holders = {
-                other.replica_id
-                for other in others
-                if other.disk.vector[entry.log_id] >= entry.number or other.disk.previewed[entry.log_id] >= entry.number
-            }
+            holders = {other.replica_id for other in others if other.disk.vector[entry.log_id] >= entry.number}
             if holders and not holders <= _removed_by(replica):
                 held_by = sorted(holders)
                 self.fail(
@@ -188,7 +173,7 @@ class Checks:
                 )
             self._written.pop(name, None)
             self._lost.discard(name)
-            self._written[name] = Written(entry, VersionVector.wrap(held.copy()), replica.disk.previewed)
+            self._written[name] = Written(entry, VersionVector.wrap(held.copy()))
         written = self._written.get(name)
         if written is None:
             self.fail("numbers", f"{replica.replica_id} receives {name}, which was never written")

@@ -14,7 +14,7 @@ import msgspec
 
 from calliope.errors import StorageFullError
 from calliope.stores.memory_log import MemoryLog
-from calliope.stores.replica_store import LogPage, StoredState
+from calliope.stores.replica_store import LogPage
 from calliope.stores.versioned import EntryKind, LogEntry, Versioned, log_entry
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
@@ -23,17 +23,14 @@ from replication.core.effects import (
     MergeStates,
     Persist,
     Read,
-    ReadChanges,
     Receive,
     Remember,
-    ShowStates,
     Stage,
     StagePiece,
     Unstage,
     UseLog,
 )
-from replication.core.messages import ChangedStates, Piece, SnapshotChunk
-from replication.core.snapshots.previewed import PreviewRecord
+from replication.core.messages import Piece, SnapshotChunk
 from replication.testing.values import AppliedOperations, Values
 
 Entries = list[tuple[int, LogEntry]]
@@ -78,8 +75,6 @@ class Disk:
         facts: what the core stored with `Remember`.
         parts: the received parts of a snapshot.
         pieces: the received pieces of a large state.
-        previewed_states: the states that previews have merged.
-        previewed: how far they reach.
         is_full: whether nothing more can be written.
     """
 
@@ -112,25 +107,18 @@ class Disk:
         """The other replicas that are stored as members."""
         return set(_decode_members(self.facts["members"])) if "members" in self.facts else set()
 
-    @property
-    def is_ahead(self) -> bool:
-        """Whether the states contain previewed operations that are neither held nor adopted."""
-        return not self.vector.descends(self.previewed) and not PreviewRecord.among(self.facts).is_adopted
-
     def page(self, read: Read) -> LogPage:
         """Return the entries that another replica lacks."""
         return self._log.page(read.have, read.after, read.bytes_max)
 
-    def changes(self, read: ReadChanges) -> ChangedStates:
-        """Return the states that the next entries after a version have changed."""
-        entries = self._log.page(read.since, 0, read.bytes_max).entries
-        keys = {change.stream_id for entry in entries if entry.kind == "operations" for change in entry.changes}
-        pages = [self.values.page("")]
-        while not pages[-1].complete:
-            pages.append(self.values.page(pages[-1].after_key))
-        states = tuple([state for page in pages for state in page.states if state.key in keys])
-        through = read.since.merge(VersionVector({entry.log_id: entry.number for entry in entries}))
-        return ChangedStates(states, through, self.vector)
+    @property
+    def is_ahead(self) -> bool:
+        """Whether the states contain operations that the version vector lacks, as while a snapshot is applied."""
+        return bool(self.values.beyond(self.vector))
+
+    def changes(self, read: Read) -> list[Versioned]:
+        """Return the changes in the entries that another replica lacks."""
+        return [change for entry in self.page(read).entries for change in entry.changes]
 
     def contents(self) -> dict[str, Any]:
         """Return all values, and how often each entry of events is held."""
@@ -202,8 +190,6 @@ class Disk:
         self.facts: dict[str, bytes] = {}
         self.parts: dict[int, SnapshotChunk] = {}
         self.pieces: dict[int, Piece] = {}
-        self.previewed_states: list[StoredState] = []
-        self.previewed = NOTHING_SEEN
 
     def _carry_out(self, commit: Commit) -> Entries:
         if isinstance(commit, Receive):
@@ -214,8 +200,6 @@ class Disk:
             return self._write("events", commit.changes)
         if isinstance(commit, MergeStates):
             self.values.merge(commit.states)
-        elif isinstance(commit, ShowStates):
-            self._show(commit)
         elif isinstance(commit, (Stage, StagePiece, Unstage)):
             self._stage(commit)
         elif isinstance(commit, Install):
@@ -229,12 +213,6 @@ class Disk:
         else:
             self._log.forget_operations(commit.through)
         return []
-
-    def _show(self, show: ShowStates) -> None:
-        self._remember(show.record)
-        self.previewed = VersionVector(PreviewRecord.among(self.facts).reach)
-        self.previewed_states += show.states
-        self.values.merge(show.states)
 
     def _stage(self, commit: Stage | StagePiece | Unstage) -> None:
         if isinstance(commit, Stage):

@@ -5,7 +5,6 @@ from typing import NamedTuple, Protocol
 
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
-from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.replica import ReplicaCore
 from replication.testing.disk import Disk
 
@@ -30,11 +29,10 @@ class Checked(Protocol):
 
 
 class Written(NamedTuple):
-    """An entry, and the version that its writer held before writing it, and had previewed."""
+    """An entry, and the version that its writer held before writing it."""
 
     entry: LogEntry
     seen: VersionVector
-    previewed: VersionVector = NOTHING_SEEN
 
 
 class Wait(NamedTuple):

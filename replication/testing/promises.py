@@ -1,7 +1,7 @@
 """What replication promises whatever goes wrong, and the error for a broken promise.
 
-* Causal delivery: a replica holds an entry only together with everything that its writer held or had previewed. The
-  states of a snapshot contain nothing that the replica does not report as held, except for adopted previews.
+* Causal delivery: a replica holds an entry only together with everything that its writer held. The states of a
+  of a snapshot contain nothing that the replica does not report as held.
 * Exactly once: a journal receives each number of a log once, without gaps, except for entries in a snapshot.
 * Durability: a replica only reports or sends what is durable, and a crash loses nothing durable.
 * Quorums: every replica that is counted really held the entry. After a read at a quorum, the replica holds everything

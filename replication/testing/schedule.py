@@ -148,9 +148,7 @@ class Schedule:
         return rounds
 
     def _is_over(self) -> bool:
-        up, removed = self.simulation.up, self.simulation.checks.removed
-        may_adopt = any(replica.disk.is_ahead and replica.replica_id not in removed for replica in up)
-        return all(replica.is_idle for replica in up) and not may_adopt and not self._unanswered()
+        return all(replica.is_idle for replica in self.simulation.up) and not self._unanswered()
 
     def _unanswered(self) -> str:
         """Return the open waits; waiting is no error after a disk was restored, or before all replicas have joined."""

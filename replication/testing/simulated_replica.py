@@ -21,7 +21,6 @@ from replication.core.effects import (
     Install,
     Persist,
     Read,
-    ReadChanges,
     Reading,
     ReadPiece,
     ReadStaged,
@@ -324,7 +323,7 @@ class SimulatedReplica:
             self._sent = self.disk.log_id, self.disk.vector
             around.checks.sent(self, action.peer, action.message)
             around.network.send(self.replica_id, action.peer, action.message)
-        elif type(action) is Read or isinstance(action, (ReadStates, ReadChanges, ReadStaged, ReadPiece)):
+        elif type(action) is Read or isinstance(action, (ReadStates, ReadStaged, ReadPiece)):
             if around.random.random() < 0.5:
                 self._read(self._starts, action)
             else:
@@ -346,8 +345,6 @@ class SimulatedReplica:
             self.do(self.core.loaded(self.now, read, self.disk.page(read)))
         elif isinstance(read, ReadStaged):
             self.do(self.core.part_loaded(self.now, self.disk.parts.get(read.number)))
-        elif isinstance(read, ReadChanges):
-            self.do(self.core.changes_loaded(self.now, read, self.disk.changes(read)))
         elif isinstance(read, ReadPiece):
             self.do(self.core.piece_loaded(self.now, self.disk.pieces.get(read.number)))
         else:

@@ -106,7 +106,6 @@ class Replica:
         self.copies: list[tuple[str, Crdt]] = []
         self.needs_0_2_4 = False
         self.logs = count(1)
-        self.previewed, self.has_adopted = VersionVector(), False
 
     @property
     def forgettable(self) -> VersionVector:
@@ -114,16 +113,6 @@ class Replica:
 
     retirable = forgettable
     stable = VersionVector()
-
-    @property
-    def floor(self) -> VersionVector:
-        """The floor that the core reports; see `replication.core.snapshots.previewed`."""
-        return (
-            self.store.floor.merge(self.previewed) if self.store.vector.descends(self.previewed) else self.store.floor
-        )
-
-    def can_serve(self, target: "Replica") -> bool:
-        return self.has_adopted or any(each.store.vector.descends(self.previewed) for each in (self, target))
 
     def refuse_old_releases(self) -> None:
         pass
@@ -286,9 +275,7 @@ class Story:
     async def receive(self, replica: Replica, _key: str, *, is_by_log: bool = False) -> None:
         source = self.random.choice([other for other in self.replicas if other is not replica])
         self.told[-1] += f" from {source.name}"
-        if not source.can_serve(replica):
-            return
-        if replica.store.vector.descends(source.floor):
+        if replica.store.vector.descends(source.store.floor):
             page = await source.store.read_log(have=replica.store.vector, after=0, bytes_max=EVERYTHING)
             await replica.store.receive(page.entries[: self.random.choice((1, 2, None, None, None))])
         elif not is_by_log:
@@ -327,8 +314,8 @@ class Story:
         for _ in range(20):
             before = [replica.store.vector for replica in self.replicas]
             for target in self.replicas:
-                for source in [each for each in self.replicas if each.can_serve(target)]:
-                    if not target.store.vector.descends(source.floor):
+                for source in self.replicas:
+                    if not target.store.vector.descends(source.store.floor):
                         await self.snapshot(source, target, is_busy=False)
                     page = await source.store.read_log(have=target.store.vector, after=0, bytes_max=EVERYTHING)
                     await target.store.receive(page.entries)

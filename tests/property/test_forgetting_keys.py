@@ -10,7 +10,6 @@ from replication.keys.states.typed_state import TypedState
 from replication.keys.writes import retiring
 from replication.keys.writes.forgetting import Forgetting
 from tests.property.forgetting_stories import tell
-from tests.property.preview_stories import PreviewStory, RetiringPreviewStory
 from tests.property.retiring_stories import RetiringStory
 
 pytestmark = pytest.mark.anyio
@@ -94,15 +93,3 @@ async def test_a_planted_bug_in_retiring_is_found(monkeypatch, owner, name, plan
     monkeypatch.setattr(owner, name, planted)
     with pytest.raises(ExceptionGroup):
         await tell_some()
-
-
-@pytest.mark.usefixtures("eager")
-@pytest.mark.parametrize("story_type", [PreviewStory, RetiringPreviewStory])
-async def test_stories_with_a_preview(story_type):
-    for seed in range(12):
-        await tell(seed, 45, story_type)
-
-
-@pytest.mark.usefixtures("eager")
-async def test_a_past_value_has_nothing_that_a_newcomer_removed_from_its_preview():
-    await tell(700_411, 60, RetiringPreviewStory)

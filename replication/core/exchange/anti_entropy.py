@@ -62,8 +62,6 @@ class AntiEntropy:
             return  # a peer behind our floor asks for a snapshot instead
         if self._members.are_we_removed or not holdings.is_whole:
             return  # while a snapshot is applied, new entries may depend on operations that only states contain
-        if holdings.is_ahead and not holdings.can_pass_on(link.holdings.vector):
-            return
         if delivery.byte_count and not settings.ordered:  # if it is lost, the peer must not take the next
             return
         delivery.move(holdings.head, holdings.vector)
@@ -78,8 +76,6 @@ class AntiEntropy:
         link.delivery.page_read()
         if link.holdings.is_behind_floor:
             return  # our log dropped operations after the page was requested: it may have gaps
-        if self._holdings.is_ahead and not self._holdings.can_pass_on(link.holdings.vector):
-            return  # a preview arrived after the page was requested
         chosen, is_complete = self._chosen(link, page)
         link.delivery.look_through(page.through, is_complete=is_complete, leaves_some=not is_complete)
         if chosen:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from calliope.stores.replica_store import LogPage
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
-from replication.core.effects import Effects, Install, MergeStates, Persist, Read, Receive, Remember, ShowStates, Stage
+from replication.core.effects import Effects, Install, MergeStates, Persist, Read, Receive, Remember, Stage
 from replication.core.parts import Parts
 
 
@@ -65,9 +65,6 @@ class Outcomes:
                 parts.target.forgot()
         if isinstance(persist, Stage):
             parts.target.give_up()
-        if isinstance(persist, ShowStates):
-            parts.preview.give_up()
-            parts.refresh.done()
         is_of_snapshot = isinstance(persist, Receive) and persist.snapshot is not None
         if is_of_snapshot or isinstance(persist, (MergeStates, Install)):
             parts.takeover.failed()

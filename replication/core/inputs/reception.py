@@ -9,8 +9,6 @@ from replication.core.members.roster import FORGETS, is_thorough
 from replication.core.messages import (
     Acknowledgement,
     Answer,
-    ChangedStates,
-    ChangesRequest,
     Digest,
     Entries,
     Heartbeat,
@@ -63,27 +61,14 @@ class Reception:
                 parts.questions.hear(link, message, effects)
             case SnapshotRequest():
                 parts.source.asked(link, message, effects)
-            case SnapshotChunk() | LargeChunk():
-                self._take_chunk(now, link, message, effects)
-            case ChangesRequest():
-                parts.source.asked_for_changes(link, message, effects)
-            case ChangedStates():
-                parts.refresh.take(link, message, effects)
+            case SnapshotChunk():
+                parts.target.take(now, link, message, effects)
+            case LargeChunk():
+                parts.target.take_large(now, link, message, effects)
             case PieceRequest():
                 parts.source.pieces.asked(link, message, effects)
             case Piece():
                 parts.target.take_piece(now, link, message, effects)
-
-    def _take_chunk(self, now: float, link: Link, chunk: SnapshotChunk | LargeChunk, effects: Effects) -> None:
-        parts = self._parts
-        if isinstance(chunk, LargeChunk):
-            parts.preview.consider(now, link, chunk, effects)
-        if parts.preview.is_under_way:
-            parts.preview.take(now, link, chunk, effects)
-        elif isinstance(chunk, LargeChunk):
-            parts.target.take_large(now, link, chunk, effects)
-        else:
-            parts.target.take(now, link, chunk, effects)
 
     def _take_digest(self, now: float, link: Link, digest: Digest, effects: Effects) -> None:
         parts, row = self._parts, digest.own
@@ -124,8 +109,7 @@ class Reception:
             parts.gossip.pass_on(now, effects)
         if parts.own_log.is_in_doubt:
             self._decide_log(effects)
-        if not parts.preview.is_under_way:
-            parts.target.want(now, link, effects)
+        parts.target.want(now, link, effects)
         if digest.asks:
             parts.gossip.tell(link, now, effects)
         parts.tally.announce_all(effects)

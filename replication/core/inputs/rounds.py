@@ -49,11 +49,7 @@ class Rounds:
                 parts.source.pieces.forget(link.peer)
         parts.gossip.tick(now, effects)
         parts.questions.ask_again(now, effects)
-        parts.preview.tick(now, effects)
-        if not parts.preview.is_under_way:
-            parts.previewed.tick(now, effects)
-            parts.target.tick(now, effects)
-            parts.refresh.tick(now, effects)
+        parts.target.tick(now, effects)
 
     def _repair(self, now: float, link: Link, effects: Effects) -> None:
         if not self._parts.settings.ordered:

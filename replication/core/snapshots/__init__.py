@@ -1,4 +1,4 @@
 """Bringing a replica up to date with states instead of old log entries.
 
-Begin with `source.py` (the sender) and `target.py` (the receiver). `preview.py` lets a newcomer use small keys early.
+Begin with `source.py` (the sender) and `target.py` (the receiver).
 """

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 from calliope.stores.replica_store import LogPage, StoredState
 from crdts import VersionVector
-from replication.core.effects import Effects, Read, ReadChanges, ReadStates, Send
+from replication.core.effects import Effects, Read, ReadStates, Send
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
-from replication.core.messages import ChangedStates, ChangesRequest, Cursor, SnapshotChunk, SnapshotRequest
+from replication.core.messages import Cursor, SnapshotChunk, SnapshotRequest
 from replication.core.settings import Settings
 from replication.core.snapshots.pieces import PieceSender
 
@@ -41,7 +41,7 @@ class SnapshotSource:
     def asked(self, link: Link, request: SnapshotRequest, effects: Effects) -> None:
         """Have the chunk read that a peer asks for."""
         cut = request.cut if request.cut is not None else self._holdings.vector
-        if not link.holdings.is_known or not self._can_go_on(link, cut):
+        if not link.holdings.is_known or not self._can_go_on(cut):
             return  # no answer: after a while the peer asks again, or asks another peer
         self._cuts[link.peer] = cut
         link.delivery.fetch()
@@ -65,7 +65,7 @@ class SnapshotSource:
         """Send states that were read. They contain nothing beyond `held`. Entries follow after the last states."""
         link.delivery.fetched()
         cut = self._cuts.get(link.peer) if read.cut is None else read.cut
-        if cut is None or not self._can_go_on(link, cut):
+        if cut is None or not self._can_go_on(cut):
             return
         following = Cursor(None, 0) if complete else Cursor(after_key, 0)
         chunk = SnapshotChunk(Cursor(read.after_key, 0), cut, tuple(states), (), following, held)
@@ -75,27 +75,13 @@ class SnapshotSource:
         """Send those entries of a page that the states do not contain."""
         link.delivery.fetched()
         cut = self._cuts.get(link.peer)
-        if cut is None or not self._can_go_on(link, cut):
+        if cut is None or not self._can_go_on(cut):
             return
         entries = tuple([e for e in page.entries if e.kind == "events" or e.number > cut[e.log_id]])
         following = None if page.complete else Cursor(None, page.through)
         effects.send.append(Send(link.peer, SnapshotChunk(Cursor(None, read.after), cut, (), entries, following)))
 
-    def asked_for_changes(self, link: Link, request: ChangesRequest, effects: Effects) -> None:
-        """Have the states read that a newcomer asks for; see `refresh.py`."""
-        if link.holdings.is_behind_floor:
-            effects.read.append(ReadChanges(link.peer, request.since, self._settings.batch_bytes, link.epoch))
-
-    def send_changes(self, link: Link, changed: ChangedStates, effects: Effects) -> None:
-        """Send changed states that were read."""
-        if self._is_free(link):
-            effects.send.append(Send(link.peer, changed))
-
-    def _is_free(self, link: Link) -> bool:
-        """Return whether our states contain nothing beyond our vector, or nothing that the peer lacks."""
-        return self._holdings.is_whole and self._holdings.can_pass_on(link.holdings.vector)
-
-    def _can_go_on(self, link: Link, cut: VersionVector) -> bool:
-        """Return whether a peer may have our states, we hold everything up to a cut, and our log has the rest."""
+    def _can_go_on(self, cut: VersionVector) -> bool:
+        """Return whether our vector covers our states, we hold everything up to a cut, and our log has the rest."""
         holdings = self._holdings
-        return self._is_free(link) and holdings.vector.descends(cut) and cut.descends(holdings.floor)
+        return holdings.is_whole and holdings.vector.descends(cut) and cut.descends(holdings.floor)

@@ -12,6 +12,7 @@ that without help, so some peer can always answer after a while.
 from math import inf
 
 from crdts import VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import Effects, Refuse, Remember, Send, Stage, Unstage
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
@@ -71,29 +72,8 @@ class SnapshotTarget:
 
     @property
     def reach(self) -> VersionVector:
-        """The vector that nothing staged or previewed goes beyond."""
-        previewed = self._holdings.previewed
-        return previewed if self._staged is None else self._staged.reach.merge(previewed)
-
-    @property
-    def part_count(self) -> int:
-        """How many parts are staged."""
-        return 0 if self._staged is None else self._staged.part_count
-
-    def awaits(self, link: Link, chunk: SnapshotChunk) -> bool:
-        """Return whether a chunk answers the current request."""
-        return self._bootstrap is not None and self._is_awaited(self._bootstrap, link, chunk)
-
-    def drop(self, effects: Effects) -> None:
-        """Forget the snapshot that is arriving. No chunk of it may be on its way to the store."""
-        self._bootstrap = None
-        self._drop(effects)
-
-    def install(self, vector: VersionVector, effects: Effects) -> None:
-        """Record that our states stand for a vector, unless a snapshot is being stored or applied."""
-        if not self._takeover.is_under_way and (self._bootstrap is None or self._bootstrap.storing is None):
-            self.drop(effects)
-            self._takeover.begin(Staged(vector, vector, is_complete=True))
+        """The vector that nothing staged goes beyond."""
+        return NOTHING_SEEN if self._staged is None else self._staged.reach
 
     def want(self, now: float, link: Link, effects: Effects) -> None:
         """Ask a peer for its states, if its log no longer has operations that we lack."""

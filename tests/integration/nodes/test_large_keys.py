@@ -1,6 +1,5 @@
-"""A new node uses the small keys while a large one arrives, and goes on with the large one after a restart."""
+"""A new node shows no key before its whole snapshot has arrived, and goes on with a large key after a restart."""
 
-import shutil
 from math import inf
 from pathlib import Path
 
@@ -8,7 +7,7 @@ import anyio
 import pytest
 
 from crdts import GCounter, ORSet
-from replication import Node, QuorumTimeoutError, wire
+from replication import Node, wire
 from replication.core.messages import Piece
 from replication.core.settings import Settings
 from replication.transports.memory import MemoryConnection, MemoryNetwork
@@ -77,45 +76,19 @@ async def values(node: Node) -> dict[str, object]:
     return {key: (await node.replicator.find(key)).value for key in await node.replicator.keys().run_collect()}
 
 
-async def test_small_keys_are_used_first_and_the_large_one_continues_after_a_restart(line, tmp_path):
+async def test_a_newcomer_waits_for_its_whole_snapshot_and_a_large_key_continues_after_a_restart(line, tmp_path):
     line.offset_max = 9000
     await fill(line.node(tmp_path / "anna.db", "anna"))
     async with line.node(tmp_path / "anna.db", "anna") as anna:
         async with line.node(tmp_path / "zoe.db", "zoe", "anna") as zoe:
             await line.until_stuck()
-            assert await values(zoe) == {"basket": {"milk", "tea"}, "visits": 3}
-            stored = await replica_store_of(zoe).states(limit=10)
-            assert [state.key for state in stored] == ["basket", "visits"]  # not the expiry time of the missing key
-            await zoe.replicator.update("basket", ORSet, lambda basket: basket.remove("tea"), replicas=2, timeout=60)
-            assert (await values(anna))["basket"] == {"milk"}
-            await anna.replicator.update("news", GCounter, GCounter.increment)
-            await zoe.replicator.wait_until("news", bool, PATIENCE_SECONDS)
-            await anna.replicator.delete("news")
-            await zoe.replicator.wait_until("news", lambda news: not news.value, PATIENCE_SECONDS)
-            with pytest.raises(QuorumTimeoutError):  # Zoe shows Anna's counter, but does not hold it
-                await anna.replicator.update("visits", GCounter, lambda visits: None, replicas=2, timeout=0.1)
+            assert await values(zoe) == {}
+            await zoe.replicator.update("basket", ORSet, lambda basket: basket.add("jam"), replicas=2, timeout=60)
+            await anna.replicator.update("basket", ORSet, lambda basket: basket.remove("tea"))
+            assert await values(zoe) == {"basket": {"jam"}}
         line.offsets, line.offset_max = [], inf
         async with line.node(tmp_path / "zoe.db", "zoe", "anna") as zoe:
             await same([anna, zoe])
-            assert await values(zoe) == await values(anna) == {"basket": {"milk"}, "catalogue": CATALOGUE, "visits": 3}
+            expected = {"basket": {"milk", "jam"}, "catalogue": CATALOGUE, "visits": 3}
+            assert await values(zoe) == await values(anna) == expected
             assert min(line.offsets) >= 7000
-
-
-async def test_a_newcomer_keeps_and_shares_its_preview_when_the_source_is_restored(line, tmp_path):
-    line.offset_max = -1
-    source, backup = tmp_path / "anna.db", tmp_path / "backup.db"
-    async with line.node(source, "anna") as anna:
-        await anna.replicator.update("visits", GCounter, lambda visits: visits.increment())
-    shutil.copy(source, backup)
-    await fill(line.node(source, "anna"))
-    async with line.node(tmp_path / "zoe.db", "zoe") as zoe:
-        async with line.node(source, "anna", "zoe"):
-            await line.until_stuck()
-        await zoe.replicator.update("basket", ORSet, lambda basket: basket.remove("tea"))
-        shutil.copy(backup, source)
-        await anyio.Path(f"{source}-mark").unlink()
-        async with line.node(source, "anna", "zoe") as anna:
-            await anna.replicator.update("visits", GCounter, lambda visits: visits.increment(10))
-            await anna.replicator.wait_until("basket", bool, PATIENCE_SECONDS)
-            await same([anna, zoe])
-            assert await values(zoe) == await values(anna) == {"basket": {"milk"}, "visits": 14}

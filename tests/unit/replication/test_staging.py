@@ -12,7 +12,6 @@ from calliope.stores.record import StoredType
 from calliope.stores.replica_store import StoredState
 from crdts import VersionVector
 from replication.core.messages import Cursor, Piece, SnapshotChunk
-from replication.core.snapshots.previewed import PreviewRecord
 from replication.engine.staging import StagingArea
 from replication.errors import MalformedStateError
 from replication.keys.snapshots import check_states
@@ -63,7 +62,6 @@ async def test_pieces_and_parts_do_not_replace_each_other():
 
 async def test_what_a_newcomer_of_0_2_4_stored_is_read():
     sample = {name: bytes.fromhex(stored) for name, stored in json.loads(SAMPLE.read_text()).items()}
-    assert PreviewRecord.among(sample) == PreviewRecord({"anna~1": 9}, "anna", 2_000_000, is_adopted=True)
     store = MemoryStore()
     await store.save_snapshot(StoredSnapshot("calliope~staged", 2**30 + 1, StoredType("Piece", 1), 0, sample["piece"]))
     assert await StagingArea(store).piece(1) == Piece(7, 1024, b"piece")

@@ -12,8 +12,6 @@ from replication.core import message_fields
 from replication.core.messages import (
     Acknowledgement,
     Answer,
-    ChangedStates,
-    ChangesRequest,
     Claim,
     Cursor,
     Digest,
@@ -58,8 +56,6 @@ MESSAGES: dict[str, Message] = {
     "large chunk": LargeChunk(SnapshotChunk(Cursor(), VECTOR, (StoredState("a", "gcounter", b""),), (), None), 9, 7),
     "piece request": PieceRequest(7, 4),
     "piece": Piece(7, 4, b"12345"),
-    "changes request": ChangesRequest(VECTOR),
-    "changed states": ChangedStates((StoredState("a", "gcounter", b"\x00"),), VECTOR, VECTOR),
     "question": Question("berlin", 1, VECTOR),
     "answer": Answer("berlin", 1, "päris", VECTOR),
 }

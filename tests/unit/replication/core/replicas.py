@@ -20,7 +20,6 @@ from replication.core.effects import (
     ReadStaged,
     Receive,
     Remember,
-    ShowStates,
     Stage,
     StagePiece,
     Unstage,
@@ -265,10 +264,6 @@ class Replica:
         elif isinstance(persist, MergeStates):
             self.states.update({state.key: state for state in persist.states})
             return self.core.merged(self.now, persist)
-        elif isinstance(persist, ShowStates):
-            self._remember(persist.record)
-            self.states.update({state.key: state for state in persist.states})
-            return self.core.shown(self.now)
         elif isinstance(persist, Install):
             self.log.install(persist.vector)
             return self.core.installed(self.now, persist)

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from calliope.stores.replica_store import StoredState
+from replication.core.message_fields import STATE_BYTES_MAX
 from replication.core.messages import Cursor, LargeChunk, Piece, PieceRequest, SnapshotChunk, SnapshotRequest
 from replication.core.settings import Settings
 from tests.unit.replication.core.replicas import Replica, connect, converse, disconnect
@@ -121,6 +122,12 @@ def test_a_damaged_piece_stages_nothing(anna, zoe):
 def test_a_large_chunk_without_a_state_is_refused(anna, zoe):
     zoe.hear("anna", LargeChunk(SnapshotChunk(Cursor(), anna.held, (), (), None), 1, 1))
     assert zoe.refused == [("anna", "sent a large chunk without a state")]
+
+
+def test_a_state_beyond_the_limit_is_refused_by_name(anna, zoe):
+    zoe.hear("anna", LargeChunk(SnapshotChunk(Cursor(), anna.held, (large(),), (), None), STATE_BYTES_MAX + 1, 1))
+    [(_, reason)] = zoe.refused
+    assert reason.startswith("has 536870913 bytes in the key 'b', but a replica can receive at most 536870912")
 
 
 def test_the_sender_drops_the_state_when_the_peer_has_caught_up(anna, zoe):

@@ -68,6 +68,7 @@ class Journal:
 
     Attributes:
         keyring: as given.
+        erasures: the numbered record of forgotten people, for views and tools; None without keys.
         shared_keys: the keys of personal data in replicated streams, for the node; None without keys.
     """
 
@@ -82,6 +83,7 @@ class Journal:
         self._stores = AsyncExitStack()
         self._reader: WholeReader | None = None
         self.keyring = keyring
+        self.erasures: forgetting.Erasures | None = None
         self.shared_keys: SharedKeys | None = None
         self._writing_keys: WritingKeys | None = None
         self._open_store = open_store
@@ -156,10 +158,7 @@ class Journal:
                 self._reader.archive = Archive(store, self._opened)
                 await self._reader.archive.check(await ledger_of(self._opened))
             if self.keyring is not None:
-                await to_thread.run_sync(self.keyring.open)
-                await forgetting.heed(self.keyring, self._forgotten)
-                await self._share(self.keyring)
-                self.keyring.begin()
+                await self._open_keys(self.keyring)
         except BaseException:
             await self.__aexit__(None, None, None)
             raise
@@ -296,12 +295,11 @@ class Journal:
         If the process is killed or the call is cancelled, either nobody was forgotten, or the next opening of the
         journal completes it.
         """
-        if self.keyring is None:
-            raise KeyStoreError(f"nobody was forgotten: {NO_KEYS}")
-        names, shared = forgetting.checked_subjects(subjects), self.shared_keys
-        if shared is not None:
-            return await shared.forget(names)
-        return await forgetting.forget(names, self.keyring, self._forgotten)
+        if self.erasures is None:
+            raise KeyStoreError(f"nobody was forgotten: {NO_KEYS if self.keyring is None else _NOT_OPEN}")
+        names = forgetting.checked_subjects(subjects)
+        await self.erasures.count()  # adopts what other journals have forgotten
+        return await (self.shared_keys or self.erasures).forget(names)
 
     async def forgotten_count(self) -> int:
         """Return how often people were forgotten, or 0 if the journal was opened without keys.
@@ -309,7 +307,7 @@ class Journal:
         What is read after this call is read without them. So a view that was built when the count was lower must be
         built anew; `Projection` does that.
         """
-        return 0 if self.keyring is None else await forgetting.heed(self.keyring, self._forgotten)
+        return 0 if self.erasures is None else await self.erasures.count()
 
     @property
     def snapshots(self) -> SnapshotStore:
@@ -453,12 +451,17 @@ class Journal:
         store = self._store
         return Source.from_inlet(lambda: StreamsInlet(store, prefix, after))
 
-    async def _share(self, keyring: Keyring) -> None:
+    async def _open_keys(self, keyring: Keyring) -> None:
+        await to_thread.run_sync(keyring.open)
+        forgotten = Forgotten(self._store, lambda stream_id: self.event_stream(stream_id, forgetting.KeysDestroyed))
+        self.erasures = forgetting.Erasures(keyring, forgotten)
+        await self.erasures.heed()
         if isinstance(self._store, ReplicaStore):
-            shared = SharedKeys(keyring, KeyStream(self._store, self._clock), self._forgotten)
+            shared = SharedKeys(self.erasures, KeyStream(self._store, self._clock))
             self.shared_keys = keyring.arrivals = shared
             self._writing_keys = WritingKeys(shared)
             await shared.catch_up()
+        keyring.begin()
 
     def _codec(self, event_type: Any) -> EventCodec[Any]:
         codec = self._codecs.get(event_type)
@@ -478,10 +481,6 @@ class Journal:
             return recorded_event_decoder(codec, self._store.journal_id)
         across = self._across.setdefault(event_type, AcrossStreams(codec, self._names))
         return recorded_event_decoder(across, self._store.journal_id)
-
-    @property
-    def _forgotten(self) -> Forgotten:
-        return Forgotten(self._store, lambda stream_id: self.event_stream(stream_id, forgetting.KeysDestroyed))
 
     @property
     def _store(self) -> EventStore:

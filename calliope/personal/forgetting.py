@@ -1,46 +1,222 @@
-"""Forget people: destroy their keys, and have the journal remember which keys must not exist.
+"""Forget people: destroy their keys, and keep a numbered record of these *erasures* in the journal.
 
 The ids of the keys are written to the journal first, then the keys are destroyed. So if the process is killed in
 between, the next opening of the journal destroys them. It does the same with keys that come back with a backup.
+
+Views follow the record. A store of keys may have destroyed keys that the record lacks: another journal shares the
+store, or this journal was restored. The journal then *adopts* these keys, as an erasure of unknown people.
 """
 
-from collections.abc import AsyncIterable, Awaitable, Collection, Iterable
+from base64 import b64decode, b64encode
+from collections.abc import AsyncIterable, Collection, Iterable
 from dataclasses import dataclass
-from typing import Any, Protocol
+from datetime import UTC, datetime, timedelta
+from secrets import token_bytes
+from typing import Protocol, TypeVar
 from uuid import UUID
 
+import anyio
+
 from calliope.event import event
-from calliope.personal.keyring import Keyring
+from calliope.personal.key_store import SECRET_BYTES, Key
+from calliope.personal.keyring import CHECK_SECONDS, Keyring
 from calliope.personal.snapshots import ANYBODY
+from calliope.stores.record import StoredRecord, decode_plain, encode_plain
+
+T = TypeVar("T")
 
 STREAM_ID = "calliope:forgotten"
 
 KEYS_AT_ONCE = 1_000
 """How many keys one event names."""
 
+NAMES_KEY_ID = b"calliope:erasure"
+"""The id of the key that encrypts the subjects of erasures. So a journal without its keys does not say who they are."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
 
 @event("calliope.personal.forgotten")
 @dataclass(frozen=True)
 class KeysDestroyed:
-    """People were forgotten. The event does not say who.
+    """People were forgotten. Without the store of keys, the event does not say who.
 
     Attributes:
         keys: the ids of their keys, in hexadecimal digits.
+        subjects: the box of the list of their ids, in base64. Empty: no person is affected. None: they are unknown.
+        surplus: for a store that cannot list destroyed keys, by how much its count exceeded the recorded keys.
     """
 
     keys: tuple[str, ...]
+    subjects: str | None = None
+    surplus: int | None = None
+
+
+@dataclass(frozen=True)
+class Erasure:
+    """One entry of the record.
+
+    Attributes:
+        number: 1, 2, 3 …
+        id: differs from the id of any other erasure, also if a restored journal uses the number again.
+        position: its position in the journal.
+        timestamp: when it was recorded, in UTC.
+        subjects: the people, as texts. None: they are unknown, so any person may be among them.
+    """
+
+    number: int
+    id: str
+    position: int
+    timestamp: datetime
+    subjects: frozenset[str] | None
 
 
 class ForgottenStream(Protocol):
     """The stream of these events."""
 
-    def persist(self, event_or_events: KeysDestroyed, /) -> Awaitable[Any]:
+    @property
+    def setbacks(self) -> int:
+        """How often the store has lost its newest events."""
+        ...
+
+    async def persist(self, event: KeysDestroyed, /) -> None:
         """Store an event durably."""
         ...
 
-    def query(self, after: int, /) -> AsyncIterable[KeysDestroyed]:
-        """Yield the stored events after a sequence number."""
+    def records(self, after: int, /) -> AsyncIterable[tuple[StoredRecord, KeysDestroyed]]:
+        """Yield the stored events after a sequence number, each with its record."""
         ...
+
+    async def wait(self, after: int, /) -> None:
+        """Return when there may be an event after a sequence number."""
+        ...
+
+
+class Erasures:
+    """The erasures of one journal; get them as `journal.erasures`.
+
+    Attributes:
+        keyring: the keys of the journal.
+        recorded: the ids of all keys that must not exist, as of the last `heed`.
+        is_incomplete: whether the last `count` found destroyed keys that a read-only journal cannot adopt.
+    """
+
+    def __init__(self, keyring: Keyring, stream: ForgottenStream) -> None:
+        self.keyring = keyring
+        self.is_incomplete = False
+        self._stream = stream
+        self._heeding, self._adopting = anyio.Lock(), anyio.Lock()
+        self._begin()
+
+    def _begin(self) -> None:
+        self.recorded: set[bytes] = set()
+        self._heeded = self._surplus = 0
+        self._compared_at: int | None = None
+        self._setbacks = self._stream.setbacks
+
+    async def count(self) -> int:
+        """Return the number of the last erasure. What is read after this call is read without these people."""
+        async with self._adopting:
+            await self.heed()
+            destroyed_count = await self.keyring.destroyed_count()
+            if destroyed_count != self._compared_at:
+                self.is_incomplete = await self._adopt()
+                self._compared_at = None if self.is_incomplete else destroyed_count
+            return self._heeded
+
+    async def after(self, number: int) -> list[Erasure]:
+        """Return the erasures after a number, in order. Their keys are destroyed by then."""
+        count = await self.count()
+        return [
+            Erasure(
+                record.sequence_number,
+                f"{record.timestamp:x}-{''.join(event.keys[:1])}",
+                record.position,
+                _EPOCH + timedelta(microseconds=record.timestamp),
+                self._subjects_in(event),
+            )
+            async for record, event in self._stream.records(number)
+            if record.sequence_number <= count
+        ]
+
+    async def wait(self, number: int) -> None:
+        """Return when there is an erasure after a number."""
+        while await self.count() <= number:
+            with anyio.move_on_after(CHECK_SECONDS):  # another journal destroys keys without an event in this one
+                await self._stream.wait(number)
+
+    async def forget(self, subjects: Collection[str]) -> int:
+        """Destroy the keys of people in this store of keys; return how many of them had one."""
+        count = 0
+        for some in in_portions(sorted(subjects), KEYS_AT_ONCE - 1):  # each event names the people of its keys
+            # A subject without a key is not recorded: it may be a mistake, such as an email address in place of an id.
+            known = await self.keyring.with_keys(some)
+            await self.destroy(sorted(await self.keyring.ids_of([*known, ANYBODY])), known)
+            count += len(known)
+        return count
+
+    async def destroy(self, key_ids: Collection[bytes], subjects: Collection[str] | None) -> None:
+        """Record that keys must not exist, and destroy them, in this order.
+
+        Args:
+            key_ids: the keys; the last ones are destroyed last.
+            subjects: the people whose data they protect; None if these are unknown.
+        """
+        if len(key_ids) > KEYS_AT_ONCE:  # a kill between two events would part the keys from their people
+            subjects = None
+        for some in in_portions(key_ids):
+            await self._stream.persist(KeysDestroyed(tuple([each.hex() for each in some]), await self._box(subjects)))
+            with anyio.CancelScope(shield=True):
+                await self.heed()
+
+    async def heed(self) -> None:
+        """Destroy all recorded keys. Afterwards this process does not use them, even if another one destroyed them."""
+        async with self._heeding:
+            if self._setbacks != self._stream.setbacks:
+                self._begin()
+            events = [event async for _, event in self._stream.records(self._heeded)]
+            key_ids = [bytes.fromhex(key_id) for event in events for key_id in event.keys]
+            if key_ids and self.keyring.read_only:
+                self.keyring.hide(key_ids)
+            elif key_ids and (left := await self.keyring.left_of(key_ids)):
+                await self.keyring.destroy(left)
+            if events:
+                self.keyring.clear()
+            self.recorded.update(key_ids)
+            self._surplus = [self._surplus, *[event.surplus for event in events if event.surplus is not None]][-1]
+            self._heeded += len(events)
+
+    async def _adopt(self) -> bool:
+        """Record the destroyed keys that the record lacks; return True if the journal is read-only and lacks some."""
+        destroyed = await self.keyring.destroyed_ids()
+        await self.heed()  # second, because this journal's own keys are recorded before they are destroyed
+        if destroyed is not None:
+            others = set(destroyed) - self.recorded
+            if others and not self.keyring.read_only:
+                await self.destroy(sorted(others), None)
+            return bool(others) and self.keyring.read_only
+        surplus = await self.keyring.destroyed_count() - len(self.recorded)
+        if surplus != self._surplus and not self.keyring.read_only:
+            await self._stream.persist(KeysDestroyed((), surplus=surplus))
+            await self.heed()
+        return surplus != self._surplus
+
+    async def _box(self, subjects: Collection[str] | None) -> str | None:
+        if not subjects or self.keyring.read_only:  # a read-only journal refuses the event
+            return None if subjects is None else ""
+        if not await self.keyring.find([NAMES_KEY_ID]):
+            await self.keyring.add([Key(NAMES_KEY_ID, token_bytes(SECRET_BYTES))])
+        box = self.keyring.encrypted_with(encode_plain(sorted(subjects)), [NAMES_KEY_ID])
+        return None if box is None else b64encode(box).decode()
+
+    def _subjects_in(self, event: KeysDestroyed) -> frozenset[str] | None:
+        if not event.subjects:
+            return None if event.subjects is None else frozenset()
+        try:
+            content = self.keyring.readable(b64decode(event.subjects))
+        except ValueError:  # not base64
+            return None
+        return None if content is None else frozenset(decode_plain(content))
 
 
 def checked_subjects(subjects: Collection[str | int | UUID]) -> set[str]:
@@ -55,42 +231,7 @@ def checked_subjects(subjects: Collection[str | int | UUID]) -> set[str]:
     return {str(subject) for subject in subjects} - {ANYBODY}
 
 
-async def forget(
-    subjects: Collection[str], keyring: Keyring, stream: ForgottenStream, also: Iterable[bytes] = ()
-) -> int:
-    """Destroy the keys of these subjects and those in `also`; return how many subjects had one."""
-    count = len(await keyring.ids_of(subjects))
-    await destroy(sorted([*also, *await keyring.ids_of({*subjects, ANYBODY})]), keyring, stream)
-    return count
-
-
-async def destroy(key_ids: Iterable[bytes], keyring: Keyring, stream: ForgottenStream) -> None:
-    """Record that keys must not exist, and destroy them, in this order."""
-    for some in in_portions(key_ids):
-        await stream.persist(KeysDestroyed(tuple([key_id.hex() for key_id in some])))
-        await keyring.destroy(some)
-
-
-def in_portions(ids: Iterable[bytes]) -> list[tuple[bytes, ...]]:
+def in_portions(ids: Iterable[T], size: int = KEYS_AT_ONCE) -> list[tuple[T, ...]]:
     """Return ids in portions that fit into one event."""
     whole = tuple(ids)
-    return [whole[start : start + KEYS_AT_ONCE] for start in range(0, len(whole), KEYS_AT_ONCE)]
-
-
-async def heed(keyring: Keyring, stream: ForgottenStream) -> int:
-    """Destroy all keys that the journal says do not exist; return how many events say so.
-
-    Afterwards this process does not use them, even if another one has just destroyed them.
-    """
-    heeded = keyring.heeded
-    async for forgotten in stream.query(heeded):
-        key_ids = [bytes.fromhex(key_id) for key_id in forgotten.keys]
-        if keyring.read_only:
-            keyring.hide(key_ids)
-        elif left := keyring.not_destroyed(key_ids):
-            await keyring.destroy(left)
-        else:
-            keyring.clear()
-        heeded += 1
-        keyring.heeded = max(keyring.heeded, heeded)  # other tasks may do the same
-    return keyring.heeded
+    return [whole[start : start + size] for start in range(0, len(whole), size)]

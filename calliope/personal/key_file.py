@@ -127,6 +127,11 @@ class KeyFile:
             count: int = self._connection.execute("SELECT count(*) FROM key WHERE secret IS NULL").get
             return count
 
+    def destroyed_ids(self) -> Collection[bytes]:
+        """Return the ids of all destroyed keys."""
+        with self._translated(), self._lock:
+            return [key_id for (key_id,) in self._connection.execute("SELECT id FROM key WHERE secret IS NULL")]
+
     def close(self) -> None:
         """Close the file. Closing twice does nothing."""
         with self._lock:

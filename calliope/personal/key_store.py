@@ -65,6 +65,15 @@ class KeyStore(Protocol):
 
 
 @runtime_checkable
+class ListingKeyStore(KeyStore, Protocol):
+    """A store that lists its destroyed keys. Without this method, a journal destroys keys one by one."""
+
+    def destroyed_ids(self) -> Collection[bytes]:
+        """Return the ids of all destroyed keys."""
+        ...
+
+
+@runtime_checkable
 class ClosingKeyStore(KeyStore, Protocol):
     """A store that has files or connections open."""
 

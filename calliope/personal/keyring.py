@@ -18,7 +18,7 @@ from calliope.errors import KeyPendingError, KeyStoreError
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.boxes import header_bytes, keys_in
 from calliope.personal.key_file import KeyFile
-from calliope.personal.key_store import ClosingKeyStore, Key, KeyStore
+from calliope.personal.key_store import ClosingKeyStore, Key, KeyStore, ListingKeyStore
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
 from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, path_of
@@ -53,7 +53,6 @@ class Keyring:
 
     Attributes:
         read_only: as given.
-        heeded: how many events of the journal about destroyed keys were heeded.
         arrivals: the keys that come from other replicas; None if the journal cannot be a replica.
     """
 
@@ -66,7 +65,6 @@ class Keyring:
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         self.read_only = read_only
-        self.heeded = 0
         self.arrivals: Arrivals | None = None
         self._cipher = with_extra("calliope.personal.cipher", "personal")
         self._open_store = open_store
@@ -168,6 +166,19 @@ class Keyring:
         secrets = self._secrets_of(key_ids)
         return FORGOTTEN if None in secrets else self._cipher.decrypted(box, header_bytes(len(key_ids)), secrets)
 
+    def readable(self, box: bytes) -> bytes | None:
+        """Return the content of a box; None if the keys in this store cannot open it."""
+        try:
+            content = self.decrypted(box)
+        except (UnknownKeyError, KeyPendingError, ValueError):
+            return None
+        return None if content is FORGOTTEN else bytes(content)
+
+    async def with_keys(self, subjects: Collection[str]) -> list[str]:
+        """Return those subjects that have a key."""
+        store = self._store
+        return await run_sync(lambda: [subject for subject in subjects if store.ids_of([subject])])
+
     async def ids_of(self, subjects: Collection[str]) -> Collection[bytes]:
         """Return the ids of the keys of subjects."""
         return await run_sync(self._store.ids_of, subjects)
@@ -198,12 +209,34 @@ class Keyring:
         found = self._store.find(key_ids)
         return [key_id for key_id in key_ids if found.get(key_id, b"") is not None]
 
+    async def left_of(self, key_ids: Collection[bytes]) -> list[bytes]:
+        """Do the same in a worker thread."""
+        return await run_sync(self.not_destroyed, key_ids)
+
+    async def destroyed_count(self) -> int:
+        """Ask the store for its count of destroyed keys. Afterwards this process uses none of them."""
+        async with self._lock:
+            now = self._now()
+            self._note(now, await run_sync(self._store.destroyed_count))
+            return self._destroyed_count
+
+    async def destroyed_ids(self) -> Collection[bytes] | None:
+        """Return the ids of all destroyed keys; None if the store cannot list them."""
+        store = self._store
+        return await run_sync(store.destroyed_ids) if isinstance(store, ListingKeyStore) else None
+
     async def destroy(self, key_ids: Collection[bytes]) -> None:
         """Erase keys for ever, here at once and in other processes within `CHECK_SECONDS`."""
+        store = self._store
+        # A store may count calls instead of keys. If it cannot list them, its count must still tell how many they are.
+        calls = [key_ids] if isinstance(store, ListingKeyStore) else [[key_id] for key_id in key_ids]
         with anyio.CancelScope(shield=True):
-            await run_sync(self._store.destroy, key_ids)
-            self.clear()
-            self._checked_at = _NEVER
+            try:
+                for some in calls:
+                    await run_sync(store.destroy, some)
+            finally:
+                self.clear()
+                self._checked_at = _NEVER
 
     def hide(self, key_ids: Collection[bytes]) -> None:
         """Treat keys as destroyed in this process, and change nothing in the store."""

@@ -125,6 +125,10 @@ class PostgresKeys:
         [(count,)] = self._rows("SELECT count(*) FROM key WHERE secret IS NULL")
         return int(count)
 
+    def destroyed_ids(self) -> Collection[bytes]:
+        """Return the ids of all destroyed keys."""
+        return [key_id for (key_id,) in self._rows("SELECT id FROM key WHERE secret IS NULL")]
+
     def close(self) -> None:
         """Close the connection. Closing twice does nothing."""
         with self._lock:

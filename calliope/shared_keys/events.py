@@ -8,6 +8,7 @@ people enter the stream only in *envelopes*, each encrypted for one receiver.
 3. A key must be destroyed if its person was forgotten by a notice that the key's maker did not know.
 4. A receiver must be destroyed if such a key was sent to it. So no envelope of that key can be opened any more, in no
    journal, backup or recording. Its replica announces a new receiver.
+5. A replica confirms a notice when its keys and views no longer have these people.
 
 Rules 3 and 4 depend only on which events exist, not on their order. So all replicas destroy the same keys.
 """
@@ -57,10 +58,22 @@ class KeysSent(Struct, frozen=True, tag="sent"):
 
 
 class PeopleForgotten(Struct, frozen=True, tag="forgotten"):
-    """A *notice*: these people, named by their hashes, are forgotten. Its id is random."""
+    """A *notice*: these people, named by their hashes, are forgotten. Its id is random.
+
+    `subjects` has the id of each person in a box of that person's key. So a replica can tell its views who is meant,
+    and after the keys are destroyed the notice names no person.
+    """
 
     id: Id
     people: tuple[Id, ...]
+    subjects: tuple[bytes, ...] = ()
+
+
+class NoticesDone(Struct, frozen=True, tag="done"):
+    """A replica has carried out notices, in its store of keys and in all of its views."""
+
+    replica_id: str
+    notices: tuple[Id, ...]
 
 
 class ReplicaRemoved(Struct, frozen=True, tag="replica_removed"):
@@ -69,7 +82,7 @@ class ReplicaRemoved(Struct, frozen=True, tag="replica_removed"):
     replica_id: str
 
 
-KeyEvent = KeysMade | KeysWanted | KeysSent | PeopleForgotten | ReplicaRemoved
+KeyEvent = KeysMade | KeysWanted | KeysSent | PeopleForgotten | NoticesDone | ReplicaRemoved
 
 
 @event("calliope.keys")

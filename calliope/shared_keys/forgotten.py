@@ -38,15 +38,20 @@ class Forgotten:
         self._store = store
         self._stream_of = stream_of
 
+    @property
+    def setbacks(self) -> int:
+        """How often the store has lost its newest events."""
+        return len(self._store.tail.setbacks)
+
     async def persist(self, event: KeysDestroyed, /) -> None:
         """Store an event durably."""
         await self._stream_of(await self._stream_id()).persist(event)
 
-    async def query(self, after: int, /) -> AsyncIterator[KeysDestroyed]:
-        """Yield one event for each sequence number after `after`."""
+    async def records(self, after: int, /) -> AsyncIterator[tuple[StoredRecord, KeysDestroyed]]:
+        """Yield one record and its event for each sequence number after `after`."""
         selection = Selection(stream_id=await self._stream_id(), kind="plain")
         async for record in stored_source(self._store, selection, after, None, _UNDECODED):
-            yield _decoded(record)
+            yield record, _decoded(record)
 
     async def wait(self, after: int) -> None:
         """Return when there is an event after a sequence number, or a peer has sent a foreign event."""
@@ -75,4 +80,4 @@ def _decoded(record: StoredRecord) -> KeysDestroyed:
     except ValueError as error:
         reason = str(error)
     _logger.warning("event %d of %s is foreign and is ignored: %s", record.sequence_number, record.stream_id, reason)
-    return KeysDestroyed(())
+    return KeysDestroyed((), subjects="")

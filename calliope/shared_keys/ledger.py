@@ -12,6 +12,7 @@ from calliope.shared_keys.events import (
     KeysSent,
     KeysWanted,
     NewKey,
+    NoticesDone,
     PeopleForgotten,
     ReplicaRemoved,
 )
@@ -45,6 +46,7 @@ class Ledger:
         missing: live keys that are not known to be in the store of keys. The caller removes those that are.
         to_destroy: keys and receivers that must not exist. The caller removes those that it has destroyed.
         to_heed: notices. The caller removes those that it has carried out.
+        people_of: the people of those keys in `to_destroy` that were live here. The caller clears it with that set.
     """
 
     def __init__(self) -> None:
@@ -53,6 +55,9 @@ class Ledger:
         self.missing: set[bytes] = set()
         self.to_destroy: set[bytes] = set()
         self.to_heed: list[PeopleForgotten] = []
+        self.people_of: dict[bytes, bytes] = {}
+        self._notices: set[bytes] = set()
+        self._undone: dict[str, set[bytes]] = {}
         self._keys_of: dict[bytes, tuple[bytes, ...]] = {}
         self._notices_of: dict[bytes, tuple[bytes, ...]] = {}
         self._ended: set[bytes] = set()
@@ -65,6 +70,7 @@ class Ledger:
         """Include the next event."""
         match event:
             case KeysMade():
+                self._include(event.replica_id)
                 for key in event.keys:
                     self._made(key, intern(event.replica_id))
             case KeysWanted():
@@ -73,8 +79,13 @@ class Ledger:
                 self._sent(event)
             case PeopleForgotten():
                 self.to_heed.append(event)
+                self._notices.add(event.id)
+                for undone in self._undone.values():
+                    undone.add(event.id)
                 for person in event.people:
                     self._forgotten(person, event.id)
+            case NoticesDone():
+                self._undone.get(event.replica_id, set()).difference_update(event.notices)
             case ReplicaRemoved():
                 self.removed.add(event.replica_id)
                 self._unsent.pop(event.replica_id, None)
@@ -86,6 +97,11 @@ class Ledger:
     def notices_of(self, person: bytes) -> tuple[bytes, ...]:
         """Return the ids of the notices about a person."""
         return self._notices_of.get(person, ())
+
+    @property
+    def undone(self) -> dict[str, set[bytes]]:
+        """For each replica that has had a store of keys, removed ones too, the notices that it has not confirmed."""
+        return self._undone
 
     @property
     def replicas(self) -> set[str]:
@@ -106,6 +122,10 @@ class Ledger:
         unsent = self._unsent.get(receiver.replica_id, ()) if self.is_newest(receiver) else ()
         return receiver.asked.union(unsent)
 
+    def _include(self, replica_id: str) -> None:
+        if replica_id not in self._undone:
+            self._undone[replica_id] = set(self._notices)
+
     def _made(self, key: NewKey, maker: str) -> None:
         if key.id in self.keys or key.id in self._ended:
             return
@@ -121,6 +141,7 @@ class Ledger:
 
     def _wanted(self, event: KeysWanted) -> None:
         replica_id = self._replica_of[event.receiver] = intern(event.replica_id)
+        self._include(replica_id)
         if event.receiver in self._ended or replica_id in self.removed:
             return
         if replica_id not in self._unsent:
@@ -145,6 +166,7 @@ class Ledger:
             if notice in self.keys[key_id].notices:
                 self._keys_of[person] = (*self.keys_of(person), key_id)
                 continue
+            self.people_of[key_id] = person
             for each in (key_id, *self.keys.pop(key_id).receivers):
                 self._end(each)
             for wanted in (self.missing, *self._unsent.values(), *[each.asked for each in self._receivers.values()]):

@@ -10,10 +10,10 @@ from secrets import token_bytes
 
 import anyio
 
-from calliope.personal.forgetting import ForgottenStream, forget, in_portions
+from calliope.personal.forgetting import Erasures, in_portions
 from calliope.personal.key_store import KEY_ID_BYTES, Key
-from calliope.personal.keyring import Keyring, with_extra
-from calliope.shared_keys.erasing import Erasing
+from calliope.personal.keyring import with_extra
+from calliope.shared_keys.erasing import carry_out
 from calliope.shared_keys.events import KeyEvent, KeysSent, KeysWanted, PeopleForgotten, key_of, person_of
 from calliope.shared_keys.imported import imported_keys
 from calliope.shared_keys.ledger import Ledger, Receiver
@@ -38,10 +38,10 @@ class SharedKeys:
         through: the sequence number of the last event in the ledger.
     """
 
-    def __init__(self, keyring: Keyring, stream: KeyStream, forgotten: ForgottenStream) -> None:
-        self.keyring = keyring
+    def __init__(self, erasures: Erasures, stream: KeyStream) -> None:
+        self.keyring = erasures.keyring
         self.stream = stream
-        self._forgotten = forgotten
+        self._erasures = erasures
         self._envelopes = with_extra("calliope.shared_keys.envelopes", "personal")
         self._lock = anyio.Lock()
         self._begin()
@@ -49,7 +49,6 @@ class SharedKeys:
     def _begin(self) -> None:
         self.ledger = Ledger()
         self.through = self._opened_through = 0
-        self._erasing = Erasing(self.keyring, self.stream, self._forgotten)
         self._setbacks = len(self.stream.store.tail.setbacks)
 
     async def catch_up(self) -> None:
@@ -62,7 +61,7 @@ class SharedKeys:
                     self.ledger.apply(event)
                 self.through = through
             await self._receive()  # first, because a receiver that must go may have envelopes of other people
-            await self._erasing.carry_out(self.ledger)
+            await carry_out(self.ledger, self._erasures, self.stream)
 
     def is_pending(self, key_id: bytes) -> bool:
         """Return whether a replica made this key, and it has not arrived here."""
@@ -84,12 +83,16 @@ class SharedKeys:
         people, store = {person_of(subject): subject for subject in subjects}, self.stream.store
         await self.catch_up()
         imported, receivers = await imported_keys(self.stream, people.keys())
-        known = {*filter(self.ledger.keys_of, people), *[imported[key_id] for key_id in await self.held(imported)]}
+        owners = imported | {key_id: person for person in people for key_id in self.ledger.keys_of(person)}
+        held = {key_id: owners[key_id] for key_id in await self.held(owners)}
+        known = {*filter(self.ledger.keys_of, people), *held.values()}
         count = len(known) + len(await self.keyring.ids_of([people[person] for person in people.keys() - known]))
         if not self.through and not store.log_id:
-            await forget(subjects, self.keyring, self._forgotten, also=[*imported, *receivers])
+            copied = await self.keyring.left_of([*imported, *receivers]) if imported else []
+            await self._erasures.destroy(copied, {people[person] for person in imported.values()})
+            await self._erasures.forget(subjects)
         elif people:  # also people who are unknown here: another replica may know them
-            notices = [PeopleForgotten(token_bytes(KEY_ID_BYTES), some) for some in in_portions(people)]
+            notices = [self._notice({person: people[person] for person in some}, held) for some in in_portions(people)]
             await self.stream.write(notices, replica_id_of(store) or store.journal_id)
             await self.catch_up()
         return count
@@ -105,6 +108,12 @@ class SharedKeys:
     def announcement(self, replica_id: str, key: Key) -> KeysWanted:
         """Return the event that makes a key the receiver of a replica."""
         return KeysWanted(replica_id, key.id, self._envelopes.public_key_of(key.secret))
+
+    def _notice(self, people: Mapping[bytes, str], held: Mapping[bytes, bytes]) -> PeopleForgotten:
+        """Return the notice about people. `held` has the keys that this replica holds, each with its person."""
+        keys = [(key_id, people[person]) for key_id, person in held.items() if person in people]
+        boxes = [self.keyring.encrypted_with(subject.encode(), [key_id]) for key_id, subject in keys]
+        return PeopleForgotten(token_bytes(KEY_ID_BYTES), tuple(people), tuple(filter(None, boxes)))
 
     def _is_usable(self, event: KeyEvent) -> bool:
         if isinstance(event, KeysWanted):

@@ -85,8 +85,8 @@ class ProjectionParts(Generic[View]):
 
     async def heed_forgotten(self) -> bool:
         """Have the view rebuilt whenever a person is forgotten, until cancelled; True: it has no personal data."""
-        while self.selection.has_personal_data and self.journal.keyring is not None:
-            await self.journal._forgotten.wait(await self.forgotten_count())  # noqa: SLF001 - no part of the public API
+        while self.selection.has_personal_data and self.journal.erasures is not None:
+            await self.journal.erasures.wait(await self.forgotten_count())
             await self.recall_order()
         return True
 

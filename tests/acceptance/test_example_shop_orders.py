@@ -8,6 +8,7 @@ from examples.shop.http_interface import ViewEndpoint
 from tests.acceptance.shop_customers import Customers, Habit
 from tests.acceptance.shop_folds import folded, shown, stories
 from tests.acceptance.shop_in_process import ShopInProcess, shop_in_process
+from tests.scale import scaled
 
 pytestmark = pytest.mark.anyio
 
@@ -17,7 +18,7 @@ def anyio_backend():
     return "asyncio"  # SQLAlchemy only works with asyncio
 
 
-@pytest.mark.parametrize("count", [100, pytest.param(10_000, marks=pytest.mark.soak(seconds=160))])
+@pytest.mark.parametrize("count", [100, pytest.param(scaled(10_000), marks=pytest.mark.soak)])
 async def test_every_order_is_completed_or_cancelled_and_the_views_match_the_journal(tmp_path, count):
     async with shop_in_process(tmp_path) as shop:
         customers = Customers(shop, count)

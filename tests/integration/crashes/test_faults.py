@@ -16,6 +16,7 @@ from calliope.verification import verify_journal
 from tests.integration.crashes.faulty_file_layer import NO_FAULT, Fault, FaultyFileLayer, FileCall, fail_io, fill_disk
 from tests.integration.crashes.power_cut import Disk, write_files
 from tests.integration.journals.journal_workload import Acknowledgement, check, event_id, persist, work
+from tests.scale import FULL
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
@@ -133,11 +134,11 @@ async def test_a_failed_call_loses_and_doubles_nothing(folder_in_memory: Path, s
     await fail_everywhere(folder_in_memory, requests=6, step=7, strike=strike, times=times, cuts=2)
 
 
-@pytest.mark.soak(seconds=70)
+@pytest.mark.soak
 @pytest.mark.parametrize("times", [1, 4])
 @pytest.mark.parametrize("strike", [fail_io, fill_disk])
 async def test_each_call_of_a_long_run_may_fail(folder_in_memory: Path, strike: Strike, times: int) -> None:
-    await fail_everywhere(folder_in_memory, requests=48, step=1, strike=strike, times=times, cuts=2)
+    await fail_everywhere(folder_in_memory, requests=48, step=1 if FULL else 9, strike=strike, times=times, cuts=2)
 
 
 async def test_a_log_whose_sync_failed_is_written_again_before_the_next_sync(folder_in_memory: Path) -> None:

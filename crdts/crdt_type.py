@@ -96,6 +96,14 @@ class CrdtType(ABC):
         """Undo everything that `operation` has seen. Every type has this method, or a `_clear` and a map form."""
         raise NotImplementedError
 
+    def _delete_seen(self, operation: Operation) -> None:
+        """Do `_reset`, but let lists and texts keep the places of their elements for concurrent insertions."""
+        self._reset(operation)
+
+    def _holds_places(self) -> bool:
+        """Return whether this value is or contains a list or text with elements, deleted ones included."""
+        return any(sequence._holds_places() for sequence in self._sequences())  # noqa: SLF001 - a part of this value
+
     def _clear(self, argument: Any, operation: Operation) -> None:
         """Let the action of `clear()` take effect."""
         self._reset(operation)

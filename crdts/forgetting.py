@@ -199,9 +199,8 @@ def _parts_of(value: CrdtType) -> Iterator[CrdtType]:
     if isinstance(value, ORList):
         yield from _parts_of(value._parts)
     elif isinstance(value, ORMap):
-        for entries in value._entries.values():
-            for entry in entries.values():
-                yield from _parts_of(entry.value)
+        for _, _, entry in value._all_stored():
+            yield from _parts_of(entry.value)
 
 
 def _totals_of(value: Crdt) -> tuple[Totals, ...]:

@@ -2,6 +2,7 @@
 # ruff: noqa: SLF001 - a map drives the CRDTs in it by the parts that their authors write
 
 from collections.abc import Callable, Hashable, Iterator
+from itertools import chain
 from typing import Any, ClassVar, Generic, Self, get_origin
 
 from typing_extensions import TypeVar
@@ -21,7 +22,7 @@ C = TypeVar("C", bound=Crdt)
 
 
 class _Entry:
-    """A value in an `ORMap`, and the dots of the updates that keep it there; () if it is not in the map."""
+    """A value in an `ORMap`, and the dots of the updates that keep it there; () if it is removed or new."""
 
     __slots__ = ("dots", "value")
 
@@ -49,12 +50,18 @@ def _check_waste(argument: Any) -> None:
         crdt_type(waste[1])._in_map()._check("tidy", waste[2])
 
 
+def check_clearing(argument: Any) -> None:
+    """Check the argument of `clear`: True if lists and texts keep their places, otherwise None."""
+    expect(argument is None or argument is True, "whether places are kept")
+
+
 class ORMap(Crdt, Generic[K]):
     """A map from keys to CRDTs of any type, in which an update beats a concurrent removal.
 
     A key is in the map if and only if some update of it has no removal after it. Its value is a CRDT, the result of the
     updates that no removal has seen: `remove(key)` is an observed reset of the value, so only the changes of concurrent
-    updates stay. A removed key leaves nothing behind.
+    updates stay. A removed key leaves nothing behind, unless its value contains a list or text. That keeps the places
+    of its elements until `tidy` or `stabilize`, so that concurrent insertions keep their order.
 
     If replicas concurrently give one key values of different types, the map keeps all. It shows and updates the one
     whose type name comes first in the alphabet; `by_type` returns the others too, and `remove` removes them all.
@@ -63,12 +70,20 @@ class ORMap(Crdt, Generic[K]):
     as in Brown et al., "Riak DT Map" (2014): a value may be empty and its key still there.
     """
 
-    __slots__ = ("_dormant", "_entries")
+    __slots__ = ("_dormant", "_entries", "_removed")
 
-    _actions: ClassVar = {"update": _check_update, "remove": check_element, "tidy": _check_waste}
+    # "delete" is a removal after which lists and texts keep their places; after "remove" nothing stays.
+    _actions: ClassVar = {
+        "update": _check_update,
+        "remove": check_element,
+        "delete": check_element,
+        "clear": check_clearing,
+        "tidy": _check_waste,
+    }
 
     def _bottom(self) -> None:
         self._entries: dict[Any, dict[str, _Entry]] = {}
+        self._removed: dict[Any, dict[str, _Entry]] = {}  # entries without dots that still hold places
         self._dormant = Dormant(self._clock.table, self._clock.depth + 1)
 
     @property
@@ -128,7 +143,23 @@ class ORMap(Crdt, Generic[K]):
 
     def remove(self, key: K) -> Operation:
         """Remove a key with all updates that this replica has seen. A missing key is not an error."""
-        return self._prepare("remove", identify(key))
+        name = identify(key)
+        holds_places = any(entry.value._holds_places() for entry in self._stored(name).values())
+        return self._prepare("delete" if holds_places else "remove", name)
+
+    def clear(self) -> Operation:
+        """Remove all keys, with all updates that this replica has seen."""
+        return self._prepare("clear", self._holds_places() or None)
+
+    def _stored(self, key: Any) -> dict[str, _Entry]:
+        """Return the entries of a key by their types, removed ones included."""
+        return {**self._removed.get(key, {}), **self._entries.get(key, {})}
+
+    def _all_stored(self) -> Iterator[tuple[Any, str, _Entry]]:
+        """Yield all entries with their keys and types, removed ones included."""
+        for key, entries in chain(self._entries.items(), self._removed.items()):
+            for type_name, entry in entries.items():
+                yield key, type_name, entry
 
     def _entry_for(self, key: Any, crdt_type: Any) -> _Entry:
         entries = self._entries.get(key, {})
@@ -145,18 +176,20 @@ class ORMap(Crdt, Generic[K]):
 
     def _entry(self, key: Any, crdt_type: type[CrdtType]) -> _Entry:
         """Return the entry of that key and type, or a new one that is not in the map yet."""
-        entry = self._entries.get(key, {}).get(crdt_type.type_name)
+        entry = self._entries.get(key, {}).get(crdt_type.type_name) or self._stored(key).get(crdt_type.type_name)
         return entry or _Entry((), crdt_type._inside(self._dormant))
 
     def _keep(self, key: Any, entry: _Entry) -> None:
         table = self._clock.table
-        if not entry.dots:  # it is new
+        is_new, entry.dots = not entry.dots, with_dot(entry.dots, table.dot, table.seen)
+        if is_new:
             self._entries.setdefault(key, {})[entry.value.type_name] = entry
-        entry.dots = with_dot(entry.dots, table.dot, table.seen)
+            if key in self._removed:
+                self._put(key, self._stored(key))
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
-        if action == "remove":
-            self._reset_key(argument, operation)
+        if action != "update":
+            self._reset_key(argument, operation, keeps_places=action == "delete")
             return
         key, type_name, actions = argument
         entry = self._entry(key, crdt_type(type_name))
@@ -164,21 +197,27 @@ class ORMap(Crdt, Generic[K]):
             entry.value._run(nested, nested_argument, operation)
         self._keep(key, entry)
 
-    def _reset(self, operation: Operation) -> None:
-        for key in list(self._entries):
-            self._reset_key(key, operation)
+    def _clear(self, argument: Any, operation: Operation) -> None:
+        for key in self._entries.keys() | self._removed.keys():
+            self._reset_key(key, operation, keeps_places=bool(argument))
 
-    def _reset_key(self, key: Any, operation: Operation) -> None:
+    def _reset(self, operation: Operation) -> None:
+        self._clear(None, operation)
+
+    def _delete_seen(self, operation: Operation) -> None:
+        self._clear(True, operation)
+
+    def _reset_key(self, key: Any, operation: Operation, *, keeps_places: bool) -> None:
         seen = self._clock.table.seen
-        entries = self._entries.get(key, {})
+        entries = self._stored(key)
         for entry in entries.values():
             entry.dots = as_dots(unseen(entry.dots, seen)) or ()
-            entry.value._reset(operation)
+            (entry.value._delete_seen if keeps_places else entry.value._reset)(operation)
         self._put(key, entries)
 
     def _join(self, other: Self, join: Join) -> None:
-        for key in self._entries.keys() | other._entries.keys():
-            mine, theirs = self._entries.get(key, {}), other._entries.get(key, {})
+        for key in {*self._entries, *self._removed, *other._entries, *other._removed}:
+            mine, theirs = self._stored(key), other._stored(key)
             for type_name in mine.keys() | theirs.keys():
                 self._join_entry(mine, theirs, type_name, join)
             self._put(key, mine)
@@ -188,49 +227,54 @@ class ORMap(Crdt, Generic[K]):
         entry = mine[type_name] = mine.get(type_name) or _Entry((), form._inside(self._dormant))
         other = theirs.get(type_name) or _Entry((), form._inside(self._dormant))
         entry.dots = join.survivors(entry.dots, join.translate(other.dots)) or ()
-        if entry.dots:
+        if entry.dots or any(True for each in (entry, other) for _ in each.value._sequences()):
             entry.value._join(other.value, join)
 
     def _put(self, key: Any, entries: dict[str, _Entry]) -> None:
-        """Keep the entries that still have dots. The value of an entry without dots is empty."""
-        left = {type_name: entry for type_name, entry in entries.items() if entry.dots}
-        if left:
-            self._entries[key] = left
-        else:
-            self._entries.pop(key, None)
+        """Keep the entries that still have dots or hold places. The value of an entry without dots is empty."""
+        shown = {type_name: entry for type_name, entry in entries.items() if entry.dots}
+        removed = {name: entry for name, entry in entries.items() if not entry.dots and entry.value._holds_places()}
+        for store, left in ((self._entries, shown), (self._removed, removed)):
+            if left:
+                store[key] = left
+            else:
+                store.pop(key, None)
 
     def _fold(self, stable: Stable) -> bool:
-        changed = [self._fold_entry(entry, stable) for entries in self._entries.values() for entry in entries.values()]
+        changed = [self._fold_entry(entry, stable) for _, _, entry in self._all_stored()]
+        if stable.is_settled:  # before a join, a sequence must not settle yet
+            for key in list(self._removed):
+                self._put(key, self._stored(key))
         return any(changed)
 
     @staticmethod
     def _fold_entry(entry: _Entry, stable: Stable) -> bool:
-        dots, entry.dots = entry.dots, stable.fold(entry.dots)
+        dots, entry.dots = entry.dots, entry.dots and stable.fold(entry.dots)
         return entry.value._fold(stable) or dots != entry.dots
 
     def _waste(self, covers: Seen, most: int) -> tuple[Any, ...]:
         waste: list[tuple[Any, str, tuple[Any, ...]]] = []
-        for key, entries in self._entries.items():
-            for type_name, entry in entries.items():
-                argument = entry.value._waste(covers, most)
-                if argument:
-                    waste.append((key, type_name, argument))
-                    most -= len(argument)
+        for key, type_name, entry in self._all_stored():
+            argument = entry.value._waste(covers, most)
+            if argument:
+                waste.append((key, type_name, argument))
+                most -= len(argument)
             if most <= 0:
                 break
         return tuple(waste)
 
     def _tidy(self, argument: Any, operation: Operation) -> None:
         for key, type_name, waste in argument:
-            entry = self._entries.get(key, {}).get(type_name)
-            if entry is not None:
-                entry.value._tidy(waste, operation)
+            entries = self._stored(key)
+            if type_name in entries:
+                entries[type_name].value._tidy(waste, operation)
+                self._put(key, entries)
 
     def _dump(self, encoder: Encoder) -> Any:
-        return {
-            key: {name: (encoder.dots(entry.dots), entry.value._dump(encoder)) for name, entry in entries.items()}
-            for key, entries in self._entries.items()
-        }
+        plain: dict[Any, dict[str, Any]] = {}
+        for key, type_name, entry in self._all_stored():
+            plain.setdefault(key, {})[type_name] = (encoder.dots(entry.dots), entry.value._dump(encoder))
+        return plain
 
     def _load(self, plain: Any, decoder: Decoder) -> None:
         expect(type(plain) is dict and self._clock.depth <= MAPS_DEEP_MAX, "a map from keys to values")
@@ -239,9 +283,11 @@ class ORMap(Crdt, Generic[K]):
             expect(type(entries) is dict and len(entries) > 0, "a map from types to values")
             for type_name, pair in entries.items():
                 expect(type(type_name) is str and type(pair) is tuple and len(pair) == 2, "dots and a state")
-                entry = _Entry(decoder.dots(pair[0]), crdt_type(type_name)._inside(self._dormant))
+                dots = () if pair[0] == () else decoder.dots(pair[0])
+                entry = _Entry(dots, crdt_type(type_name)._inside(self._dormant))
                 entry.value._load(pair[1], decoder)
-                self._entries.setdefault(key, {})[type_name] = entry
+                expect(bool(dots) or (entry.value._holds_places() and not entry.value.value), "only deleted elements")
+                (self._entries if dots else self._removed).setdefault(key, {})[type_name] = entry
 
     @classmethod
     def _renumbered(cls, action: str, argument: Any, renumber: Callable[[int], int]) -> Any:
@@ -261,9 +307,8 @@ class ORMap(Crdt, Generic[K]):
         return any(form._may_refuse(*nested) for nested in argument[2])
 
     def _sequences(self) -> Iterator[CrdtType]:
-        for entries in self._entries.values():
-            for entry in entries.values():
-                yield from entry.value._sequences()
+        for _, _, entry in self._all_stored():
+            yield from entry.value._sequences()
 
     def _adopt_action(self, action: str, argument: Any, operation: Operation, renumber: Callable[[int], int]) -> Any:
         if action != "update":

@@ -28,7 +28,7 @@ from crdts.causality.wire import expect
 from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType
 from crdts.errors import UpdateInterruptedError
-from crdts.maps import ORMap, run_nested, shown_at
+from crdts.maps import ORMap, check_clearing, run_nested, shown_at
 from crdts.sequence import RGA, check_index
 from crdts.sets import ORSet
 
@@ -59,13 +59,11 @@ class ORList(Crdt, Generic[V]):
     Concurrent changes of an item merge by the rules of its type. If replicas move an item concurrently, it is at one of
     the new places. An item that one replica deletes is gone, even if another replica changes or moves it at the same
     time.
-
-    Replicas that run version 0.1.0 do not know this type. They set its operations aside until they are upgraded.
     """
 
     __slots__ = ("_dormant", "_inserted", "_parts")
 
-    _actions: ClassVar = {"change": _check_change, "tidy": partial(ORMap._check, "tidy")}
+    _actions: ClassVar = {"change": _check_change, "clear": check_clearing, "tidy": partial(ORMap._check, "tidy")}
 
     def _bottom(self) -> None:
         self._dormant = Dormant(self._clock.table, self._clock.depth + 1)
@@ -139,7 +137,7 @@ class ORList(Crdt, Generic[V]):
         def delete(parts: Parts, _: Operation) -> None:
             parts.update(ORDER, RGA, lambda order: order.delete(place))
             parts.update(THERE, ORSet, lambda there: there.remove(name))
-            parts.update(ITEMS, ORMap, lambda items: items.remove(name))
+            parts.update(ITEMS, ORMap, lambda items: _drop(items, name))
 
         return self._change(delete)
 
@@ -149,6 +147,10 @@ class ORList(Crdt, Generic[V]):
         self._name_at(to, "move to")
         place, target = self._place(index), self._place(to)
         return self._change(lambda parts, _: parts.update(ORDER, RGA, lambda order: order.move(place, target)))
+
+    def clear(self) -> Operation:
+        """Delete all items that this replica has seen."""
+        return self._prepare("clear", True)
 
     def _part(self, name: str) -> Any:
         return shown_at(self._parts, name) if name in self._parts else _EMPTY[name]
@@ -199,7 +201,7 @@ class ORList(Crdt, Generic[V]):
             parts.update(ORDER, RGA, lambda order: [order.delete(place) for place in reversed(places)])
         if len(items) > len(there):
             names = [name for name in items if name not in there]
-            parts.update(ITEMS, ORMap, lambda items: [items.remove(name) for name in names])
+            parts.update(ITEMS, ORMap, lambda items: [_drop(items, name) for name in names])
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
         for part, nested in argument:
@@ -207,6 +209,13 @@ class ORList(Crdt, Generic[V]):
 
     def _reset(self, operation: Operation) -> None:
         self._parts._reset(operation)
+
+    def _clear(self, argument: Any, operation: Operation) -> None:
+        (self._delete_seen if argument else self._reset)(operation)
+
+    def _delete_seen(self, operation: Operation) -> None:
+        for part in (ORDER, THERE, ITEMS):
+            self._parts._reset_key(part, operation, keeps_places=part == ORDER)
 
     def _join(self, other: Self, join: Join) -> None:
         self._parts._join(other._parts, join)
@@ -255,6 +264,11 @@ class ORList(Crdt, Generic[V]):
 
 def _change_item(parts: Parts, name: Name, crdt_type: type[C], change: Callable[[C], object]) -> None:
     parts.update(ITEMS, ORMap, lambda items: items.update(name, crdt_type, change))
+
+
+def _drop(items: ORMap[Name], name: Name) -> None:
+    """Remove an item with the places of its lists and texts. It never returns, so no insertion needs them."""
+    items._prepare("remove", name)
 
 
 def _renamed(update: Any, renamed: Callable[[Name], Name]) -> Any:

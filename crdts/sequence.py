@@ -136,7 +136,13 @@ class _Sequence(Crdt):
         return start
 
     def _clear(self, argument: Any, operation: Operation) -> None:
-        """Delete what the operation has seen. Unlike a reset, this keeps the places for concurrent neighbours."""
+        self._delete_seen(operation)
+
+    def _holds_places(self) -> bool:
+        self._settle()
+        return not self._runs.is_empty
+
+    def _delete_seen(self, operation: Operation) -> None:
         self._settle()
         table = self._clock.table
         delete_seen(self._runs, table.seen, table.dot)
@@ -307,9 +313,6 @@ class RGA(_Sequence, Generic[E]):
     def move(self, index: int, to: int) -> Operation:
         """Move the element at an index to another index, which it has afterwards.
 
-        Replicas that run version 0.1.0 cannot read this operation. They set it aside until they are upgraded, together
-        with all later changes that the same replica makes to the key.
-
         Raises:
             IndexError: There is no element at one of the indexes; nothing has changed.
             TypeError: An index is not an int.
@@ -368,8 +371,8 @@ class RGA(_Sequence, Generic[E]):
             for elements in ranges_of(argument, operation, self._clock.table):
                 self._moves.drop(elements)
 
-    def _clear(self, argument: Any, operation: Operation) -> None:
-        super()._clear(argument, operation)
+    def _delete_seen(self, operation: Operation) -> None:
+        super()._delete_seen(operation)
         self._moves.keep_visible(self._runs)
 
     def _reset(self, operation: Operation) -> None:

@@ -63,6 +63,7 @@ def check_convergence(
       differs from `True`) and, after they are stabilised as far as possible, the same state. So operations and states
       give the same result. Every example also checks on copies that `merge` is idempotent, commutative and associative;
     * the value is the one that the specification gives for the visible history;
+    * two elements of a list or text, also inside maps and lists, never change their order unless one is moved;
     * `apply` returns False for a duplicate and raises `CausalityError` for a gap, and changes nothing in both cases;
     * `stabilize`, `tidy`, `copy`, and encoding and decoding keep version, value and state;
     * only the replica that took the step has changed.

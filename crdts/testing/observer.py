@@ -8,6 +8,7 @@ from typing import Any, NoReturn
 from crdts.causality.version_vector import VersionVector
 from crdts.testing.history import TIDY, History, Issued
 from crdts.testing.member import Member
+from crdts.testing.order import Orders
 from crdts.testing.rendering import rendered
 from crdts.testing.story import Story
 
@@ -30,6 +31,7 @@ class Observer:
         self._versions: dict[int, VersionVector] = {}
         self._specified: dict[int, Any] = {}
         self._witnesses: dict[int, Member] = {}
+        self._orders = Orders()
 
     def record(self, issued: Issued) -> None:
         """Add a command to future histories."""
@@ -64,6 +66,7 @@ class Observer:
         self._expect_specified(member)
         witness = self._witnesses.get(member.seen)
         if witness is None:
+            self._expect_order_kept(member)
             self._witnesses[member.seen] = member.kept()
         elif member.shown != witness.shown:
             self._fail(_sameness(member, witness, ".value"), member.shown, witness.shown)
@@ -89,6 +92,10 @@ class Observer:
 
     def _fail(self, expectation: str, found: str, expected: str) -> NoReturn:
         self._story.fail(f"{expectation}: {found} != {expected}")
+
+    def _expect_order_kept(self, member: Member) -> None:
+        if (earlier := self._orders.contradicted_by(member.replica, member.shown)) is not None:
+            self._story.fail(f"{member}.value to keep the order of {earlier}, not {member.shown}")
 
     def _expect_specified(self, member: Member) -> None:
         if self._specification is None:

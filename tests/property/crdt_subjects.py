@@ -165,6 +165,20 @@ def edits_in_map(choices: Choices, replica: Any) -> Command:
     return Command("clear")
 
 
+def edits_in_nested_map(choices: Choices, replica: Any) -> Command:
+    """Edits of a text two maps deep, and removals at both levels."""
+    match choices.pick(["edit", "edit", "edit", "edit", "count", "remove inside", "remove"]):
+        case "edit":
+            size = len(replica.value.get("m", {}).get("text", ""))
+            edit = Command("insert", (choices.between(0, size), new_text(replica, 2)))
+            return Command("update", ("m", ORMap, Command("update", ("text", Text, edit))))
+        case "count":
+            return Command("update", ("m", ORMap, Command("update", ("n", PNCounter, Command("increment")))))
+        case "remove inside":
+            return Command("update", ("m", ORMap, Command("remove", ("text",))))
+    return Command("remove", ("m",))
+
+
 COMMANDS: dict[type[Any], Commands] = {
     GCounter: one_of(command("increment", amounts), command("increment"), clear),
     PNCounter: one_of(*counts, clear),
@@ -198,6 +212,7 @@ SUBJECTS = {
     **{each.__name__: Subject(each, COMMANDS[each], SPECIFICATIONS[each]) for each in SPECIFICATIONS},
     "BoundedCounter that is cleared": Subject(BoundedCounter, one_of(*rights, clear), bounded_counter),
     "ORMap of sequences": Subject(ORMap, edits_in_map, or_map),
+    "ORMap of a map with a text": Subject(ORMap, edits_in_nested_map, None),
     "LWWRegister with clocks": Subject(LWWRegister, one_of(clocks, assigns, assigns, clear), None),
     "LWWMap with clocks": Subject(LWWMap, one_of(clocks, assigns_to_keys, command("remove", keys), clear), None),
     "RGA whose elements move": Subject(RGA, list_moves, moved_elements),

@@ -6,9 +6,12 @@ import pytest
 
 from crdts import Crdt
 from crdts.counters import embedded
+from crdts.maps import ORMap
 from crdts.testing import Cluster
+from crdts.testing.order import Orders
 from tests.property.crdt_subjects import SUBJECTS, Subject, command, one_of
 from tests.property.crdt_walks import check_plans
+from tests.scale import scaled
 
 every_type = pytest.mark.parametrize("subject", SUBJECTS.values(), ids=SUBJECTS)
 
@@ -19,25 +22,38 @@ def test_replicas_converge_to_what_the_specification_says(subject: Subject):
 
 
 @every_type
-@pytest.mark.soak(seconds=15)
-def test_replicas_converge_to_what_the_specification_says_in_a_thousand_stories(subject: Subject):
-    check_plans(subject, examples=1000)
+@pytest.mark.soak
+def test_replicas_converge_to_what_the_specification_says_in_many_stories(subject: Subject):
+    check_plans(subject, examples=scaled(1000))
 
 
 @every_type
 @pytest.mark.soak
 def test_five_replicas_converge_too(subject: Subject):
-    check_plans(subject, examples=100, replicas=5)
+    check_plans(subject, examples=scaled(300), replicas=5)
+
+
+@pytest.mark.parametrize("name", ["ORMap of sequences", "ORMap of a map with a text", "ORList"])
+@pytest.mark.parametrize("examples", [20, pytest.param(scaled(2000), marks=pytest.mark.soak)])
+def test_replicas_agree_with_stored_removals_that_keep_no_places(name: str, examples: int, monkeypatch):
+    monkeypatch.setattr(Orders, "contradicted_by", lambda *_: None)  # these removals change the order
+    subject, stored = SUBJECTS[name], [command("_prepare", ["clear"], [None])]
+    if subject.crdt_type is ORMap:
+        stored.append(command("_prepare", ["remove"], ["m", "text", "list"]))
+    check_plans(
+        replace(subject, commands=one_of(*[subject.commands] * 8, *stored), specification=None), examples=examples
+    )
 
 
 @every_type
-@pytest.mark.parametrize("examples", [5, pytest.param(200, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("examples", [5, pytest.param(scaled(400), marks=pytest.mark.soak)])
 def test_replicas_agree_whenever_a_replica_calls_tidy(subject: Subject, examples: int, monkeypatch):
     """This holds even if some replicas have not seen a removal yet. Then the value may differ from the specification.
 
     No replica calls `stabilize`, which relies on a stable version. Nodes do not call it either. One replica tidies as
     releases before 0.2.4 do, the others thoroughly.
     """
+    monkeypatch.setattr(Orders, "contradicted_by", lambda *_: None)  # a `tidy` that is too early can change the order
     monkeypatch.setattr(embedded, "APART", 0)  # else there is seldom a total
     monkeypatch.setattr(Cluster, "stabilize", lambda cluster, member, version=None: cluster.read_back(member))
     monkeypatch.setattr(Crdt, "tidy", lambda replica, tidy=Crdt.tidy: tidy(replica, thorough=replica.replica_id != "a"))

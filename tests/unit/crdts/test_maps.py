@@ -120,6 +120,8 @@ def test_a_removed_key_leaves_nothing_behind(nested_type, change, empty):
     for number in range(300):
         a.update(f"key {number}", nested_type, change)
         a.remove(f"key {number}")
+    assert a.is_tidy == (nested_type is not Text)  # a text keeps its places for concurrent insertions
+    a.tidy()
 
     assert a.value == {}
     assert len(a.to_bytes()) < size + 8

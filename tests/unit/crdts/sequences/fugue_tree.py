@@ -16,10 +16,7 @@ def elements(history: History):
 
 def tree(history):
     children, contents, deleted = {}, {}, set()
-    resets = [each for each in history if each.operation.action == "remove" or _clears_map(each)]
     for issued in history:
-        if any(history.before(issued, reset) for reset in resets):
-            continue
         offset = 0
         for action, argument in actions(issued.operation):
             if action == "insert":
@@ -32,14 +29,10 @@ def tree(history):
     return children, contents, deleted
 
 
-def _clears_map(issued):
-    return issued.operation.action == "clear" and issued.operation.type_name == "ORMap"
-
-
 def actions(operation):
     if operation.type_name != "ORMap":
         return [(operation.action, operation.argument)]
-    return operation.argument[2] if operation.action == "update" else []
+    return operation.argument[2] if operation.action == "update" else [("clear", None)]
 
 
 def insert(children, contents, operation, argument):
@@ -47,8 +40,6 @@ def insert(children, contents, operation, argument):
     clock = sum(operation.version.values())
     hung_on = identity(operation, *parent) if parent else ROOT
     is_right = bool(side & 1)
-    if hung_on is not ROOT and hung_on not in contents:  # a reset has forgotten it
-        hung_on, is_right = ROOT, True
     for offset, item in enumerate(content, start=side // 2):
         element = (operation.replica_id, operation.counter, offset)
         contents[element] = item

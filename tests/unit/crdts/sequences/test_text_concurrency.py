@@ -222,6 +222,7 @@ def test_a_removed_key_keeps_what_was_typed_concurrently_and_nothing_else():
         one.apply(operation)
     assert one == other
     assert one["k"] == "new!"
+    one.stabilize(one.version)
     assert len(one.to_bytes()) < 60
 
 

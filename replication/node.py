@@ -266,10 +266,6 @@ class Node:
             retiring=core,
             facts=facts,
         )
-        if hasattr(self._transport, "has_forgotten_keys"):  # it can tell an old peer why, before that becomes a member
-            self._transport.has_forgotten_keys = lambda: core.has_forgotten_keys
-        if hasattr(self._transport, "needs_0_2_4"):
-            self._transport.needs_0_2_4 = lambda: core.needs_0_2_4
         self._links = links = Links(
             self._transport, self.replica_id, self._serve, addresses=self._peers, expect=self._engine.expect
         )

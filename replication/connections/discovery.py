@@ -22,7 +22,7 @@ from replication.addresses import joined, parsed
 from replication.complaints import printable
 from replication.connections.adapters import adapters, announcement, nearest
 from replication.errors import ListenError
-from replication.transports.handshake import PROTOCOL_VERSION
+from replication.transports.handshake import HANDSHAKE_VERSION
 from replication.transports.listening import resolved
 
 SERVICE_TYPE = "_calliope._tcp.local."
@@ -138,7 +138,7 @@ class Discovery:
         told = service.properties
         if told.get(b"cluster") != _cut(self._cluster) or told.get(b"replica") == _cut(self._replica_id):
             return None
-        if told.get(b"protocol") != str(PROTOCOL_VERSION).encode():
+        if told.get(b"protocol") != str(HANDSHAKE_VERSION).encode():
             _log.warning(
                 "a replica of this cluster at %s speaks protocol version %r", printable(name), told.get(b"protocol")
             )
@@ -169,7 +169,7 @@ class Discovery:
             properties={
                 b"cluster": _cut(self._cluster),
                 b"replica": _cut(self._replica_id),
-                b"protocol": str(PROTOCOL_VERSION).encode(),
+                b"protocol": str(HANDSHAKE_VERSION).encode(),
             },
             server=f"{self._name.partition('.')[0]}.local.",
         )

@@ -8,12 +8,6 @@ from crdts.causality.version_vector import NOTHING_SEEN
 FORGOTTEN = "forgotten"
 """The name of the fact that a journal stores once it knows that keys were forgotten."""
 
-TOO_OLD = "must be upgraded to 0.2.2 or later, because this cluster has forgotten deleted keys"
-"""Why a peer is refused."""
-
-BEFORE_0_2_4 = "must be upgraded to 0.2.4 or later, because this cluster has shrunk its keys in a newer way"
-"""Why a peer is refused. It would misread keys with retired logs, or after a thorough `Crdt.tidy`."""
-
 
 class ForgettingCluster(Protocol):
     """A cluster in which deleted keys are forgotten."""

@@ -36,6 +36,7 @@ class MemberReport:
         vector: what it is known to hold.
         age_seconds: how long ago it was last heard; 0 for ourselves.
         lag: how many log entries we hold that it is not known to hold; 0 for a removed replica, which gets no entries.
+        protocol_version: the newest protocol version that it speaks; 0 if it has not been heard since our start.
     """
 
     replica_id: str
@@ -44,6 +45,7 @@ class MemberReport:
     vector: VersionVector
     age_seconds: float
     lag: int = 0
+    protocol_version: int = 0
 
 
 class Membership:
@@ -192,17 +194,17 @@ class Membership:
 
     def reports(self, now: float) -> list[MemberReport]:
         """Return all other known replicas, removed ones last."""
-        reports = [
-            MemberReport(
-                m.replica_id, m.state, m.address, m.vector, now - m.heard_at, _lag(m.vector, self._holdings.vector)
-            )
-            for m in map(self._members.get, sorted(self._members))
-        ]
+        reports = [self._report(replica_id, now) for replica_id in sorted(self._members)]
         return reports + [
             MemberReport(replica_id, "removed", "", fence, 0.0)
             for replica_id, fence in sorted(self._members.fences.items())
             if replica_id != self._incarnation.replica_id
         ]
+
+    def _report(self, replica_id: str, now: float) -> MemberReport:
+        member, version = self._members.get(replica_id), self._members.introduction(replica_id).version
+        age_seconds, lag = now - member.heard_at, _lag(member.vector, self._holdings.vector)
+        return MemberReport(replica_id, member.state, member.address, member.vector, age_seconds, lag, version)
 
     # Removal --------------------------------------------------------------------------------------------------
 

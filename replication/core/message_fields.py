@@ -16,7 +16,7 @@ from replication.addresses import ADDRESS_BYTES_MAX
 from replication.identifiers import checked_log_id
 
 LOGS_MAX = 131_072
-"""Logs in one version vector. Releases before 0.2.0 accept 16,384."""
+"""Logs in one version vector."""
 
 INTRODUCTIONS_MAX = 4_096
 """Introductions in one digest."""
@@ -44,6 +44,9 @@ STATES_MAX = 65_536
 
 STATE_BYTES_MAX = 512 * 1024 * 1024
 """Bytes of a state that arrives in pieces. SQLite and PostgreSQL cannot store twice as much in one row."""
+
+VERSION_MAX = 255
+"""The highest protocol version. It is the first byte of a message."""
 
 _CHECKSUM_MAX = 2**32 - 1
 
@@ -81,6 +84,7 @@ def _checked_states(states: tuple[StoredState, ...]) -> tuple[StoredState, ...]:
 
 
 Number = Annotated[int, Meta(ge=0, le=POSITION_MAX)]
+Version = Annotated[int, Meta(ge=0, le=VERSION_MAX)]
 ReplicaId = Annotated[str, checked_replica_id]
 LogId = Annotated[str, checked_log_id]
 Address = Annotated[str, _checked_address]

@@ -35,7 +35,12 @@ from replication.core.message_fields import (
     Number,
     ReplicaId,
     States,
+    Version,
 )
+
+OLDEST_VERSION = 3
+NEWEST_VERSION = 3
+"""The protocol versions that this release speaks; see `replication.engine.greeting`."""
 
 
 class MessagePart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -52,6 +57,7 @@ class Row(MessagePart, frozen=True):
         log_id: the log that it writes.
         vector: what it holds durably.
         address: where it listens; empty if nowhere.
+        version: the newest protocol version that it speaks.
     """
 
     replica_id: ReplicaId
@@ -59,6 +65,7 @@ class Row(MessagePart, frozen=True):
     log_id: LogId
     vector: VersionVector
     address: Address
+    version: Version = NEWEST_VERSION
 
 
 class Introduction(MessagePart, frozen=True):
@@ -68,11 +75,13 @@ class Introduction(MessagePart, frozen=True):
         replica_id: the member.
         incarnation: the latest one that the sender knows; 0 if the member has not been heard.
         address: where it listens; empty if that is not known.
+        version: the newest protocol version that it speaks in this incarnation; 0 if it has not been heard.
     """
 
     replica_id: ReplicaId
     incarnation: Number
     address: Address
+    version: Version = 0
 
 
 class Claim(MessagePart, frozen=True):

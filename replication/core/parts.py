@@ -7,7 +7,6 @@ from crdts import VersionVector
 from replication.core.exchange.anti_entropy import AntiEntropy
 from replication.core.exchange.gossip import Gossip
 from replication.core.exchange.intake import Intake
-from replication.core.forgetting import FORGOTTEN
 from replication.core.holdings import Holdings
 from replication.core.identity.farewells import Farewells
 from replication.core.identity.incarnation import Incarnation
@@ -54,8 +53,6 @@ class Parts:
     def __init__(self, start: Start) -> None:
         me, settings, facts = start.replica_id, start.settings, start.facts
         self.settings = settings
-        self.has_forgotten_keys = FORGOTTEN in facts
-        self.needs_0_2_4 = False
         self.holdings = holdings = Holdings(start.vector, start.floor, start.head)
         self.members = members = Members(me, settings)
         self.neighbours = links = Neighbours()

@@ -49,7 +49,7 @@ from replication.core.inputs.reception import Reception
 from replication.core.inputs.rounds import Rounds
 from replication.core.members.member import MemberState
 from replication.core.membership import MemberReport as MemberReport
-from replication.core.messages import Message, Piece, SnapshotChunk
+from replication.core.messages import NEWEST_VERSION, Message, Piece, SnapshotChunk
 from replication.core.parts import Parts, Start
 from replication.core.quorums.quorum import required
 from replication.core.settings import Settings
@@ -109,6 +109,11 @@ class ReplicaCore:
     # What is known ----------------------------------------------------------------------------------------------
 
     @property
+    def settings(self) -> Settings:
+        """The times and limits."""
+        return self._parts.settings
+
+    @property
     def vector(self) -> VersionVector:
         """What is durable here."""
         return self._parts.holdings.vector
@@ -125,27 +130,21 @@ class ReplicaCore:
 
     @property
     def tidied(self) -> VersionVector:
-        """The stable version if all replicas understand the operation that forgets removed items; else nothing."""
-        return self.stable if self.are_all_upgraded else NOTHING_SEEN
+        """The stable version."""
+        return self.stable
 
     @property
     def forgettable(self) -> VersionVector:
-        """The stable version if all replicas can forget keys; else nothing."""
-        return self.stable if self._parts.members.do_all_forget else NOTHING_SEEN
+        """The stable version."""
+        return self.stable
 
     @property
     def snapshot_cut(self) -> VersionVector | None:
         """While a snapshot is applied: the version that all of its states contain. Otherwise None."""
         return self._parts.takeover.cut
 
-    @property
-    def has_forgotten_keys(self) -> bool:
-        """Whether peers that cannot forget keys are refused."""
-        return self._parts.has_forgotten_keys
-
     def refuse_old_releases(self) -> None:
-        """Refuse peers that cannot forget keys from now on."""
-        self._parts.has_forgotten_keys = True
+        """Do nothing: the greeting refuses these peers."""
 
     @property
     def retirable(self) -> VersionVector:
@@ -155,31 +154,20 @@ class ReplicaCore:
     @property
     def may_shrink(self) -> bool:
         """Whether logs can be retired and a `tidy` can be thorough. On a restored backup, that could change values."""
-        return self.are_all_thorough and self._parts.stability.is_current
+        return self._parts.stability.is_current
 
     def finish(self) -> None:
         """Bring the stable version up to date for the upkeep before closing."""
         self._parts.stability.finish()
         self._parts.stability.compare(self._parts.membership.told)
 
-    @property
-    def needs_0_2_4(self) -> bool:
-        """Whether peers of earlier releases are refused, because logs were retired or a `tidy` was thorough."""
-        return self._parts.needs_0_2_4
-
     def require_0_2_4(self) -> None:
-        """Refuse peers of earlier releases from now on."""
-        self._parts.needs_0_2_4 = True
+        """Do nothing: the greeting refuses these peers."""
 
     @property
     def are_all_upgraded(self) -> bool:
-        """Whether all members understand the operations that 0.2.0 added."""
-        return self._parts.members.do_all_tidy
-
-    @property
-    def are_all_thorough(self) -> bool:
-        """Whether all members understand a thorough `Crdt.tidy`."""
-        return self._parts.members.are_all_thorough
+        """True: every peer that passes the greeting understands all operations."""
+        return True
 
     @property
     def address(self) -> str:
@@ -216,7 +204,7 @@ class ReplicaCore:
     def members(self, now: float) -> list[MemberReport]:
         """Return all known replicas: ourselves first, removed ones last."""
         state: MemberState = "removed" if self.is_removed else "alive"
-        ourselves = MemberReport(self.replica_id, state, self.address, self.vector, 0.0)
+        ourselves = MemberReport(self.replica_id, state, self.address, self.vector, 0.0, 0, NEWEST_VERSION)
         return [ourselves, *self._parts.membership.reports(now)]
 
     def member_logs(self) -> dict[str, str]:

@@ -45,11 +45,12 @@ from replication.core.effects import (
 from replication.core.messages import Digest, SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
+from replication.engine.greeting import Greeter
 from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
 from replication.engine.persist_lane import PersistLane
 from replication.engine.staging import StagingArea
-from replication.errors import ConnectionLostError, MalformedMessageError
+from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.keys.replicator import Replicator
 from replication.transports.protocol import Connection
 
@@ -153,16 +154,18 @@ class Engine:
 
         Cancellation closes it. Entries that were received but are not durable yet will be requested again.
         """
-        peer = connection.replica_id
+        peer, greeter = connection.replica_id, Greeter(connection, self._core.settings)
+        if not await self._is_greeted(connection, greeter):
+            return
         outbox = Outbox()
         self._outboxes[peer] = outbox
         try:
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._send_from, outbox, connection, tasks)
+                tasks.start_soon(self._send_from, outbox, peer, greeter, tasks)
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
                 self._do(self._core.connected(self._clock(), peer, connection.peer_address))
                 with suppress(ConnectionLostError):
-                    await self._receive_from(connection, outbox)
+                    await self._receive_from(peer, greeter, outbox)
                 tasks.cancel_scope.cancel()
         finally:
             if self._outboxes.get(peer) is outbox:
@@ -171,6 +174,19 @@ class Engine:
                 self._do(self._core.disconnected(self._clock(), peer))
             with anyio.CancelScope(shield=True):
                 await connection.aclose(outbox.reason)
+
+    async def _is_greeted(self, connection: Connection, greeter: Greeter) -> bool:
+        """Exchange greetings. Close the connection of a refused peer; the core never hears of that peer."""
+        try:
+            await greeter.greet()
+        except ConnectionLostError:
+            return False
+        except (PeerRefusedError, MalformedMessageError) as error:
+            self.complaints.add(connection.replica_id, error.reason)
+            await greeter.part()
+            await connection.aclose(error.reason)
+            return False
+        return True
 
     # The cluster -----------------------------------------------------------------------------------------------
 
@@ -347,37 +363,37 @@ class Engine:
             self._core.compacted(self._store.floor)
             self._do(self._core.tick(self._clock()))
 
-    async def _receive_from(self, connection: Connection, outbox: Outbox) -> None:
+    async def _receive_from(self, peer: str, greeter: Greeter, outbox: Outbox) -> None:
         connected_at, log_id = self._clock(), ""
         while not outbox.closed:
-            data = await connection.receive()
+            data = await greeter.receive()
             try:
                 message = wire.decode(data)
             except MalformedMessageError as error:
-                self._refuse(Refuse(connection.replica_id, str(error)))
+                self._refuse(Refuse(peer, str(error)))
                 return
             if type(message) is Digest and message.own.log_id != log_id:
                 log_id = message.own.log_id
                 self._replicator.meet(log_id, message.own.vector[log_id], self._clock() - connected_at)
-            self._do(self._core.receive(self._clock(), connection.replica_id, message))
+            self._do(self._core.receive(self._clock(), peer, message))
 
     async def _end_when_closed(self, outbox: Outbox, tasks: TaskGroup) -> None:
         """Stop serving a refused peer, even while a message to it is still being sent."""
         await outbox.until_closed()
         tasks.cancel_scope.cancel()
 
-    async def _send_from(self, outbox: Outbox, connection: Connection, tasks: TaskGroup) -> None:
+    async def _send_from(self, outbox: Outbox, peer: str, greeter: Greeter, tasks: TaskGroup) -> None:
         with suppress(ConnectionLostError):
             while not outbox.closed:
                 message = await outbox.next()
                 try:
                     data = wire.encode(message)
                 except ValueError as error:
-                    self._cannot_serve(connection.replica_id, error)
+                    self._cannot_serve(peer, error)
                     continue
                 if await self._is_marked(outbox):
                     self.sent_bytes += len(data)
-                    await connection.send(data)
+                    await greeter.send(data)
         tasks.cancel_scope.cancel()
 
     async def _is_marked(self, outbox: Outbox) -> bool:

@@ -39,7 +39,7 @@ class StagingArea:
         Raises:
             StorageFullError, StorageError: the part was not stored.
         """
-        payload = wire.encode(chunk, is_limited=False)  # a state that arrived in pieces can exceed a message
+        payload = wire.encode(chunk, is_stored=True)  # a state that arrived in pieces can exceed a message
         await self._store.save_snapshot(StoredSnapshot(STAGED_ID, number, PART_TYPE, 0, payload))
 
     async def part(self, number: int) -> SnapshotChunk:
@@ -51,13 +51,13 @@ class StagingArea:
         found = await self._store.load_snapshot(STAGED_ID, through=number)
         if found is None or found.sequence_number != number or found.payload is None:
             raise CorruptRecordError(None, f"part {number} of a snapshot from a peer is damaged or missing")
-        chunk = wire.decode(found.payload, is_limited=False)
+        chunk = wire.decode(found.payload, is_stored=True)
         assert isinstance(chunk, SnapshotChunk)
         return chunk
 
     async def stage_piece(self, number: int, piece: Piece) -> None:
         """Store a piece of a large state durably; see `stage`."""
-        payload = wire.encode(piece, is_limited=False)
+        payload = wire.encode(piece, is_stored=True)
         await self._store.save_snapshot(StoredSnapshot(STAGED_ID, PIECES_FROM + number, PIECE_TYPE, 0, payload))
 
     async def piece(self, number: int) -> Piece | None:
@@ -65,7 +65,7 @@ class StagingArea:
         found = await self._store.load_snapshot(STAGED_ID, through=PIECES_FROM + number)
         if found is None or found.sequence_number != PIECES_FROM + number or found.payload is None:
             return None
-        piece = wire.decode(found.payload, is_limited=False)
+        piece = wire.decode(found.payload, is_stored=True)
         assert isinstance(piece, Piece)
         return piece
 

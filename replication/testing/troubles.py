@@ -103,7 +103,7 @@ class Troubles:
         replica = self._writer()
         key = self._change().key
         if replica is not None:
-            is_stable = replica.running.tidied.descends(replica.disk.vector)
+            is_stable = replica.running.stable.descends(replica.disk.vector)
             if is_stable or self._random.random() < 0.2:
                 self.simulation.write(replica.replica_id, Change(key, "tidy", None))
 

@@ -29,11 +29,11 @@ import msgspec
 from calliope.limits import checked_text
 from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX
-from replication.core.forgetting import BEFORE_0_2_4, TOO_OLD
 from replication.errors import MalformedMessageError, PeerRefusedError
 from replication.transports.seal import Seal
 
-PROTOCOL_VERSION = 2
+HANDSHAKE_VERSION = 3
+"""The protocol version that introduced this handshake. Later versions keep it, and agree in the engine's greeting."""
 
 GREETING_BYTES_MAX = 2048
 """The limit for each message of the handshake, as long as the peer is unknown."""
@@ -47,20 +47,18 @@ REASON_BYTES_MAX = 400
 _MAGIC = "calliope"
 _CHALLENGE_BYTES = 32
 _PROOF_BYTES = 32
-_FORGETS = b"\xf0gets"
-"""The beginning of the instance of a release that can forget keys. Earlier releases accept no new field."""
-_THOROUGH = _FORGETS + b"\xf1ret"
-"""The beginning of the instance of 0.2.4 and later releases."""
+_REFUSAL_OF_VERSION_2 = f"the protocol versions differ: 2 and {HANDSHAKE_VERSION}"
+_INSTANCE_BYTES = 16
 
 Role = Literal["dialler", "listener"]
 
 
-class Greeting(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
-    """How a replica introduces itself.
+class Greeting(msgspec.Struct, array_like=True, frozen=True):
+    """How a replica introduces itself. Further fields are ignored, so a later release can append some.
 
     Attributes:
         magic: "calliope".
-        protocol_version: the version of everything that follows.
+        protocol_version: `HANDSHAKE_VERSION`.
         cluster: the name of the cluster.
         replica_id: the id of the replica.
         address: where it listens ("host:port"), or empty.
@@ -93,7 +91,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     replica_id: str
     cluster: str
     secret: bytes | None = None
-    instance: bytes = msgspec.field(default_factory=lambda: _THOROUGH + secrets.token_bytes(16 - len(_THOROUGH)))
+    instance: bytes = msgspec.field(default_factory=lambda: secrets.token_bytes(_INSTANCE_BYTES))
 
 
 def identity(replica_id: str, cluster: str, secret: str | bytes | None) -> Identity:
@@ -123,13 +121,9 @@ class Handshake:
         role: whether this replica opened the connection or accepted it.
         address: where this replica listens, or empty.
         challenge: 32 random bytes; passed in tests only.
-        has_forgotten_keys: whether to refuse releases that cannot forget keys.
-        needs_0_2_4: whether to refuse all earlier releases.
 
     Attributes:
         peer: the greeting of the peer once everything is proven; None before.
-        is_refusal_late: whether a refused peer has already ended its handshake. It then understands the `refusal`
-            only as the first message of another connection.
     """
 
     def __init__(
@@ -138,17 +132,12 @@ class Handshake:
         role: Role,
         address: str = "",
         challenge: bytes | None = None,
-        *,
-        has_forgotten_keys: bool = False,
-        needs_0_2_4: bool = False,
     ) -> None:
-        self._has_forgotten_keys = has_forgotten_keys
-        self._needs_0_2_4 = needs_0_2_4
         self._identity = identity
         self._role: Role = role
         own = Greeting(
             _MAGIC,
-            PROTOCOL_VERSION,
+            HANDSHAKE_VERSION,
             identity.cluster,
             identity.replica_id,
             address,
@@ -161,7 +150,6 @@ class Handshake:
         self._candidate: Greeting | None = None
         self._transcript = b""
         self.peer: Greeting | None = None
-        self.is_refusal_late = False
 
     def begin(self) -> bytes | None:
         """Return the first message to send, or None if the peer begins."""
@@ -202,11 +190,7 @@ class Handshake:
 
     def _greeted(self, data: bytes) -> bytes | None:
         greeting = _greeting_in(data)
-        try:
-            self._check(greeting)
-        except PeerRefusedError as error:
-            self.is_refusal_late = self._role == "dialler" and not (greeting.proves or error.is_ourselves)
-            raise
+        self._check(greeting)
         self._candidate = greeting
         both = (self._greeting, data) if self._role == "dialler" else (data, self._greeting)
         self._transcript = b"".join(len(part).to_bytes(4, "big") + part for part in both)
@@ -237,14 +221,10 @@ class Handshake:
             raise PeerRefusedError(theirs.address, "only one of the two has a secret")
         if hmac.compare_digest(theirs.challenge, self._challenge):
             raise PeerRefusedError(theirs.address, "a challenge was sent back as it came")
-        if self._needs_0_2_4 and not theirs.instance.startswith(_THOROUGH):
-            raise PeerRefusedError(theirs.address, f"replica {theirs.replica_id!r} {BEFORE_0_2_4}")
-        if self._has_forgotten_keys and not theirs.instance.startswith(_FORGETS):
-            raise PeerRefusedError(theirs.address, f"replica {theirs.replica_id!r} {TOO_OLD}")
 
     def _hmac(self, label: str) -> bytes:
         assert self._identity.secret is not None
-        purpose = f"calliope {PROTOCOL_VERSION} {label}\0".encode()
+        purpose = f"calliope {HANDSHAKE_VERSION} {label}\0".encode()
         return hmac.digest(self._identity.secret, purpose + self._transcript, "sha256")
 
 
@@ -255,12 +235,18 @@ def _greeting_in(data: bytes) -> Greeting:
         raise MalformedMessageError(f"not a valid greeting: {error}") from None
     if opening.magic != _MAGIC:
         raise MalformedMessageError("not a greeting of Calliope")
-    if opening.protocol_version != PROTOCOL_VERSION:
-        raise PeerRefusedError("", f"the protocol versions differ: {PROTOCOL_VERSION} and {opening.protocol_version}")
+    if opening.protocol_version != HANDSHAKE_VERSION:
+        raise PeerRefusedError("", _versions_differ(opening.protocol_version))
     try:
         return _checked(_decode_greeting(data))
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise MalformedMessageError(f"not a valid greeting: {error}") from None
+
+
+def _versions_differ(theirs: int) -> str:
+    """Return a reason that is true in the logs of both replicas."""
+    older, newer = sorted((HANDSHAKE_VERSION, theirs))
+    return f"the protocol versions differ: {older} and {newer}; upgrade the replica that speaks version {older}"
 
 
 def _checked(greeting: Greeting) -> Greeting:
@@ -268,7 +254,7 @@ def _checked(greeting: Greeting) -> Greeting:
     checked_replica_id(greeting.replica_id)
     if greeting.address:
         checked_text("address", greeting.address, ADDRESS_BYTES_MAX)
-    if len(greeting.challenge) != _CHALLENGE_BYTES or len(greeting.instance) != 16:
+    if len(greeting.challenge) != _CHALLENGE_BYTES or len(greeting.instance) != _INSTANCE_BYTES:
         raise ValueError("its challenge or instance has the wrong length")
     return greeting
 
@@ -278,6 +264,8 @@ def _check_refusal(data: bytes) -> None:
         word, reason = _decode_refusal(data)
     except (msgspec.DecodeError, ValueError, RecursionError):
         return
+    if word == "refused" and reason == _REFUSAL_OF_VERSION_2:
+        raise PeerRefusedError("", _versions_differ(2))
     if word == "refused":
         raise PeerRefusedError("", f"{_printable(reason)} (says the other side)")
 

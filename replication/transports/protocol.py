@@ -19,7 +19,7 @@ from typing import Protocol, runtime_checkable
 
 
 class Connection(Protocol):
-    """A connection to one peer. Both ends know the other's replica id and have the same cluster and protocol version.
+    """A connection to one peer. Both ends know the other's replica id and have the same cluster.
 
     Attributes:
         replica_id: the peer.
@@ -84,8 +84,8 @@ class Transport(Protocol):
 
         Raises:
             ConnectionLostError: no replica answered there within a bounded time, or this transport is closed.
-            PeerRefusedError: the replica there does not fit: it has another cluster, protocol version or secret, or the
-                same replica id. `is_ourselves` is true if this replica has reached itself.
+            PeerRefusedError: the replica there does not fit: it has another cluster or secret, or the same replica id.
+                `is_ourselves` is true if this replica has reached itself.
         """
         ...
 

@@ -58,8 +58,6 @@ class WebSocketTransport:
     Attributes:
         address: see the protocol.
         complaints: counts and logs what was wrong with peers.
-        has_forgotten_keys: returns whether to refuse releases that cannot forget keys; a node sets it.
-        needs_0_2_4: the same for all releases before 0.2.4.
 
     Raises:
         ValueError, TypeError: an argument is invalid, or others could reach the address without proving their identity.
@@ -77,8 +75,6 @@ class WebSocketTransport:
         patience: Patience = Patience(),  # noqa: B008 - immutable
     ) -> None:
         self.address = ""
-        self.has_forgotten_keys: Callable[[], bool] = lambda: False
-        self.needs_0_2_4: Callable[[], bool] = lambda: False
         self._identity = identity(replica_id, cluster, secret)
         self._listen = None if listen is None else parsed(listen, port_minimum=0)
         self._tls_server = tls_server
@@ -161,7 +157,7 @@ class WebSocketTransport:
     async def _dialled(self, address: str) -> WebSocketConnection:
         dialled = await self._dialling.dialled(address)
         try:
-            return await self._greeted(dialled, "dialler", dialled.abort, parsed(address)[0], address)
+            return await self._greeted(dialled, "dialler", dialled.abort, parsed(address)[0])
         except BaseException:
             dialled.abort()
             raise
@@ -199,15 +195,9 @@ class WebSocketTransport:
             await connection.aclose()
 
     async def _greeted(
-        self, made: Socket, role: Role, abort: Callable[[], None], remote_host: str, address: str = ""
+        self, made: Socket, role: Role, abort: Callable[[], None], remote_host: str
     ) -> WebSocketConnection:
-        handshake = Handshake(
-            self._identity,
-            role,
-            self.address,
-            has_forgotten_keys=self.has_forgotten_keys(),
-            needs_0_2_4=self.needs_0_2_4(),
-        )
+        handshake = Handshake(self._identity, role, self.address)
         answer = handshake.begin()
         while handshake.peer is None or answer is not None:
             if answer is not None:
@@ -220,23 +210,9 @@ class WebSocketTransport:
             try:
                 answer = handshake.receive(arrived.data)
             except PeerRefusedError as error:
-                if handshake.is_refusal_late and address:
-                    abort()
-                    await self._tell(address, handshake.refusal(error))
-                else:
-                    await made.send_bytes(handshake.refusal(error))
+                await made.send_bytes(handshake.refusal(error))
                 raise
         return self._connected(handshake, made, abort, remote_host)
-
-    async def _tell(self, address: str, refusal: bytes) -> None:
-        """Send a refusal in place of a greeting, if the peer can still be reached."""
-        with suppress(aiohttp.ClientError, OSError, ConnectionLostError):
-            dialled = await self._dialling.dialled(address)
-            try:
-                await dialled.send_bytes(refusal)
-                await dialled.receive()  # its answer shows that it has read the refusal
-            finally:
-                dialled.abort()
 
     def _connected(
         self, handshake: Handshake, made: Socket, abort: Callable[[], None], remote_host: str

@@ -5,8 +5,6 @@ from random import Random
 
 import pytest
 
-from replication.core.members.roster import TIDIES
-from replication.core.replica import ReplicaCore
 from replication.core.settings import Settings
 from replication.testing import Change, CrdtValues, Simulation, SimulationError, simulated_replica
 
@@ -31,7 +29,6 @@ class Fleet:
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
         self.devices = [f"device-{number}" for number in range(5)]
-        self.outdated = [*SERVERS, *self.devices]
         self.backups: dict[str, int] = {}
         self.counts = Counter[str]()
         self.simulation = Simulation(
@@ -40,21 +37,12 @@ class Fleet:
             settings=SLOW,
             commit_seconds=(0.0, 0.01),
             make_values=CrdtValues,
-            core_type=self._core,
             trusts_stability=False,
             marks_sent=True,
         )
-        for name in self.outdated:
+        for name in (*SERVERS, *self.devices):
             self.simulation.join(name)
         self.connect(self.devices, hours=5)
-
-    def _core(self, replica_id: str, **start) -> ReplicaCore:
-        """Return a core. Before its upgrade, its incarnation says that it knows neither `tidy` nor pieces."""
-        core = ReplicaCore(replica_id, **start)
-        if replica_id in self.outdated:
-            count = core._parts.incarnation._count
-            core._parts.incarnation._count = lambda number, effects: count((number | TIDIES) + 1, effects)
-        return core
 
     def live(self, day: int) -> None:
         for name in self.devices * 4:
@@ -91,19 +79,17 @@ class Fleet:
     def tidy(self) -> None:
         server = self.simulation.replicas[self.random.choice(SERVERS)]
         server.compact()
-        if server.running.tidied:
-            assert not self.outdated
+        if server.running.stable:
             for key in KEYS:
                 self.simulation.write(server.replica_id, Change(key, "tidy", None))
             self.simulation.run_for(10)
 
     def maintain(self, day: int) -> None:
         simulation, name = self.simulation, self.random.choice(self.devices)
-        if day % 4 == 0 and self.outdated:
-            upgraded = self.outdated.pop(self.random.randrange(len(self.outdated)))
-            if upgraded in SERVERS:
-                simulation.crash(upgraded)
-                simulation.start(upgraded)
+        if day % 16 == 0:
+            server = self.random.choice(SERVERS)
+            simulation.crash(server)
+            simulation.start(server)
         if day % 35 == 34:
             simulation.remove(self.random.choice(SERVERS), name)
             self.devices[self.devices.index(name)] = newcomer = f"device-{day}"

@@ -3,7 +3,7 @@
 from crdts import VersionVector
 from replication.core.effects import Effects, Remember
 from replication.core.members.members import Members
-from replication.core.members.roster import INCARNATION_MAX, next_incarnation
+from replication.core.members.roster import INCARNATION_MAX
 from replication.core.messages import Row
 
 
@@ -28,7 +28,7 @@ class Incarnation:
 
     def begin(self, effects: Effects) -> None:
         """Count this start."""
-        self._count(next_incarnation(self.number), effects)
+        self._count(self.number + 1, effects)
 
     def speak(self, log_id: str, vector: VersionVector) -> Row:
         """Return our own row. It replaces what other replicas have heard of us."""
@@ -40,7 +40,7 @@ class Incarnation:
         Such a report means that our disk was restored from an older copy.
         """
         if incarnation <= INCARNATION_MAX:
-            self._count(next_incarnation(incarnation), effects)
+            self._count(incarnation + 1, effects)
 
     def _count(self, number: int, effects: Effects) -> None:
         self.number = number

@@ -3,9 +3,7 @@
 import msgspec
 
 from replication.core.effects import Effects, Refuse
-from replication.core.forgetting import BEFORE_0_2_4, TOO_OLD
 from replication.core.links.link import Link
-from replication.core.members.roster import FORGETS, is_thorough
 from replication.core.messages import (
     Acknowledgement,
     Answer,
@@ -74,12 +72,6 @@ class Reception:
         parts, row = self._parts, digest.own
         if row.replica_id != link.peer:
             effects.refuse.append(Refuse(link.peer, f"speaks as {row.replica_id!r}"))
-            return
-        if parts.needs_0_2_4 and not is_thorough(row.incarnation):
-            effects.refuse.append(Refuse(link.peer, BEFORE_0_2_4))
-            return
-        if parts.has_forgotten_keys and row.incarnation & FORGETS != FORGETS:
-            effects.refuse.append(Refuse(link.peer, TOO_OLD))
             return
         if not row.vector.descends(digest.floor):
             effects.refuse.append(Refuse(link.peer, "has dropped operations that it never held"))

@@ -23,7 +23,7 @@ from replication.core.members.matrix import Matrix
 from replication.core.members.member import Member as Member
 from replication.core.members.member import MemberState as MemberState
 from replication.core.members.recalled import Held
-from replication.core.members.roster import FORGETS, TIDIES, Renumber, Roster
+from replication.core.members.roster import Renumber, Roster
 from replication.core.members.silence import Silence, as_bytes
 from replication.core.messages import Claim, Fence, Heard, Introduction, Row
 from replication.core.settings import Settings
@@ -81,27 +81,6 @@ class Members:
     def addresses(self) -> dict[str, str]:
         """The address at which each member listens; empty if it is not known."""
         return self._addresses
-
-    @property
-    def do_all_tidy(self) -> bool:
-        """Whether all replicas, this one included, are known to understand `Crdt.tidy`."""
-        return self._do_all_understand(TIDIES)
-
-    @property
-    def do_all_forget(self) -> bool:
-        """Whether all replicas, this one included, are known to be able to forget deleted keys."""
-        return self._do_all_understand(FORGETS)
-
-    @property
-    def are_all_thorough(self) -> bool:
-        """Whether all replicas, this one included, are known to understand a thorough `Crdt.tidy`."""
-        return self._roster.are_all_thorough(self._recalled_incarnations())
-
-    def _do_all_understand(self, bits: int) -> bool:
-        return self._roster.do_all_understand(bits, self._recalled_incarnations())
-
-    def _recalled_incarnations(self) -> dict[str, int]:
-        return {name: held.incarnation for name, held in self._recalled.items()}
 
     @property
     def changes(self) -> int:
@@ -190,7 +169,7 @@ class Members:
         if incarnation < known or (incarnation == known and (not introduction.address or self._addresses[replica_id])):
             return
         if not introduction.address:
-            introduction = Introduction(replica_id, incarnation, self._addresses[replica_id])
+            introduction = Introduction(replica_id, incarnation, self._addresses[replica_id], introduction.version)
         self.moves += introduction.address != self._addresses[replica_id]
         self._addresses[replica_id] = introduction.address
         if incarnation > known:
@@ -215,7 +194,7 @@ class Members:
         if replica_id in self._addresses:
             known = self._roster.incarnation(replica_id)
             if row.incarnation > known or (row.address and not self._addresses[replica_id]):
-                self._reincarnate(Introduction(replica_id, row.incarnation, row.address))
+                self._reincarnate(Introduction(replica_id, row.incarnation, row.address, row.version))
             bit = self._roster.bit(replica_id)
             self._silence.hear(bit, now)
             if row.incarnation >= known:

@@ -9,7 +9,7 @@ A fingerprint is a sum over members, so that adding or removing one costs the sa
 and Micciancio, "A New Paradigm for Collision-Free Hashing", EUROCRYPT 1997, section 5).
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from hashlib import blake2b
 from operator import itemgetter
@@ -17,25 +17,8 @@ from operator import itemgetter
 FINGERPRINT_BITS = 63
 
 INCARNATION_MAX = 2**53
-"""No replica starts so often. A report of a higher incarnation is ignored, and fingerprints treat all higher ones
-alike."""
-
-TIDIES = 0xFFFF
-"""The lowest bits of an incarnation, if the replica understands `Crdt.tidy`. Earlier releases count their starts by
-one, and would reach this value after 65,535 starts. So every member learns what all others understand, in messages that
-earlier releases can read and pass on."""
-
-FORGETS = 2**30 - 1
-"""The lowest bits of an incarnation, if the replica can forget deleted keys. The releases that set only `TIDIES` have
-this value at one of 16,384 starts."""
-
-THOROUGH = 2**51 | 2**32 - 1
-"""The least incarnation of a replica that understands a thorough `Crdt.tidy`; its lowest 32 bits are set in all later
-ones. The releases that set only `FORGETS` need two million starts to get so high. If a replica is downgraded to one of
-them, the two further bits show this at three of four starts, beginning with the first. It leaves 1.5 million starts
-below `INCARNATION_MAX`. A later capability can begin at 2**52 in the same way."""
-
-_LOWEST_BITS = 2**32 - 1
+"""A report of a higher incarnation is ignored, and fingerprints treat all higher ones alike. Journals of release 0.2.4
+count on from a little over 2**51."""
 
 Renumber = Callable[[int], int]
 """Converts the bits of a set from the old numbers to the new ones."""
@@ -70,24 +53,6 @@ class Roster:
     def incarnation(self, replica_id: str) -> int:
         """Return the incarnation of a replica; 0 if it has not been heard."""
         return self._incarnations[replica_id]
-
-    @property
-    def do_all_tidy(self) -> bool:
-        """Whether every replica was heard in an incarnation that understands `Crdt.tidy`."""
-        return self.do_all_understand(TIDIES, {})
-
-    @property
-    def do_all_forget(self) -> bool:
-        """Whether every replica was heard in an incarnation that can forget deleted keys."""
-        return self.do_all_understand(FORGETS, {})
-
-    def do_all_understand(self, bits: int, earlier: Mapping[str, int]) -> bool:
-        """Return whether each replica's incarnation has some bits. `earlier` has those of replicas not heard yet."""
-        return all((heard or earlier.get(name, 0)) & bits == bits for name, heard in self._incarnations.items())
-
-    def are_all_thorough(self, earlier: Mapping[str, int]) -> bool:
-        """Return whether each replica understands a thorough `Crdt.tidy`; see `do_all_understand`."""
-        return all(is_thorough(heard or earlier.get(name, 0)) for name, heard in self._incarnations.items())
 
     def bit(self, replica_id: str) -> int:
         """Return the bit of a replica."""
@@ -151,16 +116,6 @@ class Roster:
         self.ids, self.everybody = ids, (1 << len(ids)) - 1
         self.numbers = {replica_id: number for number, replica_id in enumerate(ids)}
         return lambda bits: int("".join(choose(format(bits, f"0{size}b"))), 2) if bits else 0
-
-
-def next_incarnation(incarnation: int) -> int:
-    """Return the next incarnation that says what this release understands."""
-    return max(THOROUGH, incarnation + 1 | _LOWEST_BITS)
-
-
-def is_thorough(incarnation: int) -> bool:
-    """Return whether an incarnation says that its replica runs 0.2.4 or later."""
-    return incarnation >= THOROUGH and incarnation & _LOWEST_BITS == _LOWEST_BITS
 
 
 def _sum(fingerprint: int, number: int) -> int:

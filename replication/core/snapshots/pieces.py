@@ -7,7 +7,7 @@
 
 The key may change meanwhile, so the sender keeps the body in memory. Its size and checksum identify it: after a lost
 connection or a restart (`staged_pieces`), the receiver continues if it is offered the same body again. The complete
-chunk is checked and staged like any other. Releases before 0.2.0 do not know these messages, and get the whole chunk.
+chunk is checked and staged like any other.
 """
 
 from zlib import crc32
@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from replication.core.effects import Effects, Refuse, Send
 from replication.core.links.link import Link
 from replication.core.links.round_trips import RoundTrips
-from replication.core.members.roster import TIDIES
 from replication.core.message_fields import STATE_BYTES_MAX
 from replication.core.messages import LargeChunk, Piece, PieceRequest, SnapshotChunk
 from replication.core.snapshots.bootstrap import Bootstrap
@@ -41,7 +40,7 @@ class PieceSender:
     def offer(self, link: Link, chunk: SnapshotChunk) -> SnapshotChunk | LargeChunk:
         """Return the message for a chunk of states."""
         body = chunk.states[-1].body if chunk.states else b""
-        if len(body) <= self._piece_bytes or link.holdings.incarnation & TIDIES != TIDIES:
+        if len(body) <= self._piece_bytes:
             return chunk
         checksum = crc32(body)
         self._bodies[link.peer] = checksum, body

@@ -10,6 +10,8 @@ from calliope.stores.versioned import Item, LogEntry, Versioned, log_entry
 from crdts import ORSet, VersionVector
 from replication import Node, wire
 from replication.core.messages import Digest, Message, Row
+from replication.core.settings import Settings
+from replication.engine.greeting import Greeter
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.transports.handshake import Handshake, identity
 from replication.transports.websocket import PATH
@@ -93,10 +95,12 @@ class Mallory:
 
 @asynccontextmanager
 async def mallory_at(node: Node) -> AsyncIterator[Mallory]:
-    """Mallory, connected with a node, before its first message."""
+    """Mallory, connected with a node, after the greetings."""
     dialler = transport("mallory", cluster=CLUSTER, secret=SECRET)
     try:
-        yield Mallory(await dialler.connect(node.address))
+        connection = await dialler.connect(node.address)
+        await Greeter(connection, Settings()).greet()
+        yield Mallory(connection)
     finally:
         await dialler.aclose()
 

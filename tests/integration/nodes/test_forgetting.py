@@ -1,8 +1,7 @@
-"""Real nodes keep nothing of deleted keys, bring none back from a backup, and refuse releases that cannot follow."""
+"""Real nodes keep nothing of deleted keys, and bring none back from a backup."""
 
 import shutil
 import tarfile
-from contextlib import AsyncExitStack
 from pathlib import Path
 
 import anyio
@@ -10,8 +9,6 @@ import pytest
 
 from crdts import GCounter, ORSet, Text
 from replication import Node
-from replication.core.forgetting import BEFORE_0_2_4, TOO_OLD
-from replication.core.members.roster import FORGETS, TIDIES
 from replication.core.settings import Settings
 from replication.keys.forgotten import NOTICE
 from replication.transports.memory import MemoryNetwork
@@ -85,20 +82,6 @@ async def test_a_restored_device_keeps_its_offline_changes_and_brings_nothing_ba
             await until_stored(phone, "cart", "visits")
 
 
-async def test_an_earlier_release_is_refused_once_a_key_was_forgotten(network, tmp_path: Path, monkeypatch, caplog):
-    async with node_on(network, tmp_path / "home.db", "home") as home:
-        await home.replicator.update("visits", GCounter, GCounter.clear)
-        await until_stored(home)
-    async with AsyncExitStack() as stack:
-        home = await stack.enter_async_context(node_on(network, tmp_path / "home.db", "home"))
-        monkeypatch.setattr("replication.core.identity.incarnation.next_incarnation", lambda last: last + 1 | TIDIES)
-        old = await stack.enter_async_context(node_on(network, "memory://", "old", "home"))
-        with anyio.fail_after(PATIENCE_SECONDS):
-            while TOO_OLD not in caplog.text:  # noqa: ASYNC110 - a log has no event
-                await anyio.sleep(0.02)
-        assert not replica_store_of(old).vector
-
-
 async def test_a_stored_journal_with_forgotten_keys_is_continued(network, tmp_path: Path):
     with tarfile.open(Path(__file__).parents[2] / "data/stored/forgotten-keys-1.tar.gz") as sample:
         sample.extractall(tmp_path, filter="data")
@@ -109,9 +92,7 @@ async def test_a_stored_journal_with_forgotten_keys_is_continued(network, tmp_pa
         assert min((await ben.replicator.get("cart", ORSet)).version.values()) > 3  # no counter is used again
 
 
-async def test_a_stored_journal_with_retired_logs_is_continued_and_refuses_earlier_releases(
-    network, tmp_path: Path, monkeypatch, caplog
-):
+async def test_a_stored_journal_with_retired_logs_is_continued(network, tmp_path: Path):
     with tarfile.open(Path(__file__).parents[2] / "data/stored/retired-logs-1.tar.gz") as sample:
         sample.extractall(tmp_path, filter="data")
     async with node_on(network, tmp_path / "anna", "anna") as anna, node_on(network, "memory://", "ben", "anna") as ben:
@@ -120,9 +101,3 @@ async def test_a_stored_journal_with_retired_logs_is_continued_and_refuses_earli
         await same([anna, ben])
         assert await values_of(anna) == await values_of(ben) == {"note": "[tea]"}
         assert len((await anna.replicator.get("note", Text)).version) == 2
-        monkeypatch.setattr("replication.core.identity.incarnation.next_incarnation", lambda last: last + 1 | FORGETS)
-        async with node_on(network, "memory://", "old", "anna") as old:
-            with anyio.fail_after(PATIENCE_SECONDS):
-                while BEFORE_0_2_4 not in caplog.text:  # noqa: ASYNC110 - a log has no event
-                    await anyio.sleep(0.02)
-            assert not replica_store_of(old).vector

@@ -10,6 +10,7 @@ from crdts import GCounter, ORSet
 from replication import Node, wire
 from replication.core.messages import Piece
 from replication.core.settings import Settings
+from replication.engine.greeting import is_greeting
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
 
@@ -47,7 +48,7 @@ async def line(monkeypatch):
     send = MemoryConnection.send
 
     async def send_some(connection, data):
-        message = wire.decode(data)
+        message = None if is_greeting(data) else wire.decode(data)
         if isinstance(message, Piece):
             if message.offset > line.offset_max:
                 line.is_stuck.set()

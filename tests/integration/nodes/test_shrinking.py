@@ -116,26 +116,6 @@ async def test_a_restored_replica_does_not_reorder_a_text_by_tidying_its_old_sta
         assert [(await node.replicator.get("note", Text)).value for node in (a, c)] == ["ce", "ce"]
 
 
-@pytest.mark.parametrize("is_stored", [False, True])
-async def test_a_node_knows_that_it_refuses_earlier_releases_before_it_connects(
-    network, tmp_path: Path, monkeypatch, is_stored: bool
-):
-    async with node_on(network, tmp_path / "home", "home") as home:
-        await home.replicator._updating._refuse_earlier_releases()
-        if is_stored:
-            await home.replicator.checkpoint()
-    home, known = node_on(network, tmp_path / "home", "home"), []
-    start = type(home._transport).start
-
-    async def noting_start(transport, accept) -> None:
-        known.append(home._core.needs_0_2_4)
-        await start(transport, accept)
-
-    monkeypatch.setattr(type(home._transport), "start", noting_start)
-    async with home:
-        assert known == [True]
-
-
 async def recalls_all(store) -> bool:
     """Return whether a journal has stored that the other members hold all of its entries."""
     fact = (await store.remembered()).get(HELD)

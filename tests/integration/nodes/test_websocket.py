@@ -6,9 +6,7 @@ from types import SimpleNamespace
 import aiohttp
 import anyio
 import pytest
-from msgspec.structs import replace
 
-from replication.core.forgetting import BEFORE_0_2_4
 from replication.errors import ConnectionLostError, ListenError, PeerRefusedError
 from replication.transports.framing import FRAME_BYTES_MAX
 from replication.transports.protocol import Connection
@@ -308,16 +306,3 @@ async def trickle(writer: asyncio.StreamWriter) -> None:
         writer.write(bytes((byte,)))
         await writer.drain()
         await asyncio.sleep(0.05)
-
-
-@pytest.mark.parametrize("secret", [None, SECRET])
-async def test_an_earlier_release_that_is_dialled_learns_why_it_is_refused(secret, caplog):
-    async with listening(secret=secret) as berlin, dialling(secret=secret) as paris, within(SECONDS):
-        berlin.transport._identity = replace(berlin.transport._identity, instance=bytes(16))
-        paris.needs_0_2_4 = lambda: True
-        with pytest.raises(PeerRefusedError, match=BEFORE_0_2_4):
-            await paris.connect(berlin.transport.address)
-        while not berlin.transport.refusals:  # noqa: ASYNC110 - no event announces this
-            await anyio.sleep(0.01)
-    assert f"{BEFORE_0_2_4} (says the other side)" in caplog.text
-    assert berlin.transport.refusals == 1

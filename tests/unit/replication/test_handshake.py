@@ -143,8 +143,22 @@ def test_a_greeting_that_was_altered_on_the_way_is_refused():
 
 def test_another_protocol_version_is_refused_whatever_the_other_fields_are():
     _, listener = sides()
-    with pytest.raises(PeerRefusedError, match="the protocol versions differ: 2 and 9"):
+    with pytest.raises(PeerRefusedError, match="the protocol versions differ: 3 and 9"):
         listener.receive(msgspec.msgpack.encode(["calliope", 9, {"all": "else"}, "has changed"]))
+
+
+def test_both_sides_name_the_replica_to_upgrade_whichever_dials():
+    advice = "the protocol versions differ: 2 and 3; upgrade the replica that speaks version 2"
+    dialler, listener = sides()
+    with pytest.raises(PeerRefusedError, match=advice):
+        listener.receive(msgspec.msgpack.encode(["calliope", 2, "shop", "old", "", True, bytes(16), bytes(32)]))
+    with pytest.raises(PeerRefusedError, match=advice):
+        dialler.receive(msgspec.msgpack.encode(["refused", "the protocol versions differ: 2 and 3"]))
+
+
+def test_fields_that_a_later_release_appends_to_its_greeting_are_ignored():
+    dialler, listener = sides()
+    assert listener.receive(msgspec.msgpack.encode([*msgspec.msgpack.decode(dialler.begin()), "more"]))
 
 
 @pytest.mark.parametrize(
@@ -154,14 +168,14 @@ def test_another_protocol_version_is_refused_whatever_the_other_fields_are():
         b"\xff" * 40,
         b"GET / HTTP/1.1\r\n",
         msgspec.msgpack.encode(["kalliope", 1]),
-        msgspec.msgpack.encode(["calliope", 2, "shop"]),
-        msgspec.msgpack.encode(["calliope", 2, "shop", "a~b", "", True, bytes(16), bytes(32)]),
-        msgspec.msgpack.encode(["calliope", 2, "", "berlin", "", True, bytes(16), bytes(32)]),
-        msgspec.msgpack.encode(["calliope", 2, "shop", "berlin", "a\0", True, bytes(16), bytes(32)]),
-        msgspec.msgpack.encode(["calliope", 2, "shop", "berlin", "", True, bytes(16), b"short"]),
+        msgspec.msgpack.encode(["calliope", 3, "shop"]),
+        msgspec.msgpack.encode(["calliope", 3, "shop", "a~b", "", True, bytes(16), bytes(32)]),
+        msgspec.msgpack.encode(["calliope", 3, "", "berlin", "", True, bytes(16), bytes(32)]),
+        msgspec.msgpack.encode(["calliope", 3, "shop", "berlin", "a\0", True, bytes(16), bytes(32)]),
+        msgspec.msgpack.encode(["calliope", 3, "shop", "berlin", "", True, bytes(16), b"short"]),
         b"\x91" * 2000,
-        b"\x93\xa8calliope\x02" + b"\x91" * 2000,
-        b"\x98\xa8calliope\x02" + b"\x81" * 2000,
+        b"\x93\xa8calliope\x03" + b"\x91" * 2000,
+        b"\x98\xa8calliope\x03" + b"\x81" * 2000,
         b"\x92\xa7refused" + b"\x91" * 2000,
         bytes(GREETING_BYTES_MAX + 1),
     ],
@@ -271,25 +285,3 @@ def test_without_a_secret_frames_are_not_sealed():
     shaken(dialler, listener)
     sealing, opening = dialler.seals()[0], listener.seals()[1]
     assert opening.open(sealing.close(b"plain")) == b"plain"
-
-
-def test_a_release_that_cannot_work_with_retired_logs_is_refused():
-    def listener():
-        return Handshake(identity("new", "shop", None), "listener", has_forgotten_keys=True, needs_0_2_4=True)
-
-    old = Handshake(Identity(replica_id="old", cluster="shop", instance=b"\xf0gets" + bytes(11)), "dialler")
-    with pytest.raises(PeerRefusedError, match=r"replica 'old' must be upgraded to 0\.2\.4"):
-        listener().receive(old.begin())
-    assert listener().receive(Handshake(identity("newer", "shop", None), "dialler").begin())
-
-
-def test_a_release_that_cannot_forget_keys_is_told_why_it_is_refused():
-    def listener():
-        return Handshake(identity("new", "shop", None), "listener", has_forgotten_keys=True)
-
-    old = Handshake(Identity(replica_id="old", cluster="shop", instance=bytes(16)), "dialler")
-    with pytest.raises(PeerRefusedError) as refused:
-        listener().receive(old.begin())
-    with pytest.raises(PeerRefusedError, match=r"replica 'old' must be upgraded to 0\.2\.2"):
-        old.receive(listener().refusal(refused.value))
-    assert listener().receive(Handshake(identity("newer", "shop", None), "dialler").begin())

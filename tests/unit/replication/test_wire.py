@@ -61,13 +61,15 @@ MESSAGES: dict[str, Message] = {
 }
 
 
-STORED: dict[str, str] = json.loads(Path(__file__).with_name("messages_of_wire_2.json").read_text())
-"""The same messages, as version 2 of the protocol has always written them. 0.2.0 added those for pieces, and
-0.2.4 those for changes."""
+STORED: dict[str, str] = json.loads(Path(__file__).with_name("messages_of_wire_3.json").read_text())
+"""The same messages, as version 3 of the protocol writes them."""
+
+STAGED: dict[str, str] = json.loads((Path(__file__).parents[2] / "data/stored/staged-messages-1.json").read_text())
+"""Those that a newcomer stores, as release 0.2.4 wrote them."""
 
 
 @pytest.mark.parametrize("name", MESSAGES)
-def test_every_message_has_the_bytes_that_earlier_releases_write_and_read(name):
+def test_every_message_has_the_bytes_of_its_protocol_version(name):
     assert encode(MESSAGES[name]).hex() == STORED[name]
     assert decode(bytes.fromhex(STORED[name])) == MESSAGES[name]
 
@@ -79,13 +81,18 @@ def test_every_message_reads_back_as_it_was_written(name):
     assert type(decode(encode(message))) is type(message)
 
 
+@pytest.mark.parametrize("name", STAGED)
+def test_a_message_that_an_earlier_release_has_staged_is_read(name):
+    assert decode(bytes.fromhex(STAGED[name]), is_stored=True) == MESSAGES[name]
+
+
 def test_every_kind_of_message_is_tried_here():
     assert {type(message) for message in MESSAGES.values()} == set(Message.__args__)
 
 
 def test_every_message_begins_with_its_format():
     assert {encode(message)[0] for message in MESSAGES.values()} == {wire.FORMAT}
-    with pytest.raises(MalformedMessageError, match="not of format 1"):
+    with pytest.raises(MalformedMessageError, match="not of format 3"):
         decode(b"\x02" + encode(MESSAGES["heartbeat"])[1:])
 
 

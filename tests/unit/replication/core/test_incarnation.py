@@ -1,12 +1,11 @@
 """Newer reports replace older ones, even after a restart or when a disk was restored from a backup."""
 
-from replication.core.members.roster import INCARNATION_MAX, next_incarnation
+from replication.core.members.roster import INCARNATION_MAX
 from replication.core.messages import Claim, Digest, Introduction
 from replication.core.settings import Settings
 from tests.unit.replication.core.replicas import Replica, Told, connect, converse, digest, disconnect, vector
 
-FIRST = next_incarnation(0)
-SECOND = next_incarnation(FIRST)
+FIRST, SECOND, THIRD = 1, 2, 3
 
 
 def spoken(replica: Replica, peer: str = "ben") -> int:
@@ -33,8 +32,8 @@ def test_reports_after_a_restart_have_a_higher_incarnation():
 
 def test_a_reported_incarnation_that_we_never_had_is_durably_superseded():
     anna = Replica().meet("ben").hear_of("ben", Told("anna", incarnation=SECOND))
-    assert anna.facts["incarnation"] == b"%d" % next_incarnation(SECOND)
-    assert spoken(anna, "carla") == next_incarnation(SECOND)
+    assert anna.facts["incarnation"] == b"%d" % THIRD
+    assert spoken(anna, "carla") == THIRD
 
 
 def test_a_false_report_about_us_is_corrected_with_a_higher_incarnation():
@@ -116,7 +115,7 @@ def test_two_replicas_converge_after_one_was_rolled_back():
         for replica in (anna, ben, carla):
             replica.wait(0.6)
         converse(anna, ben, carla)
-    assert ben.facts["incarnation"] == b"%d" % next_incarnation(SECOND)
+    assert ben.facts["incarnation"] == b"%d" % THIRD
     assert anna.rosters == ben.rosters == carla.rosters
 
 
@@ -146,3 +145,26 @@ def test_late_reports_about_an_earlier_incarnation_are_ignored():
     late = digest("ben", rosters=anna.rosters, claims=[Claim(vector(carla=5), anna.bits("carla"))])
     anna.hear_of("ben", Told("carla", vector(carla=2), incarnation=2)).hear("ben", late)
     assert anna.core.members(0.0)[2].vector == vector(carla=2)
+
+
+def test_a_journal_of_0_2_4_counts_on_from_its_incarnation():
+    anna = Replica()
+    anna.facts["incarnation"] = b"%d" % (2**51 + 2**32 - 1)
+    anna.start()
+    ben = Replica("ben")
+    connect(anna, ben)
+    converse(anna, ben)
+    assert anna.facts["incarnation"] == b"%d" % (2**51 + 2**32)
+    assert [member.protocol_version for member in ben.core.members(0.0)] == [3, 3]
+
+
+def test_the_newest_protocol_version_of_a_member_is_passed_on_with_its_incarnation():
+    def versions():
+        return {member.replica_id: member.protocol_version for member in anna.core.members(0.0)}
+
+    anna = Replica().meet("ben", introductions=[Introduction("carla", 0, "")])
+    assert versions() == {"anna": 3, "ben": 3, "carla": 0}
+    anna.hear("ben", digest("ben", introductions=[Introduction("carla", 1, "", 4)]))
+    assert versions() == {"anna": 3, "ben": 3, "carla": 4}
+    anna.do(anna.core.connected(anna.now, "dora"))
+    assert Introduction("carla", 1, "", 4) in anna.messages(Digest, "dora")[0].introductions

@@ -5,7 +5,6 @@ import pytest
 from replication.core.effects import MemberChanged, Remember
 from replication.core.members import members
 from replication.core.members.members import Members
-from replication.core.members.roster import next_incarnation
 from replication.core.messages import Claim, Digest, Entries, Fence, Heard, Heartbeat, Introduction
 from replication.core.settings import Settings
 from tests.unit.replication.core.replicas import Replica, Told, digest, entries, entry, vector
@@ -227,7 +226,7 @@ def test_a_start_that_could_not_be_counted_does_no_harm():
     anna.do(anna.core.start(0.0))
     anna.fail()
     anna.is_slow = False
-    assert anna.wait(1.0).facts["incarnation"] == b"%d" % next_incarnation(0)
+    assert anna.wait(1.0).facts["incarnation"] == b"1"
 
 
 def test_introductions_are_ignored_when_there_are_too_many_members(monkeypatch):

@@ -134,8 +134,3 @@ def test_the_sender_drops_the_state_when_the_peer_has_caught_up(anna, zoe):
     [piece] = pieces(anna)
     converse(anna, zoe)
     assert not anna.wait(1).hear("zoe", PieceRequest(piece.checksum, 0)).messages(Piece)
-
-
-def test_an_earlier_release_gets_the_state_as_a_whole(anna):
-    [chunk] = anna.meet("zoe", incarnation=1).hear("zoe", SnapshotRequest(Cursor())).messages(SnapshotChunk)
-    assert chunk.states[-1] == large()

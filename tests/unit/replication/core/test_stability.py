@@ -2,9 +2,8 @@
 
 from replication.core import stability
 from replication.core.effects import Stable
-from replication.core.members.roster import FORGETS, INCARNATION_MAX, TIDIES, next_incarnation
 from replication.core.messages import Acknowledgement, Entries
-from tests.unit.replication.core.replicas import Replica, Told, digest, entries, vector
+from tests.unit.replication.core.replicas import Replica, Told, entries, vector
 
 
 def stable(replica: Replica) -> list[object]:
@@ -96,62 +95,9 @@ def test_a_large_cluster_computes_stability_less_often(monkeypatch):
     assert anna.core.stable == vector(anna=1)
 
 
-def test_what_is_removed_is_forgotten_only_where_every_replica_understands_it():
-    """A release that does not know `tidy` counts its starts by one."""
-    anna = Replica().write().meet("ben", vector(anna=1), incarnation=7).wait(0.6)
-    assert (anna.core.stable, anna.core.tidied) == (vector(anna=1), vector())
-    anna.hear("ben", digest("ben", vector(anna=1), incarnation=next_incarnation(7))).wait(0.6)
-    assert anna.core.tidied == vector(anna=1)
-    anna.hear_of("ben", Told("carla", vector(anna=1), incarnation=8)).wait(0.6)
-    assert (anna.core.stable, anna.core.tidied) == (vector(anna=1), vector())
-
-
-def test_a_member_that_was_never_heard_may_not_understand_it():
-    anna = Replica().meet("ben", incarnation=next_incarnation(0)).write()
-    anna.start()
-    assert anna.wait(1.0).core.tidied == vector()
-
-
-def test_deleted_keys_are_forgotten_only_where_every_replica_can_do_so():
-    anna = Replica().write().meet("ben", vector(anna=1), incarnation=TIDIES).wait(0.6)
-    assert (anna.core.tidied, anna.core.forgettable) == (vector(anna=1), vector())
-    anna.hear("ben", digest("ben", vector(anna=1), incarnation=next_incarnation(TIDIES))).wait(0.6)
-    assert anna.core.forgettable == vector(anna=1)
-
-
-def start_of_0_2_3(incarnation):
-    return incarnation + 1 | FORGETS
-
-
-def test_tidying_is_thorough_only_while_every_replica_understands_it():
-    often_started = 2_000_000 * 2**30 - 1
-    anna = Replica().meet("ben", incarnation=often_started).wait(0.6)
-    assert (anna.core.are_all_upgraded, anna.core.are_all_thorough) == (True, False)
-    upgraded = next_incarnation(often_started)
-    assert anna.hear("ben", digest("ben", vector(), incarnation=upgraded)).core.are_all_thorough
-    downgraded = start_of_0_2_3(upgraded)
-    assert not anna.hear("ben", digest("ben", vector(), incarnation=downgraded)).core.are_all_thorough
-    assert anna.hear("ben", digest("ben", vector(), incarnation=next_incarnation(downgraded))).core.are_all_thorough
-    assert not anna.hear_of("ben", Told("carla", incarnation=start_of_0_2_3(0))).core.are_all_thorough
-
-
-def test_earlier_releases_recognise_our_incarnations_for_a_million_starts():
-    first = next_incarnation(0)
-    millionth = first + 1_000_000 * (next_incarnation(first) - first)
-    assert first & FORGETS == millionth & FORGETS == FORGETS
-    assert millionth < INCARNATION_MAX
-
-
-def test_ended_logs_are_retired_only_where_every_replica_can_work_without_them():
-    anna = Replica().write().meet("ben", vector(anna=1), incarnation=FORGETS).wait(0.6)
-    assert (anna.core.forgettable, anna.core.retirable) == (vector(anna=1), vector())
-    anna.hear("ben", digest("ben", vector(anna=1), incarnation=next_incarnation(FORGETS))).wait(0.6)
-    assert anna.core.retirable == vector(anna=1)
-
-
 def test_a_visit_between_two_gossip_rounds_shows_that_the_journal_is_no_old_backup():
-    anna = Replica().write().meet("ben", vector(anna=1, carla=1), incarnation=next_incarnation(0)).wait(0.6)
+    anna = Replica().write().meet("ben", vector(anna=1, carla=1)).wait(0.6)
     assert not anna.core.may_shrink
-    anna.meet("dora", vector(anna=1), incarnation=next_incarnation(0))
+    anna.meet("dora", vector(anna=1))
     anna.core.disconnected(0.6, "dora")
     assert anna.core.may_shrink

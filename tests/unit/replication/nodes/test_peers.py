@@ -7,6 +7,7 @@ from calliope import Journal
 from crdts import GCounter, VersionVector
 from replication import Node, QuorumTimeoutError, ReplicaRemovedError, Settings, wire
 from replication.core.messages import Digest, Row
+from replication.engine.greeting import OUR_GREETING
 from replication.errors import ConnectionLostError
 from replication.transports.memory import MemoryNetwork
 
@@ -107,12 +108,15 @@ async def test_a_message_that_arrives_while_a_node_closes_raises_no_error(networ
         replica_id = peer_address = "b"
 
         def __init__(self):
-            self.messages = [Digest(Row("b", 1, "b~01", VersionVector(), ""), VersionVector())]
+            self.messages = [
+                wire.encode(Digest(Row("b", 1, "b~01", VersionVector(), ""), VersionVector())),
+                OUR_GREETING.encoded(),
+            ]
 
         async def receive(self):
             if not self.messages:
                 raise ConnectionLostError("closed")
-            return wire.encode(self.messages.pop())
+            return self.messages.pop()
 
         async def send(self, data): ...
         async def aclose(self, reason=""): ...

@@ -1,0 +1,159 @@
+"""The greeting: the first message in each direction of a connection, on every transport.
+
+It names the oldest and the newest protocol version that its sender speaks. Both replicas use the highest version that
+they have in common. If there is none, each logs both ranges, and they exchange nothing else.
+
+    byte 1, then msgpack: [NOTICE, {"oldest": 3, "newest": 3}]
+
+Every later release must begin with these bytes. The fields are a map, and a reader ignores fields that it does not
+know. So a field with a default can be added within a protocol version.
+
+Replicas of protocol version 2 send no greeting, and begin every message with the byte 1. They take `NOTICE` for an
+unknown kind of message, and log it.
+"""
+
+from contextlib import suppress
+from math import inf
+from typing import Annotated
+
+import anyio
+import msgspec
+from msgspec import Meta
+
+from replication.core.message_fields import VERSION_MAX
+from replication.core.messages import NEWEST_VERSION, OLDEST_VERSION
+from replication.core.settings import Settings
+from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
+from replication.transports.protocol import Connection
+
+NOTICE = "the peer speaks protocol version 3 or later: upgrade this replica to Calliope 0.3.0 or later"
+
+GREETING_BYTES_MAX = 4096
+
+PARTING_SECONDS = 1.0
+"""How long the connection to a refused peer stays open. Closing it at once could drop our own greeting."""
+
+_BEFORE_GREETINGS = b"\x01"
+_OPENING = _BEFORE_GREETINGS + b"\x92" + msgspec.msgpack.encode(NOTICE)
+
+
+class Greeting(msgspec.Struct, frozen=True):
+    """What a replica says first.
+
+    Attributes:
+        oldest: the oldest protocol version that it speaks.
+        newest: the newest one.
+    """
+
+    oldest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
+    newest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
+
+    def encoded(self) -> bytes:
+        """Return the bytes to send."""
+        return _OPENING + msgspec.msgpack.encode(self)
+
+    @property
+    def versions(self) -> str:
+        """The range of versions, as text."""
+        return str(self.newest) if self.oldest == self.newest else f"{self.oldest} to {self.newest}"
+
+
+OUR_GREETING = Greeting(OLDEST_VERSION, NEWEST_VERSION)
+
+
+def is_greeting(data: bytes) -> bool:
+    """Return whether a message is a greeting."""
+    return data.startswith(_OPENING)
+
+
+def greeting_in(data: bytes) -> Greeting | None:
+    """Return what a message says about its sender's versions; None for any other message of version 3 or later.
+
+    Raises:
+        MalformedMessageError: the message begins like a greeting, but is not a valid one.
+    """
+    if not is_greeting(data):
+        return Greeting(2, 2) if data.startswith(_BEFORE_GREETINGS) else None
+    if len(data) > GREETING_BYTES_MAX:
+        raise MalformedMessageError(f"a greeting must have at most {GREETING_BYTES_MAX} bytes, not {len(data)}")
+    try:
+        greeting = msgspec.msgpack.decode(data[len(_OPENING) :], type=Greeting)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise MalformedMessageError(f"not a valid greeting: {error}") from None
+    if greeting.oldest > greeting.newest:
+        raise MalformedMessageError(f"not a valid greeting: it names the versions {greeting.versions}")
+    return greeting
+
+
+def common_version(ours: Greeting, theirs: Greeting, address: str = "") -> int:
+    """Return the highest protocol version that two replicas speak.
+
+    Raises:
+        PeerRefusedError: there is none. The error names both ranges.
+    """
+    version = min(ours.newest, theirs.newest)
+    if version < max(ours.oldest, theirs.oldest):
+        older = "this replica" if version == ours.newest else "the peer"
+        ranges = f"this replica speaks {ours.versions}, the peer {theirs.versions}"
+        raise PeerRefusedError(address, f"the protocol versions differ: {ranges}; upgrade {older}")
+    return version
+
+
+class Greeter:
+    """Exchanges greetings on a connection, and then carries its other messages.
+
+    If the transport can lose messages, the greeting is repeated until another message of the peer arrives. The peer
+    sends such a message only after it has our greeting.
+
+    Args:
+        connection: a new connection.
+        settings: says whether messages can be lost, and how often to repeat the greeting.
+        ours: our greeting.
+    """
+
+    def __init__(self, connection: Connection, settings: Settings, ours: Greeting = OUR_GREETING) -> None:
+        self._connection = connection
+        self._settings = settings
+        self._ours = ours
+        self._may_be_lost = not settings.ordered
+
+    async def greet(self) -> Greeting:
+        """Send our greeting, and return that of the peer.
+
+        Raises:
+            PeerRefusedError: the peer speaks none of our versions.
+            MalformedMessageError: the peer does not begin with a valid greeting.
+            ConnectionLostError: the connection is gone.
+        """
+        theirs = None
+        while theirs is None:
+            await self._connection.send(self._ours.encoded())
+            with anyio.move_on_after(self._settings.gossip_interval_seconds if self._may_be_lost else inf):
+                theirs = await self._next_greeting()
+        common_version(self._ours, theirs, self._connection.peer_address)
+        return theirs
+
+    async def part(self) -> None:
+        """Give a refused peer time to read our greeting, and ignore what it sends."""
+        with anyio.move_on_after(PARTING_SECONDS), suppress(ConnectionLostError):
+            while True:
+                await self._connection.receive()
+
+    async def send(self, data: bytes) -> None:
+        """Send a message; see `Connection.send`."""
+        if self._may_be_lost:
+            await self._connection.send(self._ours.encoded())
+        await self._connection.send(data)
+
+    async def receive(self) -> bytes:
+        """Return the next message that is not a repeated greeting; see `Connection.receive`."""
+        while is_greeting(data := await self._connection.receive()):
+            pass
+        self._may_be_lost = False
+        return data
+
+    async def _next_greeting(self) -> Greeting:
+        while (greeting := greeting_in(data := await self._connection.receive())) is None:
+            if self._settings.ordered:  # otherwise the greeting was lost or overtaken, and this message counts as lost
+                raise MalformedMessageError(f"the first message must be a greeting, not {data[:16]!r}")
+        return greeting

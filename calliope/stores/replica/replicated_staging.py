@@ -5,6 +5,7 @@ the log entry and the writer's version are staged together, so one commit contai
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import chain
 from typing import Protocol, TypeVar
 
@@ -24,6 +25,7 @@ from calliope.stores.replica.stream_versions import (
 )
 from calliope.stores.replica_store import Appended
 from calliope.stores.rows.placing import check_may_follow
+from calliope.stores.rows.staging import Stream
 from calliope.stores.versioned import LogEntry, Versioned, encode_change
 
 SCAN_RECORDS = 64
@@ -40,6 +42,13 @@ class WrittenStream(Protocol):
     number: int
     kind: StreamKind
     sequence_number: int
+
+
+@dataclass(slots=True)
+class VersionedStream(Stream):
+    """What an SQL store remembers of a stream. `versions`: the writers of a replicated one; None if not read."""
+
+    versions: StreamVersions | None = None
 
 
 class ReplicatedRows(Protocol):

@@ -9,7 +9,6 @@ from typing import Protocol, TypeVar
 
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import StoredRecord, StoredType, position_of_minted_id
-from calliope.stores.replica.stream_versions import StreamVersions
 from calliope.stores.rows.event_rows import KnownType, NewRow, checksum_seed, row_of, rows_of
 from calliope.stores.rows.placing import NEEDS_WRITER, check_may_follow, placed
 
@@ -26,14 +25,12 @@ class Stream:
         kind: its kind.
         sequence_number: the number of its last event.
         types: the number and the checksum seed of each event type that was written to it.
-        versions: the versions of the writers of a replicated stream; None if they were not read.
     """
 
     number: int
     kind: StreamKind
     sequence_number: int
     types: dict[StoredType, KnownType] = field(default_factory=dict)
-    versions: StreamVersions | None = None
 
 
 class EventRows(Protocol):
@@ -52,11 +49,12 @@ class EventRows(Protocol):
         ...
 
 
+S = TypeVar("S", bound=Stream)
 R = TypeVar("R", bound=EventRows)
 R_contra = TypeVar("R_contra", bound=EventRows, contravariant=True)
 
 
-class EventTables(Protocol[R_contra]):
+class EventTables(Protocol[S, R_contra]):
     """The stored streams and events, as seen inside a transaction.
 
     Attributes:
@@ -67,11 +65,11 @@ class EventTables(Protocol[R_contra]):
     journal_id: str
     head: int
 
-    def stream(self, stream_id: str, kind: StreamKind) -> Stream:
+    def stream(self, stream_id: str, kind: StreamKind) -> S:
         """Return the stream of this kind. If it does not exist, return the one of the other kind, or a new one."""
         ...
 
-    def create(self, request: AppendRequest, stream: Stream, staged: R_contra) -> None:
+    def create(self, request: AppendRequest, stream: S, staged: R_contra) -> None:
         """Give a new stream its number and remember it. Record `request.starts_after` unless it is 0."""
         ...
 
@@ -79,7 +77,7 @@ class EventTables(Protocol[R_contra]):
         """Return the number of an event type; a new type gets one."""
         ...
 
-    def named(self, event_id: str, stream: Stream, staged: R_contra) -> list[StoredRecord] | None:
+    def named(self, event_id: str, stream: S, staged: R_contra) -> list[StoredRecord] | None:
         """Return the records of the request with an event id in a stream, or None."""
         ...
 
@@ -88,7 +86,7 @@ class EventTables(Protocol[R_contra]):
         ...
 
 
-def stage_plain(tables: EventTables[R], request: AppendRequest, staged: R) -> list[StoredRecord]:
+def stage_plain(tables: EventTables[S, R], request: AppendRequest, staged: R) -> list[StoredRecord]:
     """Check a request and stage its rows; return its records, or those of an earlier request with its event id.
 
     Raises:
@@ -110,7 +108,7 @@ def stage_plain(tables: EventTables[R], request: AppendRequest, staged: R) -> li
     return records
 
 
-def stage_events(tables: EventTables[R], request: AppendRequest, stream: Stream, staged: R) -> list[StoredRecord]:
+def stage_events(tables: EventTables[S, R], request: AppendRequest, stream: S, staged: R) -> list[StoredRecord]:
     """Give the events of a checked request their places. Stage their rows, and the row of the stream if it is new."""
     if stream.number == 0:
         tables.create(request, stream, staged)
@@ -127,7 +125,7 @@ def stage_events(tables: EventTables[R], request: AppendRequest, stream: Stream,
     return records
 
 
-def _stage_rows(tables: EventTables[R], records: Sequence[StoredRecord], stream: Stream, staged: R) -> None:
+def _stage_rows(tables: EventTables[S, R], records: Sequence[StoredRecord], stream: S, staged: R) -> None:
     def known(stored_type: StoredType) -> KnownType:  # a closure in `stage_events` would slow down single events
         return stream.types.get(stored_type) or _new_type(tables, stored_type, records[0].stream_id, stream, staged)
 
@@ -135,12 +133,12 @@ def _stage_rows(tables: EventTables[R], records: Sequence[StoredRecord], stream:
         staged.add(row, tags)
 
 
-def _new_type(tables: EventTables[R], stored_type: StoredType, stream_id: str, stream: Stream, staged: R) -> KnownType:
+def _new_type(tables: EventTables[S, R], stored_type: StoredType, stream_id: str, stream: S, staged: R) -> KnownType:
     known = stream.types[stored_type] = tables.type_number(stored_type, staged), checksum_seed(stream_id, stored_type)
     return known
 
 
-def _with_minted_id(tables: EventTables[R], stream_id: str, event_id: str, staged: R) -> list[StoredRecord] | None:
+def _with_minted_id(tables: EventTables[S, R], stream_id: str, event_id: str, staged: R) -> list[StoredRecord] | None:
     """Return the event of a plain stream to which the journal gave this id, or None."""
     position = position_of_minted_id(event_id, tables.journal_id)
     stored_through = staged.records[0].position - 1 if staged.records else tables.head

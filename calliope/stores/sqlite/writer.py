@@ -25,10 +25,10 @@ from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import LogState
-from calliope.stores.replica.replicated_staging import stage_received, staged_append
+from calliope.stores.replica.replicated_staging import VersionedStream, stage_received, staged_append
 from calliope.stores.replica.stream_versions import StreamVersions
 from calliope.stores.rows.removal import Removal
-from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, Stream, stage_events, stage_plain
+from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, stage_events, stage_plain
 from calliope.stores.sqlite.connection import WritingConnection, has_log
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.high_water_mark import HighWaterMark, Marked
@@ -216,7 +216,7 @@ class SqliteWriter:
     def _forget(self) -> None:
         """Forget everything read from the tables. After a rollback, their numbers can be given to other rows."""
         self._reader = SqliteReader(self._connection)
-        self._streams: dict[StreamKind, dict[str, Stream]] = {"plain": {}, "replicated": {}}
+        self._streams: dict[StreamKind, dict[str, VersionedStream]] = {"plain": {}, "replicated": {}}
         self._log_numbers: dict[str, int] = {}
         self._types: dict[StoredType, int] = {}
 
@@ -316,7 +316,7 @@ class SqliteWriter:
 
     # The methods of `EventTables` and `StreamTables`.
 
-    def versions(self, stream: Stream) -> StreamVersions:
+    def versions(self, stream: VersionedStream) -> StreamVersions:
         """Return the versions of a stream's writers; see `StreamTables`."""
         if stream.versions is None:
             stream.versions = stream_versions(self._connection, stream.number)
@@ -326,31 +326,31 @@ class SqliteWriter:
         """Return stored records of a replicated stream; see `StreamTables`."""
         return self._reader.stream_page_now(stream_id, after, limit, "replicated").records
 
-    def stage_events(self, request: AppendRequest, stream: Stream, staged: Staged) -> list[StoredRecord]:
+    def stage_events(self, request: AppendRequest, stream: VersionedStream, staged: Staged) -> list[StoredRecord]:
         """Give events their places and stage their rows; see `StreamTables`."""
         return stage_events(self, request, stream, staged)
 
-    def stream(self, stream_id: str, kind: StreamKind) -> Stream:
+    def stream(self, stream_id: str, kind: StreamKind) -> VersionedStream:
         """Return the stream of this kind. If it does not exist, return the one of the other kind, or a new one."""
         return self._streams[kind].get(stream_id) or self._stored_stream(stream_id, kind)
 
-    def new_stream(self, kind: StreamKind) -> Stream:
+    def new_stream(self, kind: StreamKind) -> VersionedStream:
         """Return a new stream that has no row yet."""
-        return Stream(0, kind, 0)
+        return VersionedStream(0, kind, 0)
 
-    def _stored_stream(self, stream_id: str, kind: StreamKind) -> Stream:
+    def _stored_stream(self, stream_id: str, kind: StreamKind) -> VersionedStream:
         row = self._connection.execute(
             f"SELECT id, kind, {HEAD_OF_STREAM} FROM stream WHERE stream_id = ? ORDER BY kind = ? DESC LIMIT 1",
             (stream_id, kind),
         ).fetchone()
         if row is None:
-            return Stream(0, kind, 0)
-        stream = Stream(*row)
+            return VersionedStream(0, kind, 0)
+        stream = VersionedStream(*row)
         if stream.kind == kind:
             self._streams[kind][stream_id] = stream
         return stream
 
-    def create(self, request: AppendRequest, stream: Stream, staged: Staged) -> None:
+    def create(self, request: AppendRequest, stream: VersionedStream, staged: Staged) -> None:
         """Give a new stream its row; see `EventTables`."""
         row = request.stream_id, stream.kind
         self._connection.execute("INSERT INTO stream (stream_id, kind) VALUES (?, ?)", row)
@@ -377,7 +377,7 @@ class SqliteWriter:
         """Return the stored record at a position, or None if it was removed."""
         return None if was_removed(self._connection, position, position) else self._reader.log(position - 1, 1)[0]
 
-    def named(self, event_id: str, stream: Stream, staged: Staged) -> list[StoredRecord] | None:
+    def named(self, event_id: str, stream: VersionedStream, staged: Staged) -> list[StoredRecord] | None:
         """Return the records of the request with an event id in a stream, or None."""
         records = staged.named.get((stream.number, event_id))
         if records is not None:

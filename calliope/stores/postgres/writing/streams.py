@@ -14,8 +14,9 @@ from calliope.stores.postgres.replica.log_reader import STREAM_VERSIONS, stream_
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import StoredRecord, StoredType
+from calliope.stores.replica.replicated_staging import VersionedStream
 from calliope.stores.replica.stream_versions import StreamVersions
-from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, Stream, stage_events
+from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, stage_events
 
 STREAMS = f"SELECT stream_id, id, kind, {HEAD_OF_STREAM} FROM stream WHERE stream_id = ANY (%s::text[])"
 """Finds streams by their ids: see `PostgresStreams.learn`."""
@@ -41,7 +42,7 @@ class PostgresStreams:
         self.journal_id = journal_id
         self._reader = reader
         self._types: dict[StoredType, int] = {}
-        self._streams: dict[str, list[Stream]] = {}
+        self._streams: dict[str, list[VersionedStream]] = {}
 
     def use(self, reader: PostgresReader) -> None:
         """Read with another connection."""
@@ -82,7 +83,7 @@ class PostgresStreams:
     def learn(self, streams: Sequence[tuple[object, ...]], versions: Sequence[tuple[object, ...]]) -> None:
         """Remember streams, from the results of `STREAMS` and `STREAM_VERSIONS`."""
         for stream_id, number, kind, sequence_number in cast(list[tuple[str, int, StreamKind, int]], streams):
-            self._streams.setdefault(stream_id, []).append(Stream(number, kind, sequence_number))
+            self._streams.setdefault(stream_id, []).append(VersionedStream(number, kind, sequence_number))
         for stream_id, found in stream_versions(versions).items():
             self.stream(stream_id, "replicated").versions = found
 
@@ -96,7 +97,7 @@ class PostgresStreams:
 
     # The methods of `EventTables` and `StreamTables`.
 
-    def stream(self, stream_id: str, kind: StreamKind) -> Stream:
+    def stream(self, stream_id: str, kind: StreamKind) -> VersionedStream:
         """Return the stream of this kind. If it does not exist, return the one of the other kind, or a new one."""
         streams = self._streams.get(stream_id, ())
         if streams and streams[0].kind == kind:
@@ -106,17 +107,17 @@ class PostgresStreams:
                 return stream
         return streams[0] if streams else self.new_stream(kind)
 
-    def new_stream(self, kind: StreamKind) -> Stream:
+    def new_stream(self, kind: StreamKind) -> VersionedStream:
         """Return a new stream that has no row yet."""
-        return Stream(0, kind, 0, versions=StreamVersions())
+        return VersionedStream(0, kind, 0, versions=StreamVersions())
 
-    def versions(self, stream: Stream) -> StreamVersions:
+    def versions(self, stream: VersionedStream) -> StreamVersions:
         """Return the versions of a stream's writers."""
         if stream.versions is None:
             raise LookupError(f"the versions of stream {stream.number} were not read")
         return stream.versions
 
-    def named(self, event_id: str, stream: Stream, staged: Staged) -> list[StoredRecord] | None:
+    def named(self, event_id: str, stream: VersionedStream, staged: Staged) -> list[StoredRecord] | None:
         """Return the records of the request with an event id in a stream, or None."""
         key = stream.number, event_id
         if key in staged.named:
@@ -133,11 +134,11 @@ class PostgresStreams:
         """Return stored records of a replicated stream."""
         return self._reader.stream_page(stream_id, after, limit, "replicated").records
 
-    def stage_events(self, request: AppendRequest, stream: Stream, staged: Staged) -> list[StoredRecord]:
+    def stage_events(self, request: AppendRequest, stream: VersionedStream, staged: Staged) -> list[StoredRecord]:
         """Give events their places. Stage their rows, and the row of the stream if it is new."""
         return stage_events(self, request, stream, staged)
 
-    def create(self, request: AppendRequest, stream: Stream, staged: Staged) -> None:
+    def create(self, request: AppendRequest, stream: VersionedStream, staged: Staged) -> None:
         """Give a new stream its number, and stage its row."""
         if request.starts_after:  # first, because the role may lack the right
             start_after(self._reader.connection, staged.stream_count + 1, request.starts_after, self.head)

@@ -6,6 +6,7 @@ Start reading at `node.py`.
 from replication.core.agreement import Replicas
 from replication.core.replica import MemberReport as Member
 from replication.core.settings import Settings
+from replication.core.snapshots.progress import SnapshotProgress
 from replication.errors import (
     ConnectionLostError,
     KeyTypeError,
@@ -39,6 +40,7 @@ __all__ = [
     "ReplicationError",
     "Replicator",
     "Settings",
+    "SnapshotProgress",
     "StaleValueError",
     "Update",
     "VersionNotKeptError",

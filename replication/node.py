@@ -35,6 +35,7 @@ from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
+from replication.core.snapshots.progress import SnapshotProgress
 from replication.engine.archiving import whole_log
 from replication.engine.engine import Engine
 from replication.engine.old_previews import end_old_preview
@@ -336,6 +337,14 @@ class Node:
         for theirs in {member.vector for member in self._engine.members() if member.state != "removed"}:
             numbers |= vector.beyond(theirs)
         return numbers
+
+    @property
+    def snapshot_progress(self) -> SnapshotProgress | None:
+        """How far the snapshot is that this replica waits for; None if it knows of no need for one.
+
+        A new replica needs a snapshot if its peers' logs are compacted. It shows nothing of it before all has arrived.
+        """
+        return self._core.snapshot_progress
 
     @property
     def peers(self) -> frozenset[str]:

@@ -17,6 +17,7 @@ from replication.addresses import parsed
 from replication.commands.journals import checked_arguments
 from replication.commands.node import HTTP_ADDRESS, contents
 from replication.complaints import printable
+from replication.core.snapshots.progress import SnapshotProgress
 
 ANSWER_SECONDS = 15.0
 """How long all answers of the node may take together."""
@@ -142,6 +143,7 @@ async def _answer(session: aiohttp.ClientSession, url: str, **parameters: str) -
 
 def _lines(status: dict[str, Any]) -> list[str]:
     lines = [f"node {printable(status['replica_id'])} {status['status']} at {status['address'] or '-'}"]
+    lines += _snapshot_lines(status)
     lines += ["  ".join(("member", *_member_cells(member))) for member in status["members"]]
     lines += ["  ".join(("key", *_key_cells(key))) for key in status["keys"]]
     if status["more_keys"]:
@@ -154,11 +156,17 @@ def _print_tables(console: Console, status: dict[str, Any]) -> None:
     for member in status["members"]:
         members.add_row(*map(Text, _member_cells(member)))
     console.print(members)
+    for line in _snapshot_lines(status):
+        console.print(Text(line))
     if status["keys"]:
         keys = Table("key", "type", "value", caption="there are more" if status["more_keys"] else None)
         for key in status["keys"]:
             keys.add_row(*map(Text, _key_cells(key)))
         console.print(keys)
+
+
+def _snapshot_lines(status: dict[str, Any]) -> list[str]:
+    return [printable(str(msgspec.convert(status["snapshot"], SnapshotProgress)))] if "snapshot" in status else []
 
 
 def _member_cells(member: dict[str, Any]) -> tuple[str, ...]:

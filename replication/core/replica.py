@@ -53,6 +53,7 @@ from replication.core.messages import NEWEST_VERSION, Message, Piece, SnapshotCh
 from replication.core.parts import Parts, Start
 from replication.core.quorums.quorum import required
 from replication.core.settings import Settings
+from replication.core.snapshots.progress import SnapshotProgress
 
 
 class ReplicaCore:
@@ -168,6 +169,11 @@ class ReplicaCore:
     def are_all_upgraded(self) -> bool:
         """True: every peer that passes the greeting understands all operations."""
         return True
+
+    @property
+    def snapshot_progress(self) -> SnapshotProgress | None:
+        """How far the snapshot is that this replica waits for; None if it knows of no need for one."""
+        return self._parts.target.progress
 
     @property
     def address(self) -> str:

@@ -49,6 +49,7 @@ from replication.engine.greeting import Greeter
 from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
 from replication.engine.persist_lane import PersistLane
+from replication.engine.progress_log import ProgressLog
 from replication.engine.staging import StagingArea
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.keys.replicator import Replicator
@@ -354,6 +355,7 @@ class Engine:
             self._compacting = False
 
     async def _tick(self) -> None:
+        progress_log = ProgressLog()
         while True:
             self._ticks_at = self._core.next_tick
             self._has_to_tick_sooner = anyio.Event()
@@ -362,6 +364,7 @@ class Engine:
                 continue
             self._core.compacted(self._store.floor)
             self._do(self._core.tick(self._clock()))
+            progress_log.note(self._core.snapshot_progress, self._clock())
 
     async def _receive_from(self, peer: str, greeter: Greeter, outbox: Outbox) -> None:
         connected_at, log_id = self._clock(), ""

@@ -72,6 +72,11 @@ class PieceReceiver:
         self._repetitions = 0
         self.clear()
 
+    @property
+    def byte_count(self) -> int:
+        """How many bytes of the body have arrived."""
+        return len(self._body)
+
     def clear(self) -> None:
         """Drop the pieces that have arrived."""
         self._identity = (0, 0)

@@ -36,6 +36,11 @@ class Takeover:
         """The cut of the snapshot that is being applied, or None."""
         return None if self._staged is None else self._staged.cut
 
+    @property
+    def percent(self) -> int:
+        """How much is applied. The last step, which records the cut, counts like a part."""
+        return 0 if self._staged is None else 100 * (self._number - 1) // (self._staged.part_count + 1)
+
     def begin(self, staged: Staged) -> None:
         """Prepare to apply a complete snapshot. The next call of `go_on` starts it."""
         self._staged = staged

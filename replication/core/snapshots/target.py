@@ -25,6 +25,7 @@ from replication.core.settings import Settings
 from replication.core.snapshots.bootstrap import Bootstrap, Staged
 from replication.core.snapshots.chunk_checks import chunk_problem
 from replication.core.snapshots.pieces import PieceReceiver
+from replication.core.snapshots.progress import SnapshotProgress
 from replication.core.snapshots.takeover import Takeover
 
 
@@ -65,6 +66,7 @@ class SnapshotTarget:
         self._pieces = PieceReceiver(self._round_trips, is_resuming=progress is not None)
         self._asked_last = ""
         self._came_at = now
+        self._received_bytes = 0
         self._is_forgotten = False
         self._is_littered = True  # an earlier run may have left parts behind
         if self._staged is not None and self._staged.is_complete:
@@ -74,6 +76,20 @@ class SnapshotTarget:
     def reach(self) -> VersionVector:
         """The vector that nothing staged goes beyond."""
         return NOTHING_SEEN if self._staged is None else self._staged.reach
+
+    @property
+    def progress(self) -> SnapshotProgress | None:
+        """How far the snapshot is; None if this replica knows of no need for one."""
+        bootstrap, received = self._bootstrap, self._received_bytes + self._pieces.byte_count
+        if self._takeover.is_under_way:
+            return SnapshotProgress("applying", "", received, percent=self._takeover.percent)
+        if bootstrap is None or not bootstrap.peer:
+            return SnapshotProgress("waiting", "", received) if self._may_need_one() else None
+        if (large := bootstrap.large) is not None:
+            percent = 100 * self._pieces.byte_count // large.byte_count
+            return SnapshotProgress("keys", bootstrap.peer, received, large.chunk.states[-1].key, percent)
+        key = bootstrap.cursor.after_key
+        return SnapshotProgress("entries" if key is None else "keys", bootstrap.peer, received, key or "")
 
     def want(self, now: float, link: Link, effects: Effects) -> None:
         """Ask a peer for its states, if its log no longer has operations that we lack."""
@@ -122,6 +138,7 @@ class SnapshotTarget:
         lacking = tuple([e for e in chunk.entries if e.number > self._has(e.log_id)])
         chunk = SnapshotChunk(chunk.cursor, chunk.cut, chunk.states, lacking, chunk.following, chunk.reach)
         staged = self._staged or Staged(chunk.cut, chunk.cut)
+        self._received_bytes += sum([len(state.body) for state in chunk.states] + [len(e.body) for e in lacking])
         bootstrap.peer, bootstrap.large = link.peer, None
         self._pieces.clear()
         bootstrap.storing = staged.with_chunk(chunk, self._holdings.vector)
@@ -267,7 +284,7 @@ class SnapshotTarget:
     def _drop(self, effects: Effects) -> None:
         """Forget what is staged. Its parts are deleted once it is durable that they are not needed."""
         self._pieces.clear()
-        self._staged = None
+        self._staged, self._received_bytes = None, 0
         self._is_littered = True
         effects.persist.append(self._remember())
 

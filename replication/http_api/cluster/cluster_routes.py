@@ -1,5 +1,6 @@
 """`/`, `/openapi.json`, `/health`, `/metrics`, `/members` and `/peers`: the node and its cluster."""
 
+from dataclasses import asdict
 from typing import Any
 
 import anyio
@@ -42,7 +43,7 @@ async def show_description(request: web.Request) -> web.Response:
 
 @routes.get("/health")
 async def show_health(request: web.Request) -> web.Response:
-    """Check whether the journal can be read: 200, or 503 with the reason."""
+    """Check whether the journal can be read: 200, or 503 with the reason. Say how far an awaited snapshot is."""
     node = request.app[NODE]
     try:
         with anyio.fail_after(HEALTHY_SECONDS):
@@ -51,7 +52,9 @@ async def show_health(request: web.Request) -> web.Response:
         raise RefusedRequestError(503, f"the journal could not be read within {HEALTHY_SECONDS:g} seconds") from None
     except CalliopeError as error:
         raise RefusedRequestError(503, str(error)) from None
-    return answer({"status": "ok", **_shown_node(node)})
+    progress = node.snapshot_progress
+    snapshot = {} if progress is None else {"snapshot": asdict(progress)}
+    return answer({"status": "ok", **_shown_node(node), **snapshot})
 
 
 @routes.get("/metrics")
@@ -121,6 +124,7 @@ def _shown(member: MemberReport, connected: frozenset[str]) -> dict[str, Any]:
         "address": member.address,
         "connected": member.replica_id in connected,
         "lag": member.lag,
+        "protocol_version": member.protocol_version,
         "age_seconds": round(member.age_seconds, 3),
         "version": member.vector.to_dict(),
     }

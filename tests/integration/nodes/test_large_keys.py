@@ -1,18 +1,22 @@
 """A new node shows no key before its whole snapshot has arrived, and goes on with a large key after a restart."""
 
+import re
 from math import inf
 from pathlib import Path
 
 import anyio
 import pytest
+from click.testing import CliRunner
 
 from crdts import GCounter, ORSet
 from replication import Node, wire
+from replication.commands.status import show_status
 from replication.core.messages import Piece
 from replication.core.settings import Settings
 from replication.engine.greeting import is_greeting
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
+from tests.unit.replication.http_api.http_nodes import api_of
 
 pytestmark = pytest.mark.anyio
 
@@ -77,13 +81,27 @@ async def values(node: Node) -> dict[str, object]:
     return {key: (await node.replicator.find(key)).value for key in await node.replicator.keys().run_collect()}
 
 
-async def test_a_newcomer_waits_for_its_whole_snapshot_and_a_large_key_continues_after_a_restart(line, tmp_path):
+async def until_logged(caplog, text: str) -> None:
+    with anyio.fail_after(PATIENCE_SECONDS):
+        while text not in caplog.text:  # noqa: ASYNC110 - a log has no event
+            await anyio.sleep(0.02)
+
+
+async def test_a_newcomer_waits_for_its_whole_snapshot_and_a_large_key_continues_after_a_restart(
+    line, tmp_path, caplog
+):
+    caplog.set_level("INFO", "calliope.replication")
     line.offset_max = 9000
     await fill(line.node(tmp_path / "anna.db", "anna"))
     async with line.node(tmp_path / "anna.db", "anna") as anna:
         async with line.node(tmp_path / "zoe.db", "zoe", "anna") as zoe:
             await line.until_stuck()
             assert await values(zoe) == {}
+            assert (zoe.snapshot_progress.key, anna.snapshot_progress) == ("catalogue", None)
+            async with api_of(zoe) as api:
+                status = await anyio.to_thread.run_sync(CliRunner().invoke, show_status, [str(api.client.make_url(""))])
+            assert re.search(r"a snapshot from anna: 10,\d+ bytes received, 4\d% of the key 'catalogue'", status.output)
+            await until_logged(caplog, "a snapshot from anna")
             await zoe.replicator.update("basket", ORSet, lambda basket: basket.add("jam"), replicas=2, timeout=60)
             await anna.replicator.update("basket", ORSet, lambda basket: basket.remove("tea"))
             assert await values(zoe) == {"basket": {"jam"}}
@@ -93,3 +111,5 @@ async def test_a_newcomer_waits_for_its_whole_snapshot_and_a_large_key_continues
             expected = {"basket": {"milk", "jam"}, "catalogue": CATALOGUE, "visits": 3}
             assert await values(zoe) == await values(anna) == expected
             assert min(line.offsets) >= 7000
+            assert zoe.snapshot_progress is None
+            await until_logged(caplog, "no longer waits for a snapshot")

@@ -9,6 +9,7 @@ from calliope.stores.replica_store import StoredState
 from replication.core.message_fields import STATE_BYTES_MAX
 from replication.core.messages import Cursor, LargeChunk, Piece, PieceRequest, SnapshotChunk, SnapshotRequest
 from replication.core.settings import Settings
+from replication.core.snapshots.progress import SnapshotProgress
 from tests.unit.replication.core.replicas import Replica, connect, converse, disconnect
 from tests.unit.replication.core.test_snapshots import assert_equal, new, old, step_until
 
@@ -134,3 +135,17 @@ def test_the_sender_drops_the_state_when_the_peer_has_caught_up(anna, zoe):
     [piece] = pieces(anna)
     converse(anna, zoe)
     assert not anna.wait(1).hear("zoe", PieceRequest(piece.checksum, 0)).messages(Piece)
+
+
+def test_a_newcomer_says_how_far_its_snapshot_is(anna, zoe):
+    progress = zoe.core.snapshot_progress
+    assert (progress.phase, progress.peer, progress.key, progress.percent) == ("keys", "anna", "b", 31)
+    assert str(progress).startswith("receiving the keys of a snapshot from anna: 3")
+    assert str(progress).endswith(" bytes received, 31% of the key 'b'")
+    disconnect(anna, zoe)
+    assert zoe.core.snapshot_progress == SnapshotProgress("waiting", "", progress.received_bytes)
+    connect(anna, zoe)
+    step_until(anna, zoe, lambda: zoe.core.snapshot_progress.phase == "entries")
+    assert zoe.core.snapshot_progress.received_bytes == sum(len(state.body) for state in anna.states.values())
+    converse(anna, zoe)
+    assert zoe.core.snapshot_progress is anna.core.snapshot_progress is None

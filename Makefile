@@ -5,6 +5,8 @@ BIN := $(VENV)/bin
 # Many tests wait for servers and timers, so two cores can run four workers.
 WORKERS ?= 4
 ARGS ?=
+# `make soak FULL=1` runs all seeds and examples instead of a tenth, and new seeds too.
+export FULL
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -18,16 +20,22 @@ LOWEST := constraints-lowest.txt
 # pip installs the exact versions of $(LOCK), build dependencies included (old and new pips read different variables).
 PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
+PYTEST = $(BIN)/python -m pytest -n $(WORKERS)
+
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--extra dev --no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test check docs soak soak-tools long newer newer-tools lowest bench lock clean
+.PHONY: demo test test-all check docs soak soak-tools long newer newer-tools lowest bench lock clean
 .DEFAULT_GOAL := test
 
-$(VENV)/.ready: pyproject.toml $(LOCK)
+$(VENV)/pyvenv.cfg:
 	@$(PYTHON) -c 'import sys; sys.exit("Calliope needs Python 3.11 or newer, this is " + sys.version.split()[0]) if sys.version_info < (3, 11) else None'
 	$(PYTHON) -m venv $(VENV)
-	$(PIP_INSTALL) --editable '.[dev]'
+
+# Each target installs only the extra of pyproject.toml that it needs.
+$(VENV)/.has-%: pyproject.toml $(LOCK) | $(VENV)/pyvenv.cfg
+	@echo "Installing Calliope with the extra '$*' into $(VENV); this happens only once."
+	@$(PIP_INSTALL) --editable '.[$*]'
 	@touch $@
 
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
@@ -35,24 +43,29 @@ $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[unit-tests]'
 	@touch $@
 
-demo: $(VENV)/.ready  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
+# Other stores need their clients, and event logs their readers.
+DEMO_EXTRA = $(if $(findstring --store,$(ARGS)),unit-tests,cli)
+demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has-logs)  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
 	$(BIN)/python -m examples.demo $(ARGS)
 
-test: $(VENV)/.ready  ## the tests that finish within five minutes on two cores
-	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" $(ARGS)
+test: $(VENV)/.has-unit-tests  ## the quick tests, which need no server: run them after each edit
+	$(PYTEST) --dist worksteal -m "not soak and not slow" tests/unit tests/architecture tests/contract $(ARGS)
+
+test-all: $(VENV)/.has-dev  ## all tests but the long ones; they need PostgreSQL, PgBouncer and Chromium (see .ci/run)
+	$(PYTEST) --dist worksteal -m "not soak" $(ARGS)
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.
-soak:  ## all slower tests
+soak:  ## the long tests, and the lowest versions
 	$(MAKE) --jobs=2 lowest $(if $(MICROMAMBA),newer,long)
 
 soak-tools: $(VENV)-lowest/.ready $(if $(MICROMAMBA),newer-tools)  ## only install what `make soak` needs
 
 newer-tools:
 	[ -d $(VENV)-python ] || $(MICROMAMBA) create --quiet --yes --prefix "$(CURDIR)/$(VENV)-python" --channel conda-forge python=3.14
-	$(MAKE) $(NEWER) $(VENV)-newer/.ready
+	$(MAKE) $(NEWER) $(VENV)-newer/.has-dev
 
 newer: newer-tools  ## the tests of newer syntax, and the long tests, on Python 3.14
-	$(MAKE) $(NEWER) test ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
+	$(MAKE) $(NEWER) test-all ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
 	$(MAKE) $(NEWER) long
 
 # glibc keeps freed memory instead of returning it, so that large buffers cause fewer page faults.
@@ -60,27 +73,25 @@ long lowest: export MALLOC_MMAP_THRESHOLD_ = 33554432
 long lowest: export MALLOC_TRIM_THRESHOLD_ = 134217728
 long lowest: export MALLOC_TOP_PAD_ = 16777216
 
-long: $(VENV)/.ready  ## many examples, long simulations, kill and damage sweeps
-	$(BIN)/python -m pytest -n $(WORKERS) --dist load --maxschedchunk 1 -m soak $(ARGS)
+long: $(VENV)/.has-dev  ## many examples, long simulations, kill and damage sweeps
+	$(PYTEST) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
 lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
 	$(VENV)-lowest/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" tests/unit tests/contract
 
-check: $(VENV)/.ready  ## ruff, mypy --strict, the import rules between packages
+check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packages
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-docs: $(VENV)/.ready  ## the documentation site, in site/; a warning fails the build
-	$(PIP_INSTALL) --editable '.[docs]'
+docs: $(VENV)/.has-docs  ## the documentation site, in site/; a warning fails the build
 	$(BIN)/zensical build --strict --clean
 
-bench: $(VENV)/.ready  ## tables of ratios against peers and physical limits, all in one run
-	$(PIP_INSTALL) --editable '.[bench]'
+bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against peers and physical limits, all in one run
 	$(BIN)/python -m benchmarks $(ARGS)
 
-lock: $(VENV)/.ready  ## update the pinned versions that these targets install
+lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
 	$(COMPILE) --extra bench --extra docs --output-file $(LOCK)
 	$(COMPILE) --resolution lowest-direct --output-file $(LOWEST)

@@ -10,7 +10,12 @@ from hypothesis import find, settings, strategies
 from tests.folders import folder_in_memory
 from tests.postgres import server
 
-IN_MEMORY = [Path(__file__).parent / name for name in ("contract", "unit/calliope", "unit/domain", "unit/retention")]
+TESTS = Path(__file__).parent
+IN_MEMORY = [TESTS / name for name in ("contract", "unit/calliope", "unit/domain", "unit/retention")]
+QUICK_ON_TRIO = [TESTS / name for name in ("unit/flow", "unit/calliope/stores", "contract/test_memory_store.py")]
+"""These test the code that differs between event loops, so `make test` runs them on both."""
+
+SERVERS = ("postgres", "nats", "pgbouncer", "pooler")
 
 
 def pytest_configure() -> None:
@@ -40,6 +45,15 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if config.getoption("markexpr") != "soak" or collection_path.suffix != ".py":
         return None
     return "soak" not in collection_path.read_text(encoding="utf-8") or None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark as slow each case that needs a server, and most cases on trio."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    is_on_trio = parameters.get("anyio_backend") == "trio" and not any(map(item.path.is_relative_to, QUICK_ON_TRIO))
+    has_server = any(name.startswith(SERVERS) for name in getattr(item, "fixturenames", ()))
+    if is_on_trio or has_server or any(type(value) is str and value in SERVERS for value in parameters.values()):
+        item.add_marker(pytest.mark.slow)
 
 
 @pytest.hookimpl(trylast=True)  # after the selection by markers

@@ -32,6 +32,7 @@ def test_the_readme_has_examples() -> None:
 
 
 @pytest.mark.parametrize("block", parameters_of(PAGES[:1]))
+@pytest.mark.slow
 def test_every_example_of_the_readme_runs_as_written(block: str, tmp_path: Path) -> None:
     example = tmp_path / "example.py"
     example.write_text(block)

@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 
 LARGE = {"aiohttp", "cryptography", "nats", "psycopg", "rich", "sqlalchemy", "trio", "zeroconf"}
@@ -17,6 +19,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.slow
 def test_the_packages_and_a_simple_command_import_no_large_library():
     done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=ROOT, capture_output=True, text=True, check=True)
     assert LARGE & set(done.stdout.split()) == set()

@@ -1,6 +1,6 @@
 """Run every benchmark at tiny size to keep it working. No test asserts on performance.
 
-Many start processes or servers, so `make test` runs the first of each group and `make soak` the others.
+Many start processes or servers, so `make test-all` runs the first of each group and `make soak` the others.
 """
 
 import gc
@@ -12,6 +12,8 @@ from benchmarks.__main__ import GROUPS, main
 from benchmarks.rendering import as_text, summary
 from benchmarks.setting import Setting
 from benchmarks.table import BYTES, EVENTS_PER_SECOND, Contender, Row, Table, Unit, compare
+
+pytestmark = pytest.mark.slow
 
 BENCHMARKS = [
     pytest.param(benchmark, id=f"{name}-{benchmark.__name__}", marks=[pytest.mark.soak] * (number > 0))

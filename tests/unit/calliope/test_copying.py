@@ -355,6 +355,7 @@ async def test_a_damaged_source_is_copied_up_to_the_damage_and_reported(tmp_path
         assert len(await told(target)) == 3
 
 
+@pytest.mark.slow
 async def test_large_requests_and_events_are_copied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("calliope.copying.walking.PAGE_RECORDS", 100)
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):

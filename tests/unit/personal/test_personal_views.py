@@ -51,6 +51,7 @@ async def test_a_view_without_personal_data_is_left_alone(tmp_path):
 
 
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.slow
 async def test_tables_are_built_anew_by_the_next_run_and_leave_no_trace(tmp_path):
     async with opened(tmp_path) as journal:
         async with SqlView(tmp_path / "view.db", TABLE) as view:

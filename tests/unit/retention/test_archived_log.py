@@ -99,6 +99,7 @@ async def interrupted(entries, fatal: int):
     return next(writes), await entries_in(site.store)
 
 
+@pytest.mark.slow
 async def test_an_interruption_at_any_write_loses_nothing_and_the_next_call_completes_the_work():
     entries = history(Random(1), 14)
     write_count, left = await interrupted(entries, -1)

@@ -315,6 +315,7 @@ async def test_the_aggregates_of_the_stored_sample_load_from_their_snapshots(clu
         assert (await emails_of(anna).load("people")).state == tuple(f"{name}@example.org" for name in "abcd")
 
 
+@pytest.mark.slow
 async def test_a_file_without_its_first_entries_has_a_format_that_earlier_releases_refuse(cluster, url):
     async with cluster.node("anna") as anna:
         await say(anna, "ab")

@@ -329,6 +329,7 @@ async def interrupted(fatal: int) -> int:
     return next(writes)
 
 
+@pytest.mark.slow
 async def test_old_snapshots_leave_with_the_events_wherever_archiving_is_interrupted():
     for fatal in range(await interrupted(-1)):
         await interrupted(fatal)

@@ -123,6 +123,7 @@ async def check_seeds(seeds: range, steps: int) -> None:
     assert seen["needs no archive"] > seen["needs the archive"] > 0, seen
 
 
+@pytest.mark.slow
 async def test_states_equal_those_of_the_model():
     await check_seeds(range(8), 100)
 

@@ -62,6 +62,7 @@ async def test_a_journal_keeps_format_2_until_an_event_is_removed(path: Path):
         assert format_of(path) == 3, "older releases must see it without the write-ahead log"
 
 
+@pytest.mark.slow
 async def test_a_journal_that_keeps_a_fixed_number_of_days_stops_growing(path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(writer, "RECENT_ROWS_MAX", 50)
     monkeypatch.setattr(blocks, "BLOCK_POSITIONS", 100)

@@ -120,6 +120,7 @@ class TestPages:
             flip(closed, (number - 1) * PAGE_BYTES + chance.randrange(PAGE_BYTES), chance.randrange(8))
             assert f"page {number}: does not match its checksum" in damages_of(closed)
 
+    @pytest.mark.slow
     def test_every_flipped_bit_of_the_header_is_found(self, closed: Path) -> None:
         whole = closed.read_bytes()
         for byte in range(100):

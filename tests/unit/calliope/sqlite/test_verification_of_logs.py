@@ -26,6 +26,7 @@ class TestTheWriteAheadLog:
     def log(self, crashed: Path) -> Path:
         return crashed.with_name("journal.db-wal")
 
+    @pytest.mark.slow
     def test_a_flipped_bit_in_any_frame_is_found(self, crashed: Path, log: Path) -> None:
         chance = random.Random(3)
         whole = log.read_bytes()

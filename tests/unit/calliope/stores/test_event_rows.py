@@ -86,6 +86,7 @@ RECORD = StoredRecord(
 
 
 @given(records)
+@pytest.mark.slow
 def test_a_row_gives_its_record_back(record: StoredRecord) -> None:
     assert read(stored(record), record.stream_id) == record
 
@@ -180,6 +181,7 @@ values = st.integers(-(2**63), 2**64 - 1) | st.text(max_size=40) | st.lists(st.b
     st.none() | st.text(min_size=1),
     attributes,
 )
+@pytest.mark.slow
 def test_the_rows_of_a_request_give_its_records_back(
     payloads: list[bytes], types: list[int], event_id: str | None, given: Attributes
 ) -> None:

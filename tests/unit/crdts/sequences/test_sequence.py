@@ -107,6 +107,7 @@ def list_commands(sequence):
     return st.one_of(inserts, inserts, appends, deletes, st.just(("clear", ())))
 
 
+@pytest.mark.slow
 def test_the_order_is_a_pure_function_of_the_operations_seen():
     check_convergence(RGA, list_commands, specification=elements, max_examples=30, max_steps=50)
 

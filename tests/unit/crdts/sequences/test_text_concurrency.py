@@ -147,6 +147,7 @@ def text_commands(text):
     return st.one_of(inserts, inserts, deletes, st.just(("clear", ())))
 
 
+@pytest.mark.slow
 def test_the_order_is_a_pure_function_of_the_operations_seen():
     check_convergence(
         Text, text_commands, specification=lambda history: "".join(elements(history)), max_examples=50, max_steps=50
@@ -188,6 +189,7 @@ map_commands = st.one_of(
 )
 
 
+@pytest.mark.slow
 def test_in_a_map_too_the_order_is_a_pure_function_of_the_operations_seen():
     def specification(history):
         return lambda value: value.get("k", "") == "".join(elements(history))

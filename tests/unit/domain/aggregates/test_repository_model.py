@@ -94,5 +94,6 @@ async def compare(story: list[Sent], snapshot_every: int) -> None:
 
 
 @given(st.lists(sendings, max_size=20), st.integers(0, 3))
+@pytest.mark.slow
 def test_repositories_do_what_the_model_does(story: list[Sent], snapshot_every: int) -> None:
     anyio.run(compare, story, snapshot_every)

@@ -131,9 +131,9 @@ def _checked_time(name: str, value: object, read_time: ReadTime) -> str:
     try:
         return read_time(value)
     except UnclearValueError as error:
-        raise UnclearValueError(f"{name} {value!r} is unclear: {error}", error.option) from None
+        raise UnclearValueError(f"{name} {value!r:.200} is unclear: {error}", error.option) from None
     except (ValueError, OverflowError):
-        reason = f"{name} must be a time in ISO 8601, not {value!r}; if it is in another format, state the format"
+        reason = f"{name} must be a time in ISO 8601, not {value!r:.200}; if it is in another format, state the format"
         raise UnclearValueError(reason, TIME_FORMAT) from None
 
 
@@ -141,7 +141,7 @@ def _taken(fields: dict[str, Any], name: str | None, kind: type, default: Any) -
     """Remove an optional column from a row and return its value."""
     value = default if name is None else fields.pop(name, default)
     if type(value) is not kind:
-        raise TypeError(f"{name} must be {_JSON_NAMES[kind]}, not {value!r}")
+        raise TypeError(f"{name} must be {_JSON_NAMES[kind]}, not {value!r:.200}")
     return value
 
 

@@ -20,6 +20,7 @@ from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.source import Source
 from calliope.limits import RESERVED
+from calliope.runtime.terminal import without_controls
 
 Record = RecordedEvent[UntypedEvent]
 
@@ -59,7 +60,7 @@ async def export_json_lines(records: Source[Record], file: TextIO, columns: Colu
             text = _encode_json(row) if columns.exact is None else exact_json(row, row[columns.exact])
         except (TypeError, ValueError) as error:
             raise ExportError(record.position, f"{error}; msgpack supports it", "form") from error
-        file.write(text.decode() + "\n")
+        file.write(without_controls(text.decode()) + "\n")
         written += 1
     return written
 
@@ -85,10 +86,10 @@ async def export_csv(
     else:
         names, count = await _names_and_count(records, columns)
     writer = csv.writer(_CsvLines(file), delimiter=delimiter)
-    writer.writerow(map(guarded, names))
+    writer.writerow([guarded(name, delimiter) for name in names])
     async for record in records.take(count):
         row = _row(record, columns)
-        writer.writerow([_cell(record.position, name, row.get(name)) for name in names])
+        writer.writerow([_cell(record.position, name, row.get(name), delimiter) for name in names])
     return count
 
 
@@ -166,15 +167,16 @@ def _is_time(value: object) -> bool:
     return True
 
 
-def _cell(position: int, name: str, value: object) -> str:
+def _cell(position: int, name: str, value: object, delimiter: str) -> str:
     """Return a value as text. Numbers need no guard, because spreadsheets do not take them for formulas."""
     if value is None:
         return ""
     if isinstance(value, str):
-        return guarded(value)
+        return guarded(value, delimiter)
     if isinstance(value, datetime):
         return value.isoformat()
     try:
-        return plain_json(value, name)
+        text = plain_json(value, name)
     except ValueError as error:
         raise ExportError(position, f"{error}; msgpack supports it", "form") from error
+    return guarded(text, delimiter) if isinstance(value, (list, dict)) else text

@@ -43,6 +43,9 @@ BATCH_ROWS_MAX = 4_096
 BATCH_BYTES_MAX = 16 * 1024 * 1024
 """A batch ends when its payloads, tags and metadata are larger than this."""
 
+DECODED_FACTOR = 64
+"""Tags and metadata are kept as objects, which take up to this many times their encoded size."""
+
 PAGE_RECORDS = 1_024
 """The number of stored records to read at once."""
 
@@ -120,7 +123,7 @@ def _batches(rows: Iterable[LogRow]) -> Iterator[tuple[list[LogRow], EventLogErr
                 check_restorable(row)
                 batch.append(row)
                 event = row.event
-                byte_count += len(event.payload) + len(encode_attributes(event.attributes))
+                byte_count += len(event.payload) + DECODED_FACTOR * len(encode_attributes(event.attributes))
         except StopIteration:
             pass
         except EventLogError as bad_row:

@@ -21,7 +21,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.events.values.offsets import decode_data, times_from_text, times_to_text
 from calliope.flow.source import Source
 
-OBJECT_BYTES_MAX = 4 * 1024 * 1024
+OBJECT_BYTES_MAX = 1024 * 1024
 """The maximum size of an object; a record of a journal is smaller than one MiB."""
 
 
@@ -88,7 +88,7 @@ def read_msgpack(file: BinaryIO, _: Columns | None = None) -> Iterator[LogRow]:
                 tags=found.tags,
                 metadata=times_from_text(found.metadata),
             )
-        except (CalliopeError, TypeError, ValueError) as error:
+        except (CalliopeError, TypeError, ValueError, RecursionError) as error:
             raise EventLogError(number, f"cannot be imported: {error}", unit="object") from error
 
 
@@ -107,10 +107,11 @@ def _objects(file: BinaryIO) -> Iterator[bytes]:
                 del buffer[: end - start]
                 start, number = end, number + 1
         except msgpack.OutOfData:
-            continue
+            if len(buffer) > OBJECT_BYTES_MAX:  # the unpacker's own limit does not count the parts that it has passed
+                raise EventLogError(number, f"is longer than {OBJECT_BYTES_MAX} bytes", unit="object") from None
         except (ValueError, msgpack.UnpackException) as error:
             raise EventLogError(
-                number, f"is not valid msgpack: {error or type(error).__name__}", unit="object"
+                number, f"is not valid msgpack: {str(error) or type(error).__name__}", unit="object"
             ) from error
     if buffer:
         raise EventLogError(number, "is cut off: the file ends within it", unit="object")

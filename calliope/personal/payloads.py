@@ -12,6 +12,7 @@ import it like any other value:
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from calliope.errors import EventEncodingError, KeyStoreError
@@ -142,14 +143,22 @@ def key_ids_in(payload: bytes) -> set[bytes]:
     """Return the ids of all keys that the encrypted values of a payload need."""
     if _MARKER not in payload:
         return set()
-    return {key_id for sealed in _sealed_in([decode_plain(payload)]) for key_id in keys_in(sealed.box)}
+    key_ids: set[bytes] = set()
+    for sealed in _sealed_in([decode_plain(payload)]):
+        with suppress(ValueError):  # a client's value with the reserved name needs no key; decoding reports it
+            key_ids.update(keys_in(sealed.box))
+    return key_ids
 
 
 class _Sealed(NamedTuple):
     container: Any
     place: Any
-    box: bytes
+    text: str
     in_place: Any
+
+    @property
+    def box(self) -> bytes:
+        return b64decode(self.text)
 
 
 def _sealed_in(whole: list[Any]) -> Iterator[_Sealed]:
@@ -159,7 +168,7 @@ def _sealed_in(whole: list[Any]) -> Iterator[_Sealed]:
         container = waiting.pop()
         for place, part in list(container.items() if isinstance(container, dict) else enumerate(container)):
             if isinstance(part, dict) and isinstance(part.get(SEALED), str):
-                yield _Sealed(container, place, b64decode(part[SEALED]), part.get(IN_PLACE))
+                yield _Sealed(container, place, part[SEALED], part.get(IN_PLACE))
             elif isinstance(part, (dict, list)):
                 waiting.append(part)
 

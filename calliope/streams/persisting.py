@@ -7,6 +7,7 @@ from uuid import UUID
 from calliope.context import current_metadata
 from calliope.errors import shortened
 from calliope.events.codec import EventCodec
+from calliope.events.values.bounded import encode_within
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import encode_data, may_have_offsets, times_from_text
 from calliope.limits import (
@@ -81,6 +82,7 @@ def _attributes(tags: str | Collection[str], metadata: Mapping[str, Any] | None)
 def _checked_metadata(metadata: dict[str, Any]) -> dict[str, Any]:
     """Return a private copy of the metadata; raise an error that names an invalid value."""
     try:
+        encode_within(metadata, METADATA_BYTES_MAX)
         encoded = encode_data(metadata)
         copy = decode_plain(encoded)
         read = times_from_text(copy) if may_have_offsets(encoded) else copy
@@ -108,11 +110,14 @@ def _encoded(
         raise ValueError(f"one request may have at most {REQUEST_EVENTS_MAX} events, not {len(events)}")
     if len(events) == 1:  # one event is always smaller than the limit of a request
         return [codec.new_event(events[0], first_attributes)]
-    encoded = [codec.new_event(event, attributes) for event in events]
-    byte_count = sum([len(event.payload) for event in encoded])
-    if attributes is not NO_ATTRIBUTES:
-        byte_count += len(encoded) * len(encode_attributes(attributes))
-    if byte_count > REQUEST_BYTES_MAX:
-        raise ValueError(f"the events of one request may have at most {REQUEST_BYTES_MAX} bytes, not {byte_count}")
+    encoded: list[NewEvent] = []
+    byte_count = 0 if attributes is NO_ATTRIBUTES else len(events) * len(encode_attributes(attributes))
+    for event in events:
+        encoded.append(new := codec.new_event(event, attributes))
+        byte_count += len(new.payload)
+        if byte_count > REQUEST_BYTES_MAX:
+            raise ValueError(
+                f"the events of one request may have at most {REQUEST_BYTES_MAX} bytes, not {byte_count} or more"
+            )
     encoded[0] = NewEvent(encoded[0].type, encoded[0].payload, first_attributes)
     return encoded

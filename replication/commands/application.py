@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from calliope.errors import CalliopeError, JournalFormatError
+from replication.commands.output import echo
 
 FAILED, MISUSED, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141
 
@@ -70,16 +71,16 @@ class Application(click.Group):
 
 
 def _fail(error: Exception, code: int) -> None:
-    click.echo(f"calliope: {error}", err=True)
+    echo(f"calliope: {error}", err=True)
     sys.exit(code)
 
 
 def _print_version(ctx: click.Context, _: click.Parameter, asked: bool) -> None:  # noqa: FBT001 - click's form
     if asked:
         try:
-            click.echo(f"calliope {version('calliope-streams')}")
+            echo(f"calliope {version('calliope-streams')}")
         except PackageNotFoundError:
-            click.echo("calliope, run from its source code without installation")
+            echo("calliope, run from its source code without installation")
         ctx.exit()
 
 

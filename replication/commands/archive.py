@@ -10,6 +10,7 @@ import click
 from calliope.errors import CalliopeError
 from calliope.retention import Removed
 from replication.commands.journals import archive_option, checked_arguments, chosen, existing, journal_option
+from replication.commands.output import echo
 
 _UNIT_SECONDS = {"s": 1, "h": 3_600, "d": 86_400, "w": 604_800}
 
@@ -47,11 +48,9 @@ def archive(named: str | None, journal: str | None, to: str, older_than: str | N
 
     removed = anyio.run(run)
     whole = f", in {removed.streams:,} whole streams" if removed.streams else ""
-    click.echo(f"{removed.events:,} events archived{whole}")
+    echo(f"{removed.events:,} events archived{whole}")
     if removed.replicated_streams:
-        click.echo(
-            f"{removed.replicated_streams:,} replicated streams were left alone: only their node can archive them"
-        )
+        echo(f"{removed.replicated_streams:,} replicated streams were left alone: only their node can archive them")
 
 
 @click.command("delete-stream")
@@ -74,7 +73,7 @@ def delete_stream(names: tuple[str, ...], journal: str | None, archive: str | No
 
     if not anyio.run(run):
         raise CalliopeError(f"there is no stream {stream_id!r} in the journal")
-    click.echo(f"stream {stream_id!r} deleted")
+    echo(f"stream {stream_id!r} deleted")
 
 
 def _age_in(text: str) -> timedelta | datetime:

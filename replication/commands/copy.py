@@ -15,6 +15,7 @@ from calliope.journal import Journal
 from calliope.stores.opening import is_on_server
 from calliope.stores.shown_url import without_password
 from replication.commands.journals import archive_option, checked_arguments, existing
+from replication.commands.output import echo
 
 STAGES = {
     "looking": "looking for the place to continue",
@@ -53,10 +54,10 @@ def copy(source: str, target: str, archive: str | None, *, plain_only: bool, ver
         summary = anyio.run(partial(_copy, *opened, plain_only=plain_only, verify=verify))
     except CopyDiffersError as error:
         for difference in error.differences:
-            click.echo(difference)
+            echo(difference)
         count = len(error.differences)
         raise CalliopeError(f"{_shown(target)} is not a copy of {_shown(source)}: {count:,} differences") from error
-    click.echo(_described(summary, _shown(target)))
+    echo(_described(summary, _shown(target)))
 
 
 async def _copy(source: Journal, target: Journal, *, plain_only: bool, verify: bool) -> CopySummary:

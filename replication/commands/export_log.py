@@ -141,6 +141,8 @@ async def _export(
         with checked_arguments():
             records = selected(journal)
         if form == "msgpack":
+            if file.isatty():
+                raise click.UsageError("msgpack is binary, and could control the terminal; name a file with --output.")
             await export_msgpack(records, file)
             return
         text = TextIOWrapper(file, encoding="utf-8", newline="")  # keeps line ends as they are

@@ -31,6 +31,7 @@ from calliope.journal import Journal
 from calliope.stores.opening import is_on_server
 from calliope.stores.shown_url import without_password
 from replication.commands.journals import VARIABLE, checked_arguments
+from replication.commands.output import echo
 from replication.commands.preview import preview
 from replication.complaints import printable
 
@@ -54,12 +55,13 @@ FINDINGS_SHOWN_MAX = 20
 @click.option(
     "--delimiter", metavar="CHARACTER", help="The separator of a CSV file.  [default: detected from its header]"
 )
+@click.option("--sheet", metavar="NAME", help="The sheet of a workbook.  [default: the only one with the columns]")
 @click.option("--encoding", metavar="NAME", help="The text encoding, such as cp1252.  [default: UTF-8, or UTF-16]")
 @click.option(
     "--time-format",
     metavar="FORM",
-    help="How times are written: day-first, month-first, excel-1904, unix, or a pattern such as '%d.%m.%y %H Uhr'."
-    "  [default: detected]",
+    help="How times are written: day-first, month-first, year-first, excel-1904, unix, or a pattern such as"
+    " '%d.%m.%y %H Uhr'. Add the offsets of ambiguous zones with commas: month-first,CST=-06:00.  [default: detected]",
 )
 @click.option("--skip-incomplete", is_flag=True, help="Skip rows without a stream, type or time, such as totals.")
 @click.option("--skip-reserved", is_flag=True, help="Skip rows of Calliope's own streams, which begin with calliope:.")
@@ -81,6 +83,7 @@ def import_log(
     form: str | None,
     delimiter: str | None,
     *,
+    sheet: str | None,
     encoding: str | None,
     time_format: str | None,
     skip_incomplete: bool,
@@ -89,7 +92,7 @@ def import_log(
     time_zone: str | None,
     dry_run: bool,
 ) -> None:
-    """Import an event log. FILE is CSV, JSON lines, a JSON array, XES or msgpack; - reads standard input.
+    """Import an event log. FILE is CSV, .xlsx, JSON lines, a JSON array, XES or msgpack; - reads standard input.
 
     All columns except the named ones become the data of the event. In CSV they are text, and empty cells are left out;
     in JSON they can have any value. If no column is named, FILE must be XES, or written by `calliope export`.
@@ -118,6 +121,7 @@ def import_log(
             encoding=encoding,
             time_format=time_format,
             skip_incomplete=skip_incomplete,
+            sheet=sheet,
             tell=findings.add,
         )
     with click.open_file(file, "rb") as source, findings.shown(file):
@@ -130,9 +134,9 @@ def import_log(
         if dry_run or journal is None:
             with log.explained():
                 for line in preview(rows):
-                    click.echo(line)
+                    echo(line)
         else:
-            click.echo(_described(anyio.run(_import, journal, log), journal))
+            echo(_described(anyio.run(_import, journal, log), journal))
 
 
 @dataclass
@@ -176,9 +180,9 @@ class _Findings:
             yield
         finally:
             for line in self._lines:
-                click.echo(f"{name}: {printable(line)}", err=True)
+                echo(f"{name}: {printable(line)}", err=True)
             if self._count > len(self._lines):
-                click.echo(f"{name}: … and {self._count - len(self._lines):,} more such lines", err=True)
+                echo(f"{name}: … and {self._count - len(self._lines):,} more such lines", err=True)
 
 
 def _zone(name: str | None, *, keep_time: bool) -> ZoneInfo | None:

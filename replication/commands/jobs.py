@@ -11,6 +11,7 @@ from calliope.errors import CalliopeError
 from calliope.inspection.jobs import EndedRun, KnownJob, KnownTimer, jobs_of, latest_runs, run_now, timers_of
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
+from replication.commands.output import echo
 from replication.complaints import printable
 
 
@@ -43,13 +44,13 @@ def show_jobs(named: str | None, journal: str | None, started: str | None, form:
 async def _show_runs(opened: Journal, form: str) -> None:
     async with opened as journal:
         for run in await latest_runs(journal):
-            click.echo(_run_as_text(run) if form == "text" else msgspec.json.encode(run).decode())
+            echo(_run_as_text(run) if form == "text" else msgspec.json.encode(run).decode())
 
 
 async def _show_timers(opened: Journal, form: str) -> None:
     async with opened as journal:
         for timer in await timers_of(journal, complete=True):
-            click.echo(_timer_as_text(timer) if form == "text" else msgspec.json.encode(timer).decode())
+            echo(_timer_as_text(timer) if form == "text" else msgspec.json.encode(timer).decode())
 
 
 async def _run(opened: Journal, started: str | None, form: str) -> None:
@@ -57,13 +58,13 @@ async def _run(opened: Journal, started: str | None, form: str) -> None:
         jobs = await jobs_of(journal, complete=True)
         if started is None:
             for known in jobs:
-                click.echo(_as_text(known) if form == "text" else _as_json(known))
+                echo(_as_text(known) if form == "text" else _as_json(known))
             return
         named = next((known for known in jobs if f"{known.scheduler}:{known.job.job_id}" == started), None)
         if named is None:
             raise CalliopeError(f"there is no job {started!r}; `calliope jobs` lists them")
         job_id = await run_now(journal, named.scheduler, named.job.job_id, datetime.now(UTC))
-        click.echo(f"{printable(started)} will run now, as job {printable(job_id)}")
+        echo(f"{printable(started)} will run now, as job {printable(job_id)}")
 
 
 def _as_text(known: KnownJob) -> str:

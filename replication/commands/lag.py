@@ -9,6 +9,7 @@ import msgspec
 from calliope.inspection.followers import Follower, followers_of
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
+from replication.commands.output import echo
 from replication.complaints import printable
 
 
@@ -31,7 +32,7 @@ async def _show(opened: Journal, form: str) -> None:
     async with opened as journal:
         head = await journal.head()
         for follower in await followers_of(journal):
-            click.echo(_as_text(follower, head) if form == "text" else _as_json(follower, head))
+            echo(_as_text(follower, head) if form == "text" else _as_json(follower, head))
 
 
 def _as_text(follower: Follower, head: int) -> str:

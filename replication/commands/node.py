@@ -1,6 +1,5 @@
 """`calliope node`: runs a replica as a service."""
 
-import logging
 import secrets
 import signal
 import sys
@@ -17,6 +16,7 @@ from calliope.shared_keys.stream import replica_id_of
 from calliope.stores.opening import is_on_server, path_of
 from calliope.stores.replica_store import ReplicaStore
 from replication.commands.journals import VARIABLE, archive_option, changes_option, checked_arguments
+from replication.commands.output import echo, log_to_terminal
 from replication.commands.signals import received
 from replication.commands.tls import tls_contexts
 from replication.http_api.page.settings import PageSettings
@@ -134,7 +134,7 @@ def run_node(
             keys=keys,
             archive=archive,
         )
-    logging.basicConfig(level=log_level.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    log_to_terminal(log_level.upper())
     if anyio.run(_run, node, http, token, PageSettings(allow_changes), archive_after_days) == signal.SIGINT:
         raise KeyboardInterrupt
 
@@ -150,7 +150,7 @@ async def _run(
                 await stack.enter_async_context(Retention(node.journal, rule).running())
             url = await stack.enter_async_context(serving(node, http, token, page=page))
             place = f"listens at {node.address}" if node.address else "listens nowhere"
-            click.echo(f"{node.replica_id} {place}, HTTP at {url}")
+            echo(f"{node.replica_id} {place}, HTTP at {url}")
             sys.stdout.flush()
             return await signals.receive()
 

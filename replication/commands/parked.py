@@ -13,6 +13,7 @@ from calliope.domain.reacting.parked import Parked
 from calliope.errors import CalliopeError
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
+from replication.commands.output import echo
 from replication.complaints import printable
 
 _position = click.IntRange(min=1)
@@ -90,16 +91,16 @@ async def _run(
         parked = [each for each in await events.all() if follower in (None, each.follower)]
         if not retried and not skipped:
             for each in parked:
-                click.echo(line_of(each))
+                echo(line_of(each))
             return
         _check(parked, [*retried, *skipped], follower)
         for each in parked:
             if each.position in retried:
                 await events.retry(each)
-                click.echo(f"{printable(each.follower)} will retry the event at position {each.position}")
+                echo(f"{printable(each.follower)} will retry the event at position {each.position}")
             elif each.position in skipped:
                 await events.skip(each)
-                click.echo(f"{printable(each.follower)} will skip the event at position {each.position}")
+                echo(f"{printable(each.follower)} will skip the event at position {each.position}")
 
 
 def _check(parked: Sequence[Parked], positions: Sequence[int], follower: str | None) -> None:

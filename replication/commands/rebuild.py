@@ -10,6 +10,7 @@ from calliope.errors import CalliopeError
 from calliope.inspection.followers import request_rebuild
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
+from replication.commands.output import echo
 from replication.complaints import printable
 
 
@@ -33,10 +34,10 @@ async def _run(opened: Journal, name: str, *, wait: bool) -> None:
             request = await request_rebuild(journal, name)
         except LookupError as error:
             raise CalliopeError(str(error)) from None
-        click.echo(f"projection:{printable(name)} will rebuild its view")
+        echo(f"projection:{printable(name)} will rebuild its view")
         if wait:
             requests = RebuildRequests(journal, name)
             await requests.wait_for_answer(request)
             if requests.error:
                 raise CalliopeError(f"the rebuild failed, and the old view stays: {printable(requests.error)}")
-            click.echo("the new view is in use")
+            echo("the new view is in use")

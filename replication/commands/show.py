@@ -21,6 +21,7 @@ from replication.commands.journals import (
     journal_option,
     skip_removed_option,
 )
+from replication.commands.output import echo
 from replication.complaints import printable
 
 _form_option = click.option("--format", "form", type=click.Choice(["text", "jsonl"]), default="text", show_default=True)
@@ -85,14 +86,14 @@ async def _show_events(
             records = (replicated.live_records if follow else replicated.records)(after)
         elif not follow and await events.version() == 0:
             raise CalliopeError(f"there is no stream {stream_id!r} in the journal")
-        await records.run_for_each(lambda record: click.echo(line_of(record)))
+        await records.run_for_each(lambda record: echo(line_of(record)))
 
 
 async def _show_streams(opened: Journal, prefix: str, line_of: Callable[[StreamSummary], str]) -> None:
     async with opened as journal:
         with checked_arguments():
             streams = journal.streams(prefix)
-        await streams.run_for_each(lambda summary: click.echo(line_of(summary)))
+        await streams.run_for_each(lambda summary: echo(line_of(summary)))
 
 
 def _event_as_text(record: RecordedEvent[UntypedEvent]) -> str:

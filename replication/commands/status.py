@@ -16,6 +16,7 @@ from calliope.errors import CalliopeError
 from replication.addresses import parsed
 from replication.commands.journals import checked_arguments
 from replication.commands.node import HTTP_ADDRESS, contents
+from replication.commands.output import echo
 from replication.complaints import printable
 from replication.core.snapshots.progress import SnapshotProgress
 
@@ -61,12 +62,12 @@ def show_status(url: str, token_file: str | None, key_count: int, prefix: str, f
         headers = {} if token_file is None else {"Authorization": f"Bearer {_token_in(token_file)}"}
     status = anyio.run(_ask, checked, headers, key_count, prefix)
     if form == "jsonl":
-        click.echo(msgspec.json.encode(status))
+        echo(msgspec.json.encode(status))
     elif (console := Console()).is_terminal:
         _print_tables(console, status)
     else:
         for line in _lines(status):
-            click.echo(line)
+            echo(line)
 
 
 def checked_url(text: str) -> str:

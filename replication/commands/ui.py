@@ -1,6 +1,5 @@
 """`calliope ui`: serves the web page of a journal."""
 
-import logging
 import signal
 import sys
 from importlib import import_module
@@ -13,6 +12,7 @@ from calliope.domain import Repository
 from calliope.journal import Journal
 from replication.commands.journals import changes_option, checked_arguments, chosen, existing, journal_option
 from replication.commands.node import contents
+from replication.commands.output import echo, log_to_terminal
 from replication.commands.signals import received
 from replication.errors import ListenError
 from replication.http_api.page.settings import PageSettings
@@ -53,7 +53,7 @@ def serve_page(
         checked_place(http, token)
         makers = [_found(function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)
-    logging.basicConfig(level="WARNING", format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    log_to_terminal("WARNING")
     try:
         received_signal = anyio.run(_run, opened, http, token, makers, allow_changes)
     except ListenError as error:
@@ -67,7 +67,7 @@ async def _run(opened: Journal, http: str, token: bytes, makers: list[Any], chan
         async with opened as journal:
             settings = PageSettings(changes, [_repository(make, journal) for make in makers])
             async with serving_journal(journal, http, token, page=settings) as url:
-                click.echo(f"The page is at {url}/ui")
+                echo(f"The page is at {url}/ui")
                 sys.stdout.flush()
                 return await signals.receive()
 

@@ -9,6 +9,7 @@ from calliope.stores.opening import is_on_server
 from calliope.stores.shown_url import without_password
 from calliope.verification import Verification, verify_journal
 from replication.commands.journals import VARIABLE
+from replication.commands.output import echo
 
 SHOWN_MAX = 100
 """How many damaged places to list."""
@@ -30,10 +31,10 @@ def verify(file: str) -> None:
         )
     verification = verify_journal(Path(file))
     for damage in verification.damages[:SHOWN_MAX]:
-        click.echo(damage)
+        echo(damage)
     if len(verification.damages) > SHOWN_MAX:
-        click.echo(f"… and {len(verification.damages) - SHOWN_MAX:,} more")
-    click.echo(f"{file} is {_described(verification)}")
+        echo(f"… and {len(verification.damages) - SHOWN_MAX:,} more")
+    echo(f"{file} is {_described(verification)}")
     sys.exit(0 if verification.is_whole else 1)
 
 

@@ -4,27 +4,16 @@ Line numbers are those of the file, even after a cell that contains line ends. M
 """
 
 import csv
-import re
-from collections.abc import Callable, Iterator
-from typing import BinaryIO, NamedTuple
-from unicodedata import normalize
+from collections.abc import Iterator
+from typing import BinaryIO
 
-from calliope.event_log.columns import EXPORTED_CSV, Columns, LogRow, row_from
-from calliope.event_log.csv_formulas import unguarded
+from calliope.event_log.columns import TEXT_SHOWN_MAX, Columns, LogRow
 from calliope.event_log.problems import EventLogError
-from calliope.event_log.reading.dates import Order
-from calliope.event_log.reading.table import HEADER_LINES_MAX, SEPARATORS, Table, found_table, plain_name
+from calliope.event_log.reading.table import HEADER_LINES_MAX, SEPARATORS, Table, found_table
+from calliope.event_log.reading.table_rows import Tell, cells_of_column, rows_of_table
 from calliope.event_log.reading.tabs import rows_between_tabs
 from calliope.event_log.reading.text import LINE_BYTES_MAX, lines_of, peeked
-from calliope.event_log.reading.times import TimeReader, order_in, start_of
-
-Tell = Callable[[str], None]
-
-_DRAWN = re.compile(r"[-=_+:|\s]*")
-"""Matches a row of dashes, as database clients draw it below the header."""
-
-TEXT_SHOWN_MAX = 60
-"""The maximum number of characters to show of a skipped row."""
+from calliope.event_log.reading.times import TimeReader, order_in, start_of, telling
 
 
 def read_csv(
@@ -66,24 +55,12 @@ def read_csv(
     for finding in (*_findings(table, separators), *_misreadings(head, encoding)):
         tell(finding)
 
-    def decided() -> Order | None:
-        order = order_in(file, start, lambda: _cells_of(columns.time, table, lines_of(file, encoding)))
-        if order is not None:
-            tell(f"dates are read as {order}, because some dates have no other meaning")
-        return order
+    def times() -> Iterator[str]:
+        return cells_of_column(columns.time, table, _numbered_cells(table, lines_of(file, encoding)))
 
-    read_time = TimeReader(time_format, decided)
-    for row in _rows(table, lines, columns):
-        if skip_incomplete and not all(map(row.fields.get, columns.required)):
-            tell(f"line {row.line} is skipped: {_shown(row)}")
-            continue
-        if row.cell_count < len(table.names):
-            reason = f"has {row.cell_count} cells, {table.header} has {len(table.names)}: {_shown(row)}"
-            complete = all(map(row.fields.get, columns.required))
-            raise EventLogError(row.line, reason, None if complete else "skip_incomplete")
-        if not all(map(row.fields.get, columns.required)):
-            raise _incomplete(row, columns)
-        yield row_from(row.line, row.fields, columns, read_time)
+    read_time = TimeReader(time_format, telling(lambda: order_in(file, start, times), tell))
+    cells = _numbered_cells(table, lines)
+    yield from rows_of_table(table, cells, columns, read_time, skip_incomplete=skip_incomplete, tell=tell)
 
 
 def _findings(table: Table, separators: tuple[str, ...]) -> Iterator[str]:
@@ -109,70 +86,6 @@ def _misreadings(head: list[str], encoding: str | None) -> Iterator[str]:
                 return
 
 
-class _Row(NamedTuple):
-    """The text of each cell, by column name; empty cells are left out."""
-
-    line: int
-    fields: dict[str, str]
-    cell_count: int
-
-
-def _shown(row: _Row) -> str:
-    return ", ".join(row.fields.values())[:TEXT_SHOWN_MAX]
-
-
-def _incomplete(row: _Row, columns: Columns) -> EventLogError:
-    """Return an error that shows the other values of a row: a row without a type may be a total and not an event."""
-    missing = [name for name in columns.required if name not in row.fields]
-    if missing == [columns.stream] or not row.fields:
-        return EventLogError(row.line, f"has no {missing[0]!r}")
-    shown = ", ".join(map(repr, row.fields.values()))[:TEXT_SHOWN_MAX]
-    reason = f"has no {missing[0]!r}, but {shown}; if it is a total and not an event, skip incomplete rows"
-    return EventLogError(row.line, reason, "skip_incomplete")
-
-
-def _rows(table: Table, lines: Iterator[str], columns: Columns) -> Iterator[_Row]:
-    """Yield the rows that contain text."""
-    names, width = table.names, len(table.names)
-    trimmed = () if columns == EXPORTED_CSV else columns.required  # all spaces in an export belong to the data
-    plain_names = list(map(plain_name, names))
-    unnamed = [place for place, name in enumerate(names) if not name]
-    for line, values in _numbered_cells(table, lines):
-        if table.separator == "|" and table.spaces_follow:  # a table formatted for reading
-            values = list(map(str.strip, values))
-        if len(values) > width and any(map(str.strip, values[width:])):
-            raise EventLogError(line, f"has {len(values)} cells, {table.header} has {width}")
-        if len(unnamed) > 1 and sum(bool(values[place].strip()) for place in unnamed if place < len(values)) > 1:
-            raise EventLogError(line, f"has text in several columns that {table.header} does not name")
-        fields = {name: value for name, value in zip(names, values, strict=False) if value}
-        if plain_name(fields.get(columns.type, "")) in plain_names and _is_header(line, values, table, columns):
-            continue
-        if "'" in "".join(values):
-            fields = {name: unguarded(value) for name, value in fields.items()}
-        for name in trimmed:
-            value = fields.get(name, "")
-            if value and (value[0].isspace() or value[-1].isspace() or not value.isascii()):
-                fields[name] = normalize("NFC", value.strip())  # macOS writes accents as separate characters
-        if trimmed and _DRAWN.fullmatch("".join(values)):
-            continue
-        if fields.get(columns.stream) or any(map(str.strip, values)):
-            yield _Row(line, fields, len(values))
-
-
-def _is_header(line: int, values: list[str], table: Table, columns: Columns) -> bool:
-    """Return whether a row repeats the header, as in files that were joined.
-
-    Raises:
-        EventLogError: the row is a header with other columns; the rows below it would get the wrong names.
-    """
-    names = list(map(plain_name, values))
-    if not all(plain_name(name) in names for name in columns.required):
-        return False
-    if names != list(map(plain_name, table.names)):
-        raise EventLogError(line, f"is another header, with other columns than {table.header}")
-    return True
-
-
 def _numbered_cells(table: Table, lines: Iterator[str]) -> Iterator[tuple[int, list[str]]]:
     for _ in range(table.lines_before):
         next(lines)
@@ -180,9 +93,19 @@ def _numbered_cells(table: Table, lines: Iterator[str]) -> Iterator[tuple[int, l
     if table.quotes_are_unsure:
         yield from rows_between_tabs(lines, table.lines_before + 1)
         return
-    rows = table.rows(lines)
+    size = 0
+
+    def counted() -> Iterator[str]:
+        nonlocal size
+        for text in lines:
+            size += len(text)
+            if size > LINE_BYTES_MAX:  # the limit of `csv` is for a cell, and a row can have any number of them
+                raise csv.Error(f"the row is longer than {LINE_BYTES_MAX} bytes; a closing quote may be missing")
+            yield text
+
+    rows = table.rows(counted())
     while True:
-        line = table.lines_before + rows.line_num + 1
+        line, size = table.lines_before + rows.line_num + 1, 0
         try:
             values = next(rows)
         except StopIteration:
@@ -191,12 +114,6 @@ def _numbered_cells(table: Table, lines: Iterator[str]) -> Iterator[tuple[int, l
             raise EventLogError(line, f"is not valid CSV: {error}") from error
         if values:
             yield line, values
-
-
-def _cells_of(name: str | None, table: Table, lines: Iterator[str]) -> Iterator[str]:
-    """Yield the cells of one column."""
-    place = table.names.index(name) if name in table.names else len(table.names)
-    return (values[place] for _, values in _numbered_cells(table, lines) if len(values) > place)
 
 
 def _without_nul(lines: Iterator[str], first: int) -> Iterator[str]:

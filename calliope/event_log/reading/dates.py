@@ -1,7 +1,8 @@
 """Read dates as people and spreadsheets write them: 2.3.2026, 3/2/26, 2 Mar 2026.
 
 The date 3/2/2026 alone does not show whether it is in February or in March. So the caller must know the order of day
-and month, from other dates in the same file or from the user. In dates with dots, the day always comes first.
+and month, from other dates in the same file or from the user. In dates with dots, the day comes before the month.
+A date such as 26-03-13 may also begin with its year.
 """
 
 import re
@@ -12,10 +13,13 @@ from typing import Any, ClassVar, Literal
 
 from calliope.event_log.problems import TIME_FORMAT, UnclearValueError
 
-Order = Literal["day-first", "month-first"]
+Order = Literal["day-first", "month-first", "year-first"]
 
 DATES_CACHED = 4_096
 """The number of cached dates. A log has many rows per day, so most dates have been read before."""
+
+TEXT_LENGTH_MAX = 200
+"""No time is longer. This bounds the caches and the work of the patterns."""
 
 _NUMERIC = re.compile(r"(\d{4}|\d{1,2})([./-])(\d{1,2})\2(\d{4}|\d{1,2})\.?")
 
@@ -48,54 +52,51 @@ _DEFAULTS = (datetime(2000, 1, 1), datetime(2001, 2, 2, 1, 1, 1))
 _MONTH_NAMES = frozenset(" ".join(_MONTHS).split())
 
 
-@lru_cache(maxsize=DATES_CACHED)
 def without_words(text: str) -> str:
     """Return a numeric date without its weekday and without "at"; return any other text unchanged."""
     match = _AMONG_WORDS.fullmatch(text)
     return text if match is None else match[1]
 
 
-@lru_cache(maxsize=DATES_CACHED)
-def order_of(text: str) -> Order | None:
-    """Return the only possible order of a date; None if both are possible, or if the date has another form."""
-    found = _AMONG_WORDS.match(text.strip())
-    match = _NUMERIC.match(found[1]) if found else None
-    if match is None or len(match[1]) > 2:
-        return None
-    first, second = int(match[1]), int(match[3])
-    if first > 12 >= second:
-        return "day-first"
-    return "month-first" if second > 12 >= first else None
+def orders_of(text: str) -> frozenset[Order]:
+    """Return the possible orders of the date at the beginning of a text; none if the order does not matter."""
+    found = _AMONG_WORDS.match(text.strip()[:TEXT_LENGTH_MAX])
+    return _orders(found[1]) if found else frozenset()
 
 
 @lru_cache(maxsize=DATES_CACHED)
-def is_ambiguous(text: str) -> bool:
-    """Return whether both orders give valid but different dates, and nothing shows which one is right."""
+def _orders(text: str) -> frozenset[Order]:
     match = _NUMERIC.fullmatch(text)
-    return (
-        match is not None
-        and len(match[1]) <= 2
-        and match[2] != "."
-        and match[1].zfill(2) != match[3].zfill(2)
-        and order_of(text) is None
-    )
+    if match is None or len(match[1]) > 2:
+        return frozenset()
+    first, middle, last = int(match[1]), int(match[3]), int(match[4])
+    days_and_months: dict[Order, tuple[int, int]] = {}
+    if len(match[4]) > 1:
+        days_and_months = {"day-first": (first, middle), "month-first": (middle, first)}
+    if len(match[1]) == 2 and len(match[4]) <= 2:
+        days_and_months["year-first"] = (last, middle)
+    # Not the calendar decides: a mistyped 31/02/26 must not become a date in 2031.
+    orders = {order for order, (day, month) in days_and_months.items() if 1 <= day <= 31 and 1 <= month <= 12}
+    return frozenset(orders - {"month-first"} if match[2] == "." and "day-first" in orders else orders)
 
 
 @lru_cache(maxsize=DATES_CACHED)
 def read_date(text: str, order: Order) -> date:
-    """Return a date. The order matters only for numeric dates that do not start with the year.
+    """Return a date. The order matters only for dates that do not start with a year of four digits.
 
     Raises:
         ValueError: the text is not a date, or not a date in this order.
     """
     match = _NUMERIC.fullmatch(text)
     if match is None:
-        return _named_date(text)
+        return _named_date(text, is_year_first=order == "year-first")
     first, middle, last = int(match[1]), int(match[3]), int(match[4])
     if len(match[1]) > 2:
         return date(first, middle, last)
-    if len(match[4]) == 1:
+    if len(match[1 if order == "year-first" else 4]) == 1:
         raise ValueError(f"{text!r} lacks the year")
+    if order == "year-first":
+        return date(_full_year(first), middle, last)
     if len(match[4]) == 2:
         last = _full_year(last)
     return date(last, middle, first) if order == "day-first" else date(last, first, middle)
@@ -105,7 +106,7 @@ def _full_year(two_digits: int) -> int:
     return two_digits + (1900 if two_digits >= _TWO_DIGITS_PIVOT else 2000)
 
 
-def _named_date(text: str) -> date:
+def _named_date(text: str, *, is_year_first: bool) -> date:
     """Return a date whose month has a name.
 
     `dateutil` takes missing parts from a default. So we parse with two defaults: the results agree in exactly the parts
@@ -113,7 +114,7 @@ def _named_date(text: str) -> date:
     """
     if _MONTH_NAMES.isdisjoint(re.findall(r"[^\W\d_]+", text.lower())):  # dateutil would guess the order of numbers
         raise ValueError(f"{text!r} is not a date")
-    one, other = [_parser().parse(text, default=default) for default in _DEFAULTS]
+    one, other = [_parser().parse(text, default=default, yearfirst=is_year_first) for default in _DEFAULTS]
     if one.date() != other.date():
         raise ValueError(f"{text!r} lacks the day, the month or the year")
     if one.hour == other.hour or one.minute == other.minute or one.second == other.second:

@@ -8,9 +8,9 @@ case, and spaces and quotes around a name, are ignored.
 import csv
 import re
 from _csv import Reader
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from functools import lru_cache
 
 from calliope.event_log.columns import Columns
 from calliope.event_log.csv_formulas import unguarded
@@ -19,6 +19,9 @@ from calliope.event_log.reading.tabs import has_literal_quotes
 
 HEADER_LINES_MAX = 100
 """The header must end within this number of lines. Before it may be a title, a date or rows of group names."""
+
+COLUMNS_MAX = 100_000
+"""A row with more cells is not a header."""
 
 NAMES_SHOWN_MAX = 30
 """The maximum number of column names in an error."""
@@ -89,15 +92,25 @@ def found_table(head: list[str], columns: Columns, separators: tuple[str, ...]) 
         start = 1
         separators = (stated[1],) if len(separators) > 1 else separators
     found = [table for separator in separators for table in possible_tables(head, separator, start)]
-    exact = [table for table in found if not _missing(table.names, columns)]
-    tables = exact or [table for each in found if (table := _respelled(each, columns))]
+    return _with_literal_quotes(chosen_table(found, columns), head)
+
+
+def chosen_table(found: list[Table], columns: Columns) -> Table:
+    """Return the first of the possible layouts that has the columns; the errors are those of `found_table`."""
+    tables = with_columns(found, columns)
     if not tables:
         raise _no_header(found, columns)
     table = min(tables, key=lambda each: each.header_line)
-    doubled = {name for name in table.names if name and table.names.count(name) > 1}
+    doubled = {name for name, count in Counter(table.names).items() if name and count > 1}
     if doubled:
         raise EventLogError(table.header_line, f"names the column {min(doubled)!r} twice")
-    return _with_literal_quotes(table, head)
+    return table
+
+
+def with_columns(found: list[Table], columns: Columns) -> list[Table]:
+    """Return the layouts that have the required columns: those with the exact names, if there are any."""
+    exact = [table for table in found if not _missing(table.names, columns)]
+    return exact or [table for each in found if (table := _respelled(each, columns))]
 
 
 def possible_tables(head: list[str], separator: str, start: int = 0) -> Iterator[Table]:
@@ -106,7 +119,7 @@ def possible_tables(head: list[str], separator: str, start: int = 0) -> Iterator
     before = start
     try:
         for names in rows:
-            if names:
+            if 0 < len(names) <= COLUMNS_MAX:
                 yield Table(list(map(unguarded, names)), before + 1, start + rows.line_num, separator)
             before = start + rows.line_num
     except csv.Error:
@@ -142,7 +155,6 @@ def _recased(names: list[str], columns: Columns) -> list[str]:
     return [wanted.get(_folded(name), name) for name in names]
 
 
-@lru_cache(maxsize=256)  # the type of every row is compared with the names
 def plain_name(cell: str) -> str:
     """Return the name of a column in a form that is equal for all its spellings."""
     return "_".join(cell.strip(_AROUND_NAMES).casefold().replace("_", " ").split())
@@ -167,7 +179,7 @@ def _no_header(found: list[Table], columns: Columns) -> EventLogError:
     if not found:
         return EventLogError(1, f"names no column {columns.required[0]!r}; the file has no columns")
     closest = min(found, key=lambda table: (len(_missing(table.names, columns)), table.header_line, -len(table.names)))
-    names = ", ".join(map(repr, closest.names[:NAMES_SHOWN_MAX]))
+    names = ", ".join(f"{name!r:.100}" for name in closest.names[:NAMES_SHOWN_MAX])
     return EventLogError(
         closest.header_line, f"names no column {_missing(closest.names, columns)[0]!r}; its columns are {names}"
     )

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import NamedTuple
 
+from calliope.event_log.reading.text import LINE_BYTES_MAX
+
 _NEEDS_QUOTES = re.compile(r'[\t\r\n",]')
 
 
@@ -69,16 +71,19 @@ def _attempt(first: str, following: Iterator[str]) -> _Attempt:
 
     def lines() -> Iterator[str]:
         nonlocal ended
+        size = 0
         for line in chain([first], following):
             taken.append(line)
+            if (size := size + len(line)) > LINE_BYTES_MAX:
+                break
             yield line
         ended = True
 
     try:
-        cells = next(csv.reader(lines(), delimiter="\t", strict=True))  # its size limit for a cell bounds `taken`
+        cells = next(csv.reader(lines(), delimiter="\t", strict=True), None)
     except csv.Error:
         return _Attempt(None, taken, ended)
-    return _Attempt(cells if _quotes_are_necessary(cells, "".join(taken)) else None, taken)
+    return _Attempt(cells if cells is not None and _quotes_are_necessary(cells, "".join(taken)) else None, taken)
 
 
 def _quotes_are_necessary(cells: list[str], text: str) -> bool:

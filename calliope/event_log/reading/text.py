@@ -97,13 +97,18 @@ def lines_in(pieces: Iterable[str]) -> Iterator[str]:
         yield begun
 
 
-def peeked(lines: Iterator[str], count: int) -> tuple[list[str], EventLogError | None, Iterator[str]]:
-    """Return the first lines, the error that ended them (if any), and an iterator over all lines."""
+def peeked(lines: Iterator[str], count: int | None = None) -> tuple[list[str], EventLogError | None, Iterator[str]]:
+    """Return the first lines, the error that ended them (if any), and an iterator over all lines.
+
+    The first lines end after `count` lines, or with the one that reaches `LINE_BYTES_MAX` in total.
+    """
     first: list[str] = []
-    problem = None
+    problem, size = None, 0
     try:
         for line in islice(lines, count):
-            first.append(line)  # noqa: PERF402 - the lines before an error must stay
+            first.append(line)
+            if (size := size + len(line)) >= LINE_BYTES_MAX:
+                break
     except EventLogError as error:
         problem = error
 

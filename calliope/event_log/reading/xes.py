@@ -5,11 +5,13 @@ trace with "case:" before the key. Process mining tools flatten such logs in the
 objects.
 
 XML can define entities that expand to gigabytes, or that include files of this machine. XES needs none, so a document
-type declaration is rejected before any of it is used. Memory use is limited by one event.
+type declaration is rejected before any of it is used. Memory use is limited by one event and the attributes of its
+trace. The attributes that describe the whole log are not kept, so they can have any size.
 """
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, BinaryIO
 from xml.parsers import expat
 
@@ -23,6 +25,12 @@ OF_TRACE = "case:"
 
 DEPTH_MAX = 64
 """The maximum nesting depth of elements."""
+
+NAMES_LENGTH_MAX = 10_000
+"""The total length of the different names of elements and XML attributes. The parser keeps each of them."""
+
+ELEMENT_BYTES = 16
+"""What an element counts towards the size of an event, besides its key and its value."""
 
 _TRUTHS = {"true": True, "1": True, "false": False, "0": False}
 
@@ -63,6 +71,7 @@ class _Element:
     key: str = ""
     value: Any = None
     line: int = 0
+    size_before: int = 0
     fields: dict[str, Any] = field(default_factory=dict)
     items: list[dict[str, Any]] = field(default_factory=list)
     values: list[dict[str, Any]] | None = None  # of a list: the items of its element `values`, if it has one
@@ -72,20 +81,21 @@ class _Document:
     """Collects the events of a document that arrives in pieces."""
 
     def __init__(self) -> None:
-        self._parser = expat.ParserCreate(namespace_separator=" ")
+        self._parser = expat.ParserCreate()
         self._parser.StartElementHandler = self._start
         self._parser.EndElementHandler = self._end
         self._parser.StartDoctypeDeclHandler = self._refuse_declaration
         self._open: list[_Element] = []
-        self._found: list[tuple[int, dict[str, Any]]] = []
-        self._fed = self._began = 0
+        self._found: list[tuple[int, dict[str, Any], int, dict[str, Any]]] = []
+        self._unfinished = self._size = self._names = 0
+        self._traces_and_events = 0  # among the open elements
 
     def feed(self, data: bytes) -> EventLogError | None:
         """Parse a piece of the document; an empty piece ends it. Return the error in the document, if any."""
-        self._fed += len(data)
+        self._unfinished += len(data)
         try:
             self._parser.Parse(data, not data)
-            self._check_size(self._fed)
+            self._check_size(self._unfinished)
         except EventLogError as error:
             return error
         except expat.ExpatError as error:
@@ -94,42 +104,50 @@ class _Document:
             return self._problem(f"declares an encoding that cannot be read ({error}); save it as UTF-8")
         return None
 
-    def taken(self) -> list[tuple[int, dict[str, Any]]]:
-        """Return the events found since the last call, each with the line where it begins."""
+    def taken(self) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Yield the events found since the last call, each with the line where it begins."""
         found, self._found = self._found, []
-        return found
+        for line, trace, count, own in found:  # only now, because one piece can have thousands of events
+            yield line, {f"{OF_TRACE}{key}": value for key, value in islice(trace.items(), count)} | own
 
     def _start(self, tag: str, attributes: dict[str, str]) -> None:
-        name = tag.rpartition(" ")[2]
+        name = tag.rpartition(":")[2]
         if not self._open and name != "log":
             raise self._problem(f"is not XES: its first element is {name!r}, not 'log'")
         if len(self._open) == DEPTH_MAX:
             raise self._problem(f"has more than {DEPTH_MAX} elements within one another")
-        if name in ("trace", "event"):
-            self._began = self._parser.CurrentByteIndex
-        self._check_size(self._parser.CurrentByteIndex)
+        self._check_names()
+        self._unfinished = 0
+        self._traces_and_events += name in ("trace", "event")
+        if not self._traces_and_events:
+            self._open.append(_Element(name))
+            return
         value = attributes.get("value")  # a type that the standard does not define stays text
+        key, size_before = attributes.get("key", ""), self._size
+        self._size += ELEMENT_BYTES + len(key) + len(value or "")
+        self._check_size(self._size)
         if name in _VALUES:
             text = attributes.get("value", "")
             try:
                 value = _VALUES[name](text.strip() if name != "string" else text)
             except (KeyError, ValueError):
-                raise self._problem(f"has the value {text!r}, which is not of type {name}") from None
-        self._open.append(_Element(name, attributes.get("key", ""), value, self._parser.CurrentLineNumber))
+                raise self._problem(f"has the value {text!r:.100}, which is not of type {name}") from None
+        self._open.append(_Element(name, key, value, self._parser.CurrentLineNumber, size_before))
 
     def _end(self, _: str) -> None:
         element = self._open.pop()
-        if not self._open or self._open[0].name != "log":
+        if not self._traces_and_events:
             return
         parent = self._open[-1]
+        if element.name in ("trace", "event"):
+            self._traces_and_events -= 1
+            self._size = element.size_before
         if element.name == "event":
             trace = parent.fields if parent.name == "trace" else {}
-            fields = {f"{OF_TRACE}{key}": value for key, value in trace.items()}
-            self._found.append((element.line, fields | element.fields))
-            self._began = self._parser.CurrentByteIndex
+            self._found.append((element.line, trace, len(trace), element.fields))
         elif element.name == "values":
             parent.values = element.items
-        elif element.value is not None or element.name in ("list", "container"):
+        elif element.name != "trace" and (element.value is not None or element.name in ("list", "container")):
             self._add(parent, element)
 
     def _add(self, parent: _Element, element: _Element) -> None:
@@ -145,8 +163,6 @@ class _Document:
             value = {"value": value, "attributes": element.fields}
         if parent.name in ("list", "values"):
             parent.items.append({element.key: value})
-        elif parent.name in ("log", "global"):  # these describe the log and not an event
-            return
         elif element.key in parent.fields:
             raise self._problem(f"has the attribute {element.key!r} twice")
         elif value == value:
@@ -155,8 +171,15 @@ class _Document:
     def _refuse_declaration(self, *_: object) -> None:
         raise self._problem("declares a document type, which XES does not use and which is not safe to process")
 
-    def _check_size(self, place: int) -> None:
-        if place - self._began > LINE_BYTES_MAX:
+    def _check_names(self) -> None:
+        names = self._parser.intern
+        if len(names) > self._names:
+            self._names = len(names)
+            if sum(map(len, names)) > NAMES_LENGTH_MAX:
+                raise self._problem(f"is not XES: the names in its XML have more than {NAMES_LENGTH_MAX} letters")
+
+    def _check_size(self, size: int) -> None:
+        if size > LINE_BYTES_MAX:
             raise self._problem(f"is in an element longer than {LINE_BYTES_MAX} bytes")
 
     def _problem(self, reason: str) -> EventLogError:

@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from calliope.errors import EventEncodingError
+from calliope.events.values.bounded import TooLargeError, encode_within
 from calliope.events.values.changes import first_change
 from calliope.events.values.complaints import reason_of
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
@@ -59,9 +60,9 @@ def _proving(payload_type: Any, decode: Decode, bytes_max: int, otherwise: _Enco
     def encode(value: Any) -> bytes:
         try:
             if is_proved(value):
-                payload = encode_plain(value)
+                payload = encode_within(value, bytes_max)
             else:
-                payload = encode_plain(with_offsets(value)) if is_proved_with_offsets(value) else b""
+                payload = encode_within(with_offsets(value), bytes_max) if is_proved_with_offsets(value) else b""
             if 0 < len(payload) <= bytes_max:
                 # In an untyped field, only decoding shows whether a text is read as a time.
                 is_sure = not (is_untyped and may_have_offsets(payload))
@@ -82,7 +83,7 @@ def _comparing(payload_type: Any, to_data: _ToData, decode: Decode, bytes_max: i
         try:
             is_same = usual_comparison if type(value) is usual_class else comparison_for(type(value))
             data = value if to_data is None else to_data(value)
-            payload = encode_plain(data)
+            payload = encode_within(data, bytes_max)
             if len(payload) <= bytes_max:
                 # Timestamps come first even for times with offsets, because code of the class may restore their zone.
                 if is_same(value, decode(payload), _COMPARED_LEVELS_MAX):
@@ -101,11 +102,13 @@ def _comparing(payload_type: Any, to_data: _ToData, decode: Decode, bytes_max: i
 def _examined(to_data: _ToData, decode: Decode, bytes_max: int, value: Any) -> bytes:
     try:
         data = value if to_data is None else to_data(value)
-        payload = encode_plain(data)
+        payload = encode_within(data, bytes_max)
         if len(payload) <= bytes_max:
             payload = _tried(value, data, payload, decode)
     except EventEncodingError:
         raise
+    except TooLargeError as error:
+        raise EventEncodingError(value, str(error)) from None
     except Exception as error:
         raise EventEncodingError(value, reason_of(error, value, encode_plain)) from error
     if len(payload) > bytes_max:

@@ -98,7 +98,7 @@ def test_a_compressed_file_from_a_pipe_is_read(shell: Shell) -> None:
         (["--time-zone", "Europe/Rome"], "only be used with --keep-time"),
         (["--keep-time", "--time-zone", "Mars/Base"], "'Mars/Base' is not a time zone"),
         (["--format", "xes", "--delimiter", ";"], "only CSV has a delimiter"),
-        (["--format", "jsonl", "--skip-incomplete"], "only CSV has incomplete rows"),
+        (["--format", "jsonl", "--skip-incomplete"], "only CSV and xlsx have incomplete rows"),
         (["--format", "xes", "--encoding", "cp1252"], "defines its own encoding"),
     ],
 )

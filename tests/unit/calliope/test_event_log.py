@@ -139,7 +139,7 @@ BAD_JSON = {
     "a lone surrogate": (b'{"order": "\\ud800", "activity": "x", "at": ""}', "is not valid JSON"),
     "a number beyond 64 bits": (order(amount=2**64), "cannot be imported"),
     "nesting without end": (b"[" * 5_000, "is not valid JSON"),
-    "an invalid number": (b'{"x": NaN}', "is not valid JSON"),
+    "an invalid number": (b'{"x": 1.e}', "is not valid JSON"),
     "an event that is too large": (order(note="x" * 800_000), "at most 786432 are allowed"),
 }
 
@@ -407,9 +407,9 @@ class TestForms:
         with pytest.raises(ValueError, match=r"the suffix of 'log\.txt' is not one of \.csv"):
             form_of("log.txt")
 
-    def test_a_spreadsheet_must_be_saved_as_csv(self) -> None:
-        with pytest.raises(ValueError, match=r"'log\.xlsx' is a spreadsheet; save it as CSV first"):
-            form_of("log.xlsx")
+    def test_a_spreadsheet_of_another_format_must_be_converted(self) -> None:
+        with pytest.raises(ValueError, match=r"'log\.ods' is a spreadsheet .* save it as \.xlsx or CSV first"):
+            form_of("log.ods")
 
     def test_tabs_separate_the_cells_of_tsv(self) -> None:
         read = reader_of("tsv")

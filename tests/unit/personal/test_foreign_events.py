@@ -1,10 +1,11 @@
 """Only the library writes its own streams, and a journal survives what others have already put there."""
 
 import io
+from dataclasses import dataclass
 
 import pytest
 
-from calliope import Journal, UntypedEvent
+from calliope import EventEncodingError, Journal, UntypedEvent
 from calliope.event_log import (
     EventLogError,
     columns_of,
@@ -15,6 +16,8 @@ from calliope.event_log import (
     without_reserved,
 )
 from calliope.personal import KeyFile
+from calliope.personal.payloads import key_ids_in
+from calliope.stores.record import encode_plain
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered, opened
 
 pytestmark = pytest.mark.anyio
@@ -87,3 +90,16 @@ async def test_reserved_streams_are_restored_only_into_a_journal_without_other_e
         assert await journal.head() == 2
     async with Journal.open("memory://") as journal:
         assert (await import_rows(journal, rows(table, "csv"))).added == 1
+
+
+@dataclass(frozen=True)
+class Noted:
+    values: dict[str, str]
+
+
+async def test_a_value_with_the_name_of_encrypted_values_gets_a_clear_error(tmp_path):
+    values = {"calliope.personal": "a"}
+    async with opened(tmp_path) as journal:
+        with pytest.raises(EventEncodingError, match="reserved for encrypted values"):
+            await journal.event_stream("notes", Noted).persist(Noted(values))
+    assert key_ids_in(encode_plain(values)) == set()

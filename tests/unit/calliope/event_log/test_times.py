@@ -1,7 +1,7 @@
 import pytest
 
 from calliope.event_log.problems import UnclearValueError
-from calliope.event_log.reading.dates import order_of
+from calliope.event_log.reading.dates import orders_of
 from calliope.event_log.reading.times import TimeReader, checked_time_format
 
 IN_ISO_8601 = {
@@ -33,7 +33,29 @@ IN_ISO_8601 = {
     "2 March": None,
     "30.02.2026": None,
     "02.03.2026 25:00": None,
-    "2 Mar 2026 09:15 EST": None,
+    "2 Mar 2026 09:15 EST": "2026-03-02T09:15:00-05:00",
+    "2026-03-02 09:15:00 CET": "2026-03-02T09:15:00+01:00",
+    "2026-07-02T09:15CEST": "2026-07-02T09:15:00+02:00",
+    "Mon Mar 02 09:15:00 CET 2026": "2026-03-02T09:15:00+01:00",
+    "2026-03-02 09:15 GMT+1": "2026-03-02T09:15:00+01:00",
+    "2026-03-02 9:15 PM UTC-3:30": "2026-03-02T21:15:00-03:30",
+    "2026-03-02 09:15 UTC+530": "2026-03-02T09:15:00+05:30",
+    "2026-03-02 09:15 UTC +01:00": "2026-03-02T09:15:00+01:00",
+    "2.3.2026 09:15 +01": "2026-03-02T09:15:00+01:00",
+    "Mon Mar 02 2026 09:15:00 GMT+0100 (Central European Standard Time)": "2026-03-02T09:15:00+01:00",
+    "2026-03-02 09:15:00 -0600 CST": "2026-03-02T09:15:00-06:00",
+    "2026-03-02T09:15:00+01:00[Europe/Berlin]": "2026-03-02T09:15:00+01:00",
+    "09:15 OCT 2 2026": "2026-10-02T09:15:00",
+    "2026-03-02 09:15 Etc/GMT+1": None,
+    "2026-03-02 09:15 GMT+25": None,
+    "2026-03-02 09:15 CET+1": None,
+    "2026-03-02 09:15:00 (CET)": None,
+    "2026-03-02 09:15:00.123 (CET)": None,
+    "2 Mar 2026 09:15 XYZ": None,
+    "99-03-13": "1999-03-13",
+    "13-03-99": "1999-03-13",
+    "03/13/26": "2026-03-13",
+    "31/02/26": None,
     "1/2/3": None,
     "Mon, 02.03.2026 09:15": "2026-03-02T09:15:00",
     "3/13/2026 Fri": "2026-03-13",
@@ -67,6 +89,14 @@ def test_a_time_is_read_or_refused(text: str) -> None:
         ("day-first", "3/2/2026", "2026-02-03"),
         ("month-first", "3/2/2026", "2026-03-02"),
         ("month-first", "3.2.2026", "2026-03-02"),
+        ("year-first", "26-03-13", "2026-03-13"),
+        ("year-first", "26-Mar-13", "2026-03-13"),
+        ("day-first", "26-03-13", "2013-03-26"),
+        ("CST=+08:00", "2026-03-02 09:15 CST", "2026-03-02T09:15:00+08:00"),
+        ("month-first,CST=-06:00,CDT=-05:00", "7/2/26 9:15 CDT", "2026-07-02T09:15:00-05:00"),
+        ("%Y-%m-%d %H:%M %Z", "2026-03-02 09:15 CET", "2026-03-02T09:15:00+01:00"),
+        ("%b %d, %Y %H %Z,IST=+05:30", "Oct 2, 2026 09 IST", "2026-10-02T09:00:00+05:30"),
+        ("%Y-%m-%d %H:%M %Z", "2026-03-02 09:15 UTC", "2026-03-02T09:15:00+00:00"),
         ("excel-1904", "44621.5", "2026-03-02T12:00:00"),
         ("unix", 1772442900, "2026-03-02T09:15:00+00:00"),
         ("unix", "1772442900.25", "2026-03-02T09:15:00.250000+00:00"),
@@ -105,4 +135,21 @@ def test_words_beside_a_numeric_date_do_not_decide_its_order(text: str) -> None:
     with pytest.raises(UnclearValueError, match="3 February 2026 or 2 March 2026"):
         TimeReader()(text)
     assert TimeReader("day-first")(text) == "2026-02-03T09:00:00"
-    assert order_of(text.replace("3/2", "13/2")) == "day-first"
+    assert orders_of(text.replace("3/2", "13/2")) == {"day-first"}
+
+
+@pytest.mark.parametrize(
+    ("time_format", "text", "reason"),
+    [
+        (None, "26-03-13 09:15", "26 March 2013 or 13 March 2026; state day-first or year-first"),
+        (None, "26.03.13", "state day-first or year-first"),
+        (None, "10/11/12", "state day-first or month-first or year-first"),
+        (None, "2026-03-02 09:15 CST", r"CST can be -06:00 .* or \+08:00 .* as in CST=-06:00"),
+        (None, "2026-03-02 09:15 NPT", "NPT is not a known time zone"),
+        ("year-first", "13/03/2026", "it can only be day-first"),
+        ("%Y-%m-%d", "2.3.2026", "does not fit the time format '%Y-%m-%d'"),
+    ],
+)
+def test_an_unclear_time_names_its_meanings(time_format: str | None, text: str, reason: str) -> None:
+    with pytest.raises(UnclearValueError, match=reason):
+        TimeReader(time_format)(text)

@@ -113,7 +113,11 @@ async def test_an_illegal_argument_is_named_and_nothing_is_written(journal: Jour
         (ItemAdded("\ud800"), EventEncodingError, "ItemAdded.* cannot be stored: .*surrogates not allowed"),
         (ItemAdded("x" * PAYLOAD_BYTES_MAX), EventEncodingError, "it has 786.* bytes, at most 786432 are allowed"),
         ([Paid()] * (REQUEST_EVENTS_MAX + 1), ValueError, "one request may have at most 100000 events, not 100001"),
-        ([ItemAdded("x" * 700_000)] * 100, ValueError, "one request may have at most 67108864 bytes, not 700"),
+        (
+            [ItemAdded("x" * 700_000)] * 100,
+            ValueError,
+            "one request may have at most 67108864 bytes, not 67201920 or more",
+        ),
     ],
     ids=lambda value: str(value)[:30],
 )

@@ -1,0 +1,138 @@
+"""Read a sheet of an Excel workbook (.xlsx) with openpyxl, as if it were saved as CSV: every cell becomes text."""
+
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import date, datetime, time
+from importlib import import_module
+from itertools import islice
+from typing import Any, BinaryIO
+
+from calliope.event_log.columns import Columns, LogRow
+from calliope.event_log.problems import EventLogError
+from calliope.event_log.reading.table import HEADER_LINES_MAX, Table, chosen_table, with_columns
+from calliope.event_log.reading.table_rows import Tell, cells_of_column, rows_of_table
+from calliope.event_log.reading.text import LINE_BYTES_MAX
+from calliope.event_log.reading.times import TimeReader, order_among, telling
+from calliope.event_log.reading.xlsx_archive import BoundedArchive
+
+ROWS_MAX = 1_048_576
+"""The number of rows that a sheet of Excel has."""
+
+
+def read_xlsx(
+    file: BinaryIO,
+    columns: Columns,
+    *,
+    sheet: str | None = None,
+    time_format: str | None = None,
+    skip_incomplete: bool = False,
+    tell: Tell = lambda finding: None,
+) -> Iterator[LogRow]:
+    """Yield the rows of a sheet. The default is the only sheet that has the columns; see `read_csv` for the rest.
+
+    Raises:
+        EventLogError: as `LogReader`. Its `line` is the number of the row.
+    """
+    sheets = _sheets(file)
+    if sheet is not None and sheet not in sheets:
+        raise _problem(f"has no sheet {sheet!r}; its sheets are {_listed(sheets)}", "sheet")
+    names = [sheet] if sheet else [name for name in sheets if with_columns(_headers(sheets[name]), columns)]
+    if len(names) > 1:
+        raise _problem(f"has these columns in several sheets: {_listed(names)}; state the sheet", "sheet")
+    chosen = sheets[next(iter(names or sheets))]
+    table = chosen_table(_headers(chosen), columns)
+    if len(sheets) > 1:
+        tell(f"the sheet {chosen.title!r} is read")
+
+    def cells() -> Iterator[tuple[int, list[str]]]:
+        for line, values in islice(_cells(chosen), table.lines_before, None):
+            if any(values):
+                yield line, values + [""] * (len(table.names) - len(values))
+
+    decided = telling(lambda: order_among(cells_of_column(columns.time, table, cells())), tell)
+    read_time = TimeReader(time_format, decided)
+    yield from rows_of_table(table, cells(), columns, read_time, skip_incomplete=skip_incomplete, tell=tell)
+
+
+def headers_of_xlsx(file: BinaryIO) -> Iterator[list[str]]:
+    """Yield the first rows of each sheet."""
+    return (table.names for sheet in _sheets(file).values() for table in _headers(sheet))
+
+
+def _sheets(file: BinaryIO) -> dict[str, Any]:
+    try:
+        excel = import_module("openpyxl.reader.excel")
+    except ModuleNotFoundError:
+        raise _problem("needs openpyxl: pip install 'calliope-streams[logs]'") from None
+    if not file.seekable():
+        raise _problem("comes through a pipe; name its file instead")
+    with _explained(1), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # about styles and other features that openpyxl would not save again
+        archive = BoundedArchive(file)
+        reader = excel.ExcelReader(file, read_only=True, data_only=True, keep_links=False)
+        reader.archive = archive
+        reader.read_strings = archive.reading_strings(reader.read_strings)
+        reader.read()
+    if not reader.wb.worksheets:
+        raise _problem("has no sheet")
+    return {sheet.title: sheet for sheet in reader.wb.worksheets}
+
+
+def _headers(sheet: Any) -> list[Table]:
+    tables: list[Table] = []
+    size = 0
+    for line, values in islice(_cells(sheet), HEADER_LINES_MAX):
+        if any(values):
+            tables.append(Table(values, line, line, ","))
+        if (size := size + sum(map(len, values))) > LINE_BYTES_MAX:
+            break
+    return tables
+
+
+def _cells(sheet: Any) -> Iterator[tuple[int, list[str]]]:
+    sheet.reset_dimensions()  # many programs state a wrong size, and openpyxl would leave out the cells beyond it
+    unescape = import_module("openpyxl.utils.escape").unescape
+    rows = sheet.iter_rows()
+    for line in range(1, ROWS_MAX + 2):
+        with _explained(line):
+            row = next(rows, None)
+            if row is None:
+                return
+            values = [_text(cell) for cell in row]
+        if sum(map(len, values)) > LINE_BYTES_MAX:  # many cells can refer to one long text
+            raise EventLogError(line, f"is longer than {LINE_BYTES_MAX} bytes")
+        yield line, [unescape(value) if "_x" in value else value for value in values]
+    raise _problem(f"has more than {ROWS_MAX} rows")
+
+
+def _text(cell: Any) -> str:
+    value = cell.value
+    if isinstance(value, datetime) and value.time() == time() and "h" not in cell.number_format.lower():
+        value = value.date()
+    if isinstance(value, (date, time)):
+        return value.isoformat()
+    if isinstance(value, bool):
+        return "TRUE" if value else "FALSE"
+    if isinstance(value, float):
+        return repr(value).removesuffix(".0")
+    return "" if value is None else str(value)
+
+
+@contextmanager
+def _explained(line: int) -> Iterator[None]:
+    try:
+        yield
+    except EventLogError:
+        raise
+    except Exception as error:  # for a damaged file, openpyxl raises errors of nearly every class
+        reason = f"is in a workbook that cannot be read: {(error.__cause__ or error)!s:.300}"
+        raise EventLogError(line, reason) from error
+
+
+def _problem(reason: str, option: str | None = None) -> EventLogError:
+    return EventLogError(1, f"is in a workbook that {reason}", option)
+
+
+def _listed(names: Any) -> str:
+    return ", ".join(map(repr, names))[:300]

@@ -1,0 +1,51 @@
+"""Encodes a value only up to a limit, so that a value far beyond it takes no memory.
+
+A small value can have a huge encoding: a list may contain the same megabyte a thousand times. msgspec has no limit, but
+it can write into a bytearray, and Python does not let a bytearray grow while a memoryview of it exists.
+"""
+
+import msgspec
+
+_FIRST_BYTES = 440
+"""Most payloads fit into this buffer, which is small enough for Python's fast allocator."""
+
+_SMALL_BYTES = 100_000
+"""A smaller buffer grows sixteenfold, a larger one fourfold."""
+
+_encode_into = msgspec.msgpack.Encoder().encode_into
+
+
+class TooLargeError(ValueError):
+    """The encoding of a value is longer than its limit."""
+
+
+def encode_within(value: object, bytes_max: int, size: int = _FIRST_BYTES) -> bytes:
+    """Return a value as msgpack, starting with a buffer of `size` bytes.
+
+    Raises:
+        TooLargeError: it has more than twice `bytes_max` bytes. Below that, the caller can report the exact size.
+    """
+    buffer = bytearray(size)
+    _view = memoryview(buffer) if _IS_BOUNDED else None
+    try:
+        _encode_into(value, buffer)
+    except BufferError:
+        if size >= 2 * bytes_max:
+            raise TooLargeError(f"it has more than {size} bytes, at most {bytes_max} are allowed") from None
+    else:
+        return bytes(buffer)
+    return encode_within(value, bytes_max, min(size * (16 if size < _SMALL_BYTES else 4), 2 * bytes_max))
+
+
+def _can_shorten_viewed_buffer() -> bool:
+    """Return whether msgspec can finish in a bytearray that has a memoryview. It does, but does not promise it."""
+    buffer = bytearray(_FIRST_BYTES)
+    try:
+        with memoryview(buffer):
+            _encode_into(None, buffer)
+    except BufferError:
+        return False
+    return True
+
+
+_IS_BOUNDED = _can_shorten_viewed_buffer()

@@ -1,0 +1,78 @@
+"""Workbooks give the events of the same table in CSV, or an error that names the problem."""
+
+import io
+import zipfile
+from datetime import date, datetime
+
+import openpyxl
+import pytest
+
+from calliope.event_log import reader_of
+from tests.unit.calliope.event_log.rows import COLUMNS, error_of, events, file
+
+HEADER = ["order", "activity", "time", "value"]
+ROW = [17, "Paid", datetime(2026, 3, 2, 9, 15)]
+SHEET = "xl/worksheets/sheet1.xml"
+
+
+def workbook(**sheets):
+    book = openpyxl.Workbook()
+    book.remove(book.active)
+    for name, rows in sheets.items():
+        sheet = book.create_sheet(name)
+        for row in rows:
+            sheet.append(row)
+    book.save(saved := io.BytesIO())
+    return saved.getvalue()
+
+
+def edited(content, part, old, new):
+    with zipfile.ZipFile(file(content)) as source, zipfile.ZipFile(saved := io.BytesIO(), "w", 8) as target:
+        assert old in source.read(part)
+        for name in source.namelist():
+            target.writestr(name, source.read(name).replace(old, new, 1) if name == part else source.read(name))
+    return saved.getvalue()
+
+
+def read(content, **options):
+    return reader_of("xlsx", **options)(file(content), COLUMNS)
+
+
+@pytest.mark.parametrize(
+    ("value", "text"), [(10.5, "10.5"), (3.0, "3"), (True, "TRUE"), (date(2026, 3, 2), "2026-03-02"), ("007", "007")]
+)
+def test_cells_become_text(value, text):
+    content = workbook(Notes=[["about"]], Log=[["Orders"], [], [name.title() for name in HEADER], [*ROW, value]])
+    assert events(read(content)) == [("17", "Paid", "2026-03-02T09:15:00", {"value": text})]
+
+
+def test_a_wrong_size_of_the_sheet_loses_no_rows():
+    content = edited(workbook(Log=[HEADER, ROW, [], ROW]), SHEET, b'ref="A1:D4"', b'ref="A1"')
+    assert [row.line for row in read(content)] == [2, 4]
+
+
+def test_dates_in_text_follow_the_others():
+    content = workbook(Log=[HEADER, [1, "Paid", "3/2/2026"], [1, "Sent", "3/13/2026"]])
+    assert [event[2] for event in events(read(content))] == ["2026-03-02", "2026-03-13"]
+
+
+def test_one_of_several_sheets_must_be_named():
+    content = workbook(March=[HEADER, ROW], April=[HEADER, ROW, ROW])
+    error = error_of(read(content))
+    assert (error.option, "'March', 'April'" in error.reason) == ("sheet", True)
+    assert len(events(read(content, sheet="April"))) == 2
+    assert "has no sheet 'May'" in error_of(read(content, sheet="May")).reason
+
+
+def test_a_formula_needs_its_result():
+    content = workbook(Log=[HEADER, [*ROW, "=1+1"]])
+    assert "the formula in cell D2 has no stored result" in error_of(read(content)).reason
+    empty = b"<v />" if b"<v />" in zipfile.ZipFile(file(content)).read(SHEET) else b"<v></v>"
+    assert events(read(edited(content, SHEET, empty, b"<v>2</v>")))[0][3] == {"value": "2"}
+
+
+def test_damage_is_an_error():
+    content = workbook(Log=[HEADER, ROW])
+    entities = edited(content, SHEET, b"<worksheet", b'<!DOCTYPE a [<!ENTITY b "c">]><worksheet')
+    for damaged in (b"", b"order,activity", content[:-30], entities, edited(content, SHEET, b"</sheetData>", b"")):
+        assert "workbook that cannot be read" in error_of(read(damaged)).reason

@@ -31,6 +31,7 @@ from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
 from calliope.shared_keys.forgotten import Forgotten
 from calliope.shared_keys.shared_keys import SharedKeys
+from calliope.shared_keys.stream import STREAM_ID as KEYS_STREAM_ID
 from calliope.shared_keys.stream import KeyStream
 from calliope.shared_keys.writing import WritingKeys
 from calliope.stores.opening import Durability, opener
@@ -263,7 +264,8 @@ class Journal:
         After an error, a cancellation or a kill, either nothing was deleted, or the next call that archives or deletes
         anything completes the work.
         """
-        check_unreserved("stream_id", stream_id)
+        if stream_id != KEYS_STREAM_ID or await self._store.stream(stream_id, kind="plain") is None:  # see `KeyStream`
+            check_unreserved("stream_id", stream_id)
         return await Remover(self._store, self.reader, self._clock()).delete_stream(stream_id)
 
     async def head(self) -> int:

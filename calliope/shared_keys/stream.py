@@ -10,7 +10,7 @@ from hashlib import sha256
 
 import msgspec
 
-from calliope.errors import EventError
+from calliope.errors import EventError, KeyStoreError, StreamKindError
 from calliope.events.codec import EventCodec
 from calliope.shared_keys.events import KeyEvent, StoredKeyEvent
 from calliope.stores.record import Selection, StoredRecord
@@ -73,7 +73,13 @@ class KeyStream:
         # A new handle each time, because all processes of a replica write under the same id.
         stream = ReplicatedEventStream(self.store, STREAM_ID, self._codec, self._clock, writer)
         stream.observe(await stream.version())  # saves the search for concurrent events
-        await stream.persist([StoredKeyEvent(msgspec.json.decode(msgspec.json.encode(event))) for event in events])
+        try:
+            await stream.persist([StoredKeyEvent(msgspec.json.decode(msgspec.json.encode(event))) for event in events])
+        except StreamKindError as error:  # the library never writes a plain stream with this id, so it may be deleted
+            raise KeyStoreError(
+                f"another program has made {STREAM_ID!r} a plain stream, so no keys can be shared and nothing was "
+                f"written; delete it with `calliope delete-stream JOURNAL {STREAM_ID}`"
+            ) from error
 
     def _decoded(self, record: StoredRecord) -> KeyEvent | None:
         """Return None for an event that does not count. An error would stop every replica for ever."""

@@ -92,8 +92,10 @@ def export_log(
     bytes, NaN and keys other than text. An event with such a value is refused; use msgpack for it.
 
     JSON lines have the columns stream, type and time, and the fields of the event. CSV has the same columns, all as
-    text. If a spreadsheet would take a text for a formula, an apostrophe is added before it, which import removes. The
-    time is the one with which the event was imported, or else the time when it was persisted.
+    text. If a spreadsheet would take a text for a formula, an apostrophe is added before it, which import removes.
+    CSV leaves out the streams that begin with calliope:, unless you select only them.
+
+    The time is the one with which the event was imported, or else the time when it was persisted.
     """
     with checked_arguments():
         form = form or _form_of(output)

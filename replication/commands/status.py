@@ -153,7 +153,9 @@ def _lines(status: dict[str, Any]) -> list[str]:
 
 
 def _print_tables(console: Console, status: dict[str, Any]) -> None:
-    members = Table("replica", "state", "address", "lag", "heard", title=f"node {printable(status['replica_id'])}")
+    members = Table(
+        "replica", "state", "address", "lag", "heard", title=Text(f"node {printable(status['replica_id'])}")
+    )
     for member in status["members"]:
         members.add_row(*map(Text, _member_cells(member)))
     console.print(members)

@@ -141,7 +141,7 @@ class JsonDocument:
         for piece in self._pieces:
             parts.append(piece)
             added += len(piece)
-            if added and added >= left:
+            if added and (added >= left or added + left > LINE_BYTES_MAX):
                 break
         self._text, self._place = "".join(parts), 0
         return added > 0

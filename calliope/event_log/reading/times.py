@@ -138,7 +138,7 @@ class TimeReader:
             if self._order is None:
                 meanings = " or ".join([_in_words(day) for day in readings.values()])
                 raise UnclearValueError(f"it can be {meanings}; state {' or '.join(readings)}", TIME_FORMAT)
-        usual = next((order for order in get_args(Order) if order in orders), "day-first")
+        usual: Order = next((order for order in get_args(Order) if order in orders), "day-first")
         order = self._order or ("day-first" if "." in text and usual == "month-first" else usual)
         # The user may state that the month comes first in dates with dots.
         if orders and order not in orders and not (order == self._format == "month-first" and "." in text):

@@ -103,7 +103,7 @@ def _cells(sheet: Any) -> Iterator[tuple[int, list[str]]]:
         if sum(map(len, values)) > LINE_BYTES_MAX:  # many cells can refer to one long text
             raise EventLogError(line, f"is longer than {LINE_BYTES_MAX} bytes")
         yield line, [unescape(value) if "_x" in value else value for value in values]
-    raise _problem(f"has more than {ROWS_MAX} rows")
+    raise EventLogError(ROWS_MAX + 1, f"is beyond the {ROWS_MAX} rows that a sheet can have")
 
 
 def _text(cell: Any) -> str:

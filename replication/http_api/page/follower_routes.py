@@ -13,7 +13,7 @@ from calliope.inspection.followers import followers_of, request_rebuild
 from calliope.inspection.jobs import JOBS_MAX, KnownJob, jobs_of, latest_runs, run_now, timers_of
 from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
 from replication.http_api.access import PAGE
-from replication.http_api.answers import RefusedRequestError, answer
+from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
 from replication.http_api.page.settings import JOURNAL, check_changes_allowed
 from replication.http_api.plain_values import as_json
@@ -136,7 +136,8 @@ async def start_job(request: web.Request) -> web.Response:
     check_changes_allowed(request)
     asked = await body_of(request, RunRequest)
     try:
-        job_id = await run_now(request.app[JOURNAL], asked.scheduler, asked.job_id, datetime.now(UTC))
+        with refusing():
+            job_id = await run_now(request.app[JOURNAL], asked.scheduler, asked.job_id, datetime.now(UTC))
     except LookupError as error:
         raise RefusedRequestError(404, str(error)) from None
     return answer({"job_id": job_id})

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from calliope import EventEncodingError, Journal, UntypedEvent
+from calliope.errors import KeyStoreError
 from calliope.event_log import (
     EventLogError,
     columns_of,
@@ -103,3 +104,16 @@ async def test_a_value_with_the_name_of_encrypted_values_gets_a_clear_error(tmp_
         with pytest.raises(EventEncodingError, match="reserved for encrypted values"):
             await journal.event_stream("notes", Noted).persist(Noted(values))
     assert key_ids_in(encode_plain(values)) == set()
+
+
+async def test_a_plain_stream_in_the_place_of_the_shared_keys_can_be_deleted(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("calliope:keys", UntypedEvent).persist(UntypedEvent("Note", {}))
+        stream = journal.replicated_event_stream("people", Happened, replica_id="berlin")
+        with pytest.raises(KeyStoreError, match="calliope delete-stream JOURNAL calliope:keys"):
+            await stream.persist(Registered("ada", ADA))
+        assert await journal.delete_stream("calliope:keys")
+        await stream.persist(Registered("ada", ADA))
+        with pytest.raises(ValueError, match="Calliope needs these streams"):
+            await journal.delete_stream("calliope:keys")
+        assert await journal.forget("ada") == 1

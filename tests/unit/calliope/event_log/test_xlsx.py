@@ -6,8 +6,10 @@ from datetime import date, datetime
 
 import openpyxl
 import pytest
+from openpyxl.xml.constants import SHEET_MAIN_NS
 
 from calliope.event_log import reader_of
+from calliope.event_log.reading import xlsx_archive
 from tests.unit.calliope.event_log.rows import COLUMNS, error_of, events, file
 
 HEADER = ["order", "activity", "time", "value"]
@@ -76,3 +78,17 @@ def test_damage_is_an_error():
     entities = edited(content, SHEET, b"<worksheet", b'<!DOCTYPE a [<!ENTITY b "c">]><worksheet')
     for damaged in (b"", b"order,activity", content[:-30], entities, edited(content, SHEET, b"</sheetData>", b"")):
         assert "workbook that cannot be read" in error_of(read(damaged)).reason
+
+
+def test_shared_texts_are_read_and_bounded(monkeypatch):
+    kind = b"application/vnd.openxmlformats-officedocument.spreadsheetml.sharedStrings+xml"
+    listed = b'<Override PartName="/xl/texts.xml" ContentType="%s"/><Override' % kind
+    content = edited(workbook(Log=[HEADER, [*ROW, 1]]), "[Content_Types].xml", b"<Override", listed)
+    saved = io.BytesIO(edited(content, SHEET, b'r="D2" t="n"', b'r="D2" t="s"'))
+    texts = f"<si><t>{'a' * 200_000}</t></si><si><r><t>two_x000D_</t></r><r><t>lines</t></r></si>"
+    with zipfile.ZipFile(saved, "a") as archive:
+        archive.writestr("xl/texts.xml", f'<sst xmlns="{SHEET_MAIN_NS}">{texts}</sst>')
+    monkeypatch.setattr(xlsx_archive, "KEPT_BYTES_MAX", 10_000_000)
+    assert events(read(saved.getvalue()))[0][3] == {"value": "two\rlines"}
+    monkeypatch.setattr(xlsx_archive, "KEPT_BYTES_MAX", 200_000)
+    assert "bytes of memory" in error_of(read(saved.getvalue())).reason

@@ -7,6 +7,7 @@ from yarl import URL
 
 from replication.keys.forgotten import NOTICE
 from tests.unit.replication.http_api.http_nodes import api
+from tests.unit.replication.http_api.test_web_page import page_of
 
 pytestmark = pytest.mark.anyio
 
@@ -47,3 +48,9 @@ async def test_clients_can_neither_change_nor_read_the_keys_of_the_node():
         for path in ("/keys", "/updates"):
             await node.get(path, 403, prefix="calliope:expiry:")
         assert (await node.get("/keys"))["keys"] == ["visits"]
+
+
+async def test_the_page_refuses_invalid_names_of_jobs():
+    async with page_of(allow_changes=True) as page:
+        for name in ("a" * 600, "\0"):
+            await page.post("/ui/data/jobs", 400, scheduler=name, job_id=name)

@@ -8,11 +8,10 @@ Every replica of the cluster receives the events in the replicated streams of `n
 """
 
 import os
-import secrets
 import ssl
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack
 from importlib import import_module
 from itertools import islice
 from pathlib import Path
@@ -25,6 +24,7 @@ from calliope import Journal, JournalClosedError
 from calliope.limits import checked_text
 from calliope.personal import KeyStore
 from calliope.runtime.background_tasks import OwnedTasks
+from calliope.stores.replica.log_state import new_node_log_id
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite import Durability
 from calliope.stores.versioned import checked_replica_id
@@ -41,15 +41,13 @@ from replication.engine.engine import Engine
 from replication.engine.old_previews import end_old_preview
 from replication.keys.arguments import checked_timeout
 from replication.keys.replicator import Replicator
-from replication.node_lock import file_of, held, held_by_server, server_of
+from replication.node_lock import file_of, held, held_by_server, place_of
 from replication.personal.exchange import KeyExchange
-from replication.restarts.log_keeper import LogKeeper
+from replication.restarts.choice import begin_log
+from replication.restarts.mark import Mark, opened_mark
 from replication.transports.protocol import Connection, Transport
 
 DEFAULT_CLUSTER = "calliope"
-
-INCARNATION_BYTES = 4
-"""Random bytes in a log id. They distinguish the logs of one replica."""
 
 # A node imports these modules when it needs them: aiohttp and zeroconf take as long to import as all the rest.
 _WEBSOCKET = "replication.transports.websocket"
@@ -104,7 +102,6 @@ class Node:
         self._core: ReplicaCore
         self._engine: Engine
         self._links: Links
-        self._log_keeper: LogKeeper
         self._key_exchange: KeyExchange | None = None
         self._stack = AsyncExitStack()
         self._entered = False
@@ -153,8 +150,8 @@ class Node:
             transport: connects replicas instead of WebSockets; see `replication.transports.Transport`. It has its own
                 cluster, security and listening address, so `listen`, `discover`, `cluster`, `secret`, `tls_server` and
                 `tls_client` cannot be combined with it.
-            mark_file: a small file in which the node notes how much it has sent. It lets the replica keep its log over
-                all restarts. It must never be restored: keep it out of backups, snapshots and disk images.
+            mark_file: a small file in which the node notes the end of its log. It lets the replica keep its log when
+                the machine restarts. It must never be restored: keep it out of backups, snapshots and disk images.
             keys: the keys of personal data, as for `Journal.open`. Each replica has its own store, and receives the
                 keys of replicated streams from the others. A node without keys only passes the encrypted data on.
             archive: this replica's own archive, as for `Journal.open`. `node.journal.archive` then moves replicated
@@ -210,15 +207,12 @@ class Node:
             raise JournalClosedError("this node was already entered; call Node.open again")
         self._entered = True
         async with AsyncExitStack() as stack:
-            lock = stack.enter_context(ExitStack())  # released after the journal is closed
+            lock = await stack.enter_async_context(AsyncExitStack())  # released after the journal is closed
             await stack.enter_async_context(self.journal)
-            file = file_of(self.journal.store) or self._file
-            check = lock.enter_context(held(file))
-            store = self.journal.store
-            self._log_keeper = LogKeeper(cast(ReplicaStore, store), file, check, self._mark_file, server_of(store))
-            lock.callback(self._log_keeper.close)
+            lock.enter_context(held(file_of(self.journal.store) or self._file))
+            mark = await lock.enter_async_context(opened_mark(place_of(self.journal.store), self._mark_file))
             watch = await stack.enter_async_context(held_by_server(self.journal.store))
-            await self._start(stack, watch)
+            await self._start(stack, mark, watch)
             stack.push_async_exit(self._finish)
             self._stack = stack.pop_all()
         return self
@@ -233,16 +227,16 @@ class Node:
             self._core.finish()
             await self.replicator.finish()
 
-    async def _start(self, stack: AsyncExitStack, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = cast(ReplicaStore, self.journal.store)
         facts = await store.remembered()
         await end_old_preview(store, facts, self.replica_id)
-        keeper = self._log_keeper
-        await keeper.start(facts, has_peers=self._listens or bool(self._peers))
+        fresh_log_id = new_node_log_id(self.replica_id)
+        log_id = await begin_log(store, mark, fresh_log_id)
         self._core = core = ReplicaCore(
             self.replica_id,
-            log_id=keeper.last_log_id(self.replica_id),
-            fresh_log_id=f"{self.replica_id}~{secrets.token_hex(INCARNATION_BYTES)}",
+            log_id=log_id,
+            fresh_log_id=fresh_log_id,
             vector=store.vector,
             floor=store.floor,
             head=store.log_tail.position,
@@ -251,11 +245,9 @@ class Node:
             now=monotonic(),
             settings=self._settings,
             expected=1 + len(self._peers),
-            alone=keeper.is_alone,
-            is_whole=keeper.is_whole,
         )
         log = await whole_log(self.journal, facts, lambda: core.members(monotonic()))
-        self._engine = Engine(core, store, note_own=keeper.note, save_own=keeper.save, whole_log=log)
+        self._engine = Engine(core, store, whole_log=log)
         agreement = self._engine.agreement
         self.replicator = Replicator(
             store,
@@ -273,7 +265,6 @@ class Node:
         tasks = await stack.enter_async_context(OwnedTasks())
         tasks.start_soon(watch)
         await tasks.start(self._engine.run, self.replicator, links)
-        await keeper.started()
         tasks.start_soon(self.replicator.run)
         if self.journal.shared_keys is not None:
             exchange = KeyExchange(self.journal.shared_keys, self.replica_id, self._engine.members, self._settings)
@@ -366,7 +357,6 @@ class Node:
             TypeError, ValueError: the address is invalid or this node's own, or there are too many addresses.
         """
         checked = self._checked_address(address)
-        self._log_keeper.add_peers()
         if not self._links.configure(checked):
             raise ValueError(f"peer {address!r} was not added: it is this node itself, or there are too many addresses")
 

@@ -17,7 +17,6 @@ from calliope.stores.files import open_beside, open_to_read
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import SharedReplicaStore
 from calliope.stores.sqlite import SqliteStore
-from replication.restarts.copy_check import CopyCheck
 
 try:
     from fcntl import LOCK_EX, LOCK_NB, flock  # type: ignore[attr-defined, unused-ignore]
@@ -31,12 +30,20 @@ except ImportError:  # Windows
         msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)  # type: ignore[attr-defined, unused-ignore]
 
 
+def try_lock(descriptor: int) -> bool:
+    """Lock an open file until it is closed; return False if it is locked already."""
+    try:
+        _lock(descriptor)
+    except OSError:
+        return False
+    return True
+
+
 @contextmanager
-def held(journal: Path | None) -> Iterator[CopyCheck | None]:
+def held(journal: Path | None) -> Iterator[None]:
     """Lock a journal file for this node. The operating system releases the lock when the process ends, however it ends.
 
-    Other processes can still read the journal, and write plain events to it. The block receives a `CopyCheck` on the
-    lock file, or None if the journal is not in a file.
+    Other processes can still read the journal, and write events to it.
 
     Args:
         journal: the file; None: the journal is not in a file.
@@ -45,7 +52,7 @@ def held(journal: Path | None) -> Iterator[CopyCheck | None]:
         JournalBusyError: another node uses the journal.
     """
     if journal is None:
-        yield None
+        yield
         return
     real = Path(os.path.realpath(journal))  # the same lock file for every name of the journal
     path = real.with_name(f"{real.name}-node")
@@ -54,11 +61,9 @@ def held(journal: Path | None) -> Iterator[CopyCheck | None]:
     except PermissionError:  # another user made the lock file; reading it is enough to lock it
         descriptor = open_to_read(str(path))
     try:
-        try:
-            _lock(descriptor)
-        except OSError:
-            raise JournalBusyError(f"another node runs on {journal}: it holds {path}") from None
-        yield CopyCheck(descriptor, path)
+        if not try_lock(descriptor):
+            raise JournalBusyError(f"another node runs on {journal}: it holds {path}")
+        yield
     finally:
         os.close(descriptor)
 
@@ -68,10 +73,13 @@ def file_of(store: EventStore) -> Path | None:
     return store.path if isinstance(store, SqliteStore) else None
 
 
-def server_of(store: EventStore) -> str | None:
-    """Return the id and the address of a journal on a server, or None. A copy elsewhere has another address."""
-    shown = getattr(getattr(store, "address", None), "shown", None)  # the stores of servers are optional imports
-    return None if shown is None else f"{store.journal_id} {shown}"
+def place_of(store: EventStore) -> str:
+    """Return a text that identifies a journal on this machine. A copy in another file or on another server differs."""
+    if isinstance(store, SqliteStore):
+        status = store.path.stat()
+        return f"{status.st_dev} {status.st_ino}"
+    address = getattr(store, "address", None)  # the stores of servers are optional imports
+    return " ".join([getattr(address, "shown", ""), getattr(address, "schema", "")])
 
 
 @asynccontextmanager

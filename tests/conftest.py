@@ -8,6 +8,7 @@ import pytest
 from hypothesis import find, settings, strategies
 
 from tests.folders import folder_in_memory
+from tests.marks import noting_marks
 from tests.postgres import server
 
 TESTS = Path(__file__).parent
@@ -79,6 +80,12 @@ def _without_finished_tasks() -> None:
     """Free the tasks of earlier tests. Each step of a `ManualClock` looks at all tasks that are still in memory."""
     gc.collect()
     gc.freeze()  # the rest is mostly modules and reports, which later collections can skip
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _without_marks_left() -> Iterator[None]:
+    with noting_marks():
+        yield
 
 
 @pytest.fixture(params=["asyncio", "trio"])

@@ -115,7 +115,7 @@ class MemoryStore:
         if not self.log_id:
             self._log.state = self._log.state.using(new_log_id(writing.replica_id))
         versions = self._versions[request.stream_id]
-        change = versions.change(request, writing, self._log.state.writer(writing.replica_id))
+        change = versions.change(request, writing, self._log.state.writer(writing.replica_id, self.log_id))
         news = unobserved(change, versions, reversed(self._of_kind(request.stream_id, "replicated")))
         records = self._keep_change(change)
         versions.note(change, writing.token)

@@ -128,7 +128,7 @@ class ReplicaStore(EventStore, Protocol):
 
     Attributes:
         log_id: the log that numbers new entries of this journal. If `use_log` was never called, the first replicated
-            write creates it from its replica id.
+            write creates it from its replica id. If it is a node's, other processes write logs of their own.
         vector: for each log, the number of the last entry in this journal.
         floor: operations at or below this are no longer in the log, only in the stored states.
         checkpoint: the log position up to which the stored states include all operations.
@@ -158,7 +158,7 @@ class ReplicaStore(EventStore, Protocol):
         ...
 
     async def use_log(self, log_id: str) -> None:
-        """Number new entries in another log of this replica from now on: a new log, or an earlier one again."""
+        """Number new entries in another log of this replica from now on."""
         ...
 
     async def append_replicated(self, request: AppendRequest, writing: Writing) -> Appended:
@@ -245,6 +245,21 @@ class ReplicaStore(EventStore, Protocol):
 
 
 @runtime_checkable
+class MarkedReplicaStore(Protocol):
+    """A replica store on which a node can continue its log. On any other store, each start begins a new log."""
+
+    async def begin_node(self, log_id: str, raise_mark: Callable[[str, int], None]) -> None:
+        """Make this process the only writer of a node's log, and raise the stored format to that of a node's journal.
+
+        Args:
+            log_id: as for `use_log`.
+            raise_mark: called before each commit, on any thread, with the log id and number of the last entry that this
+                process adds. If it raises `OSError`, nothing is committed.
+        """
+        ...
+
+
+@runtime_checkable
 class SharedReplicaStore(Protocol):
     """A replica store on a server. Several hosts can open it, but only one node at a time can hold it."""
 
@@ -253,7 +268,7 @@ class SharedReplicaStore(Protocol):
 
         The block gets a function that watches the hold. It never returns; it raises `JournalBusyError` when another
         node holds the journal, which can happen only after the server dropped this node's hold. From then on this node
-        can write no operations, no states and no entries of other replicas.
+        can write no replicated events, no operations, no states and no entries of other replicas.
 
         Raises:
             JournalBusyError: another node holds the journal.

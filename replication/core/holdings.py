@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from calliope.stores.versioned import LogEntry, replica_of
+from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from crdts.causality.large_vector import compact
 from replication.core.fingerprints import fingerprint as fingerprint
@@ -85,12 +85,6 @@ class Holdings:
         """Note that entries from a peer no longer wait to be stored."""
         for entry in entries:
             self.waiting_bytes -= len(entry.body)
-
-    def awaits(self, replica_id: str) -> bool:
-        """Return whether an entry that a replica wrote is being stored."""
-        return bool(self.waiting_bytes) and any(
-            number > self.vector[log] for log, number in self._promised.items() if replica_of(log) == replica_id
-        )
 
     def forget_promises(self) -> None:
         """Count only durable entries again: after a failure, the entries behind the failed one fail too."""

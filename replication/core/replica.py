@@ -61,8 +61,8 @@ class ReplicaCore:
 
     Args:
         replica_id: our replica id.
-        log_id: the log that the journal wrote last; empty if it has written none.
-        fresh_log_id: a log id that was never used, for the case that the old log cannot be trusted.
+        log_id: the log that a mark lets continue; empty if there is none.
+        fresh_log_id: a log id that was never used, for the case that no log continues.
         vector: what the journal holds.
         floor: operations at or below it are held only in states.
         head: the last log position.
@@ -72,9 +72,6 @@ class ReplicaCore:
         settings: times and limits.
         address: where we listen; sent to other replicas.
         expected: the minimum number of replicas, ourselves included, whether they are known or not.
-        alone: no other replica can know what this one wrote: it neither listens nor has addresses of others, and its
-            journal was not restored from a copy.
-        is_whole: the journal holds everything that any replica can know of its log.
     """
 
     def __init__(
@@ -92,12 +89,8 @@ class ReplicaCore:
         settings: Settings | None = None,
         address: str = "",
         expected: int = 1,
-        alone: bool = False,
-        is_whole: bool = False,
     ) -> None:
         self.replica_id = replica_id
-        self._is_alone = alone
-        self._is_whole = is_whole
         settings = settings or Settings()
         start = Start(
             replica_id, log_id, fresh_log_id, vector, floor, head, facts, random, now, settings, address, expected
@@ -229,12 +222,11 @@ class ReplicaCore:
     # What the shell calls -----------------------------------------------------------------------------------------
 
     def start(self, now: float) -> Effects:
-        """Count this start, and decide which log to write to."""
+        """Count this start, and store which log is written."""
         effects = Effects()
         self._rounds.next_at = now
         self._parts.incarnation.begin(effects)
-        is_alone = self._is_alone and not len(self._parts.members)
-        self._parts.own_log.start(effects, is_alone=is_alone or self._is_whole)
+        self._parts.own_log.start(effects)
         return effects
 
     def connected(self, now: float, peer: str, address: str = "") -> Effects:

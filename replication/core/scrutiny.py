@@ -36,7 +36,7 @@ class Scrutiny:
     def believes(self, link: Link, vector: VersionVector, effects: Effects) -> bool:
         """Return whether a peer's claim may be true; refuse the peer if it claims an entry that we never wrote."""
         if self._own_log.was_written(vector) or self._own_log.leave(effects):
-            return True  # the peer may know more of our log than we do if our disk was restored
+            return True  # the peer may know more of our log than we do if our mark was rolled back
         reason = f"claims that {self._own_log.log_id} has a number that was never written"
         effects.refuse.append(Refuse(link.peer, reason))
         return False

@@ -13,7 +13,7 @@ and is counted and logged. It never raises an error in a local caller.
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Protocol
 
@@ -53,6 +53,7 @@ from replication.engine.progress_log import ProgressLog
 from replication.engine.staging import StagingArea
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.keys.replicator import Replicator
+from replication.restarts.log_count import LogCount
 from replication.transports.protocol import Connection
 
 logger = logging.getLogger("calliope.replication")
@@ -77,10 +78,6 @@ class Engine:
         core: the protocol.
         store: the journal's store.
         clock: a monotonic clock, in seconds.
-        note_own: called before a peer can receive entries of this replica's own log. Its argument is the number of an
-            entry that the store may not count yet, or 0.
-        save_own: returns when that note is durable; awaited before each message. If it raises `OSError`, the connection
-            is closed.
         whole_log: reads the log for peers, with its archived entries.
 
     Attributes:
@@ -94,16 +91,14 @@ class Engine:
         core: ReplicaCore,
         store: ReplicaStore,
         clock: Callable[[], float] = time.monotonic,
-        note_own: Callable[[int], None] = lambda number: None,
-        save_own: Callable[[], Awaitable[None]] | None = None,
         whole_log: WholeLog | None = None,
     ) -> None:
         self._core = core
         self._store = store
         self._served = store if whole_log is None else whole_log
         self._clock = clock
-        self._note_own = note_own
-        self._save_own = save_own
+        self._log_count = LogCount()
+        self._log_count.watch(store.vector)
         self._log = LogFollower(store, self._persisted)
         self._staging = StagingArea(store)
         self._lane = PersistLane(core, store, self._staging, clock, self._act, self._log.follow_tail)
@@ -238,7 +233,6 @@ class Engine:
                 self._announce(action)
 
     def _send(self, send: Send) -> None:
-        self._note_own(0)
         outbox = self._outboxes.get(send.peer)
         if outbox is not None and not outbox.closed and not outbox.put(send.message):
             self._refuse(Refuse(send.peer, "does not read what it is sent"))
@@ -300,7 +294,6 @@ class Engine:
             if isinstance(read, Read):
                 page = await self._served.read_log(have=read.have, after=read.after, bytes_max=read.bytes_max)
                 self._core.compacted(page.floor.merge(self._store.floor))  # so that no page with gaps is sent
-                self._note_own(max([e.number for e in page.entries if e.log_id == self._store.log_id], default=0))
                 self._do(self._core.loaded(self._clock(), read, page))
             else:
                 states, after_key, complete = await self._replicator.export_states(read.after_key, read.bytes_max)
@@ -338,7 +331,7 @@ class Engine:
     # Tasks -----------------------------------------------------------------------------------------------------
 
     def _persisted(self, entries: Sequence[tuple[int, LogEntry]]) -> None:
-        self._note_own(0)
+        self._log_count.watch(self._store.vector)
         self._do(self._core.persisted(self._clock(), entries))
 
     async def _compact(self) -> None:
@@ -394,18 +387,6 @@ class Engine:
                 except ValueError as error:
                     self._cannot_serve(peer, error)
                     continue
-                if await self._is_marked(outbox):
-                    self.sent_bytes += len(data)
-                    await greeter.send(data)
+                self.sent_bytes += len(data)
+                await greeter.send(data)
         tasks.cancel_scope.cancel()
-
-    async def _is_marked(self, outbox: Outbox) -> bool:
-        """Make the mark of our log durable. If that fails, close the connection without blaming the peer."""
-        try:
-            if self._save_own is not None:
-                await self._save_own()
-        except OSError as error:
-            logger.error("the mark file cannot be written, so nothing is sent until it can: %s", error)
-            outbox.close("the sender cannot write its mark file")
-            return False
-        return True

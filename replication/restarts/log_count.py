@@ -1,4 +1,4 @@
-"""`LogCount`: warns while a cluster approaches the number of logs at which replication stops."""
+"""Warns of a replica that begins many logs, and of a cluster near the number of logs at which replication stops."""
 
 import logging
 from collections import Counter
@@ -11,7 +11,22 @@ from replication.core.message_fields import LOGS_MAX
 WARNING_STEP = 8_192
 """A node warns when the logs reach a multiple of this, and at each start from then on."""
 
+MANY_LOGS = 20
+"""A replica that has written this many logs warns when it begins another one."""
+
 _log = logging.getLogger("calliope.replication")
+
+
+def warn_of_new_log(replica_id: str, vector: VersionVector) -> None:
+    """Log a warning if a replica that begins a new log has written many logs already."""
+    count = [*map(replica_of, vector)].count(replica_id)
+    if count >= MANY_LOGS:
+        _log.warning(
+            "replica %r has written %d logs and begins another one; each stays in the keys that it changes. "
+            "Give the node a mark_file that survives restarts, and it keeps one log",
+            replica_id,
+            count,
+        )
 
 
 class LogCount:

@@ -1,32 +1,34 @@
-"""`MarkFile`: how much of a journal's own log was sent, stored in a file that is never restored from a backup.
+"""`MarkFile`: keeps the mark of a node while the node is stopped, so that the mark survives a restart of the machine.
 
-It does the job of `SentMark`, but survives a restart of the machine, on every system and with every store. Only the
-user knows a place that no backup and no disk image includes, so a node has this mark only if the user names the file.
+Only the user knows a place that no backup and no disk image includes, so the user must name the file.
 
-The file contains `HEADER`, the number of the last entry (8 bytes, big-endian), and a digest of the number and of
-everything that must be the same at the next start. A mark that is lost or torn costs one new log and nothing else.
-
-Invariant: the mark is durable before a peer can receive an entry that it counts.
+The file contains `HEADER` and one line: `RUNNING` while a node uses it, and the mark after a clean stop. So commits do
+not wait for it. A file that is lost or torn costs one new log and nothing else.
 """
 
 import os
 import sys
 from pathlib import Path
 
-import anyio
-import anyio.to_thread
-
 from calliope.stores.files import open_beside, read_at, write_at
-from replication.restarts.sent_mark import PLACE_BYTES, mark_of, reaches
+from replication.node_lock import try_lock
 
-HEADER = b"calliope mark 1\n"
+HEADER = b"calliope mark 2\n"
+RUNNING = "running"
+
+_ANY_HEADER = b"calliope mark "
+_FILE_BYTES = 80
 
 
 class MarkFile:
-    """The durable mark of one journal.
+    """An open mark file. Its methods wait for the disk.
 
     Args:
         path: the file. It is created if it is missing; its folder must exist.
+
+    Attributes:
+        is_ours: False if another node uses the file. It must then be neither read nor written.
+        place: identifies the file while the machine runs.
 
     Raises:
         OSError: the file cannot be opened or created.
@@ -35,53 +37,40 @@ class MarkFile:
 
     def __init__(self, path: Path) -> None:
         self._descriptor = open_beside(path, path)
-        self._saved = self._noted = (b"", "", 0)
-        self._saving = anyio.Lock()
-        content = read_at(self._descriptor, len(HEADER) + PLACE_BYTES + 1, 0)
-        is_blank = not any(content)  # a power cut can leave zeros in a new file
-        if len(content) > len(HEADER) + PLACE_BYTES or not (is_blank or content.startswith(HEADER)):
+        try:
+            status = os.fstat(self._descriptor)
+            self.place = f"{status.st_dev} {status.st_ino}"
+            self.is_ours = try_lock(self._descriptor)
+            self._content = read_at(self._descriptor, _FILE_BYTES + 1, 0) if self.is_ours else b""
+            is_blank = not any(self._content)  # a power cut can leave zeros in a new file
+            if len(self._content) > _FILE_BYTES or not (is_blank or self._content.startswith(_ANY_HEADER)):
+                raise FileExistsError(
+                    f"mark_file must be a new file or a node's mark, but {path} contains something else"
+                )
+        except OSError:
             self.close()
-            raise FileExistsError(f"mark_file must be a new file or a node's mark, but {path} contains something else")
+            raise
 
-    def is_reached(self, seal: bytes, log_id: str, number: int) -> bool:
-        """Return whether the journal holds everything that was ever sent of its log; see `SentMark.is_reached`."""
-        return reaches(read_at(self._descriptor, PLACE_BYTES, len(HEADER)), "", seal, log_id, number)
+    def said(self, line: str) -> bool:
+        """Return whether the file contained this mark, or `RUNNING`, when it was opened."""
+        return self._content == _content_of(line)
 
-    def begin(self, seal: bytes, log_id: str, number: int) -> None:
-        """Begin a new mark for the start that wrote `seal`."""
-        self._noted = seal, log_id, number
-
-    def note(self, log_id: str, number: int) -> None:
-        """Note that peers can receive entries up to a number after the next `save`."""
-        seal, noted_log_id, noted_number = self._noted
-        if log_id != noted_log_id or number > noted_number:
-            self._noted = seal, log_id, number
-
-    async def save(self) -> None:
-        """Return when everything that was noted before the call is durable. Concurrent calls share a write.
+    def write(self, line: str) -> None:
+        """Store a mark, or `RUNNING`, durably.
 
         Raises:
-            OSError: the mark may not be durable, so nothing may be sent.
+            OSError: the file may have its earlier content.
         """
-        wanted = self._noted
-        if self._covers(wanted):
-            return
-        async with self._saving:
-            if not self._covers(wanted):
-                noted = self._noted
-                await anyio.to_thread.run_sync(self._write, HEADER + mark_of("", *noted))
-                self._saved = noted
+        write_at(self._descriptor, _content_of(line), 0)
+        _flush(self._descriptor)
 
     def close(self) -> None:
         """Close the file."""
         os.close(self._descriptor)
 
-    def _covers(self, noted: tuple[bytes, str, int]) -> bool:
-        return self._saved[:2] == noted[:2] and self._saved[2] >= noted[2]
 
-    def _write(self, content: bytes) -> None:
-        write_at(self._descriptor, content, 0)
-        _flush(self._descriptor)
+def _content_of(line: str) -> bytes:
+    return (HEADER + line.encode()).ljust(_FILE_BYTES - 1) + b"\n"
 
 
 if sys.platform == "darwin":

@@ -12,7 +12,6 @@ from random import Random
 from calliope.errors import ForkedLogError, LogGapError, StorageFullError
 from calliope.stores.versioned import Item, Versioned
 from crdts import MalformedOperationError
-from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Replicas
 from replication.core.effect_queue import RETRY_SECONDS, Action, EffectQueue
 from replication.core.effects import (
@@ -40,7 +39,7 @@ from replication.testing.values import Change
 from replication.testing.virtual_time import SkewedClock, VirtualTime
 
 MARKS_LOST = 0.2
-"""The fraction of starts after which it is not known what was sent before, as after a restart of the whole machine."""
+"""The fraction of starts after which the mark is gone, as after a restart of the whole machine."""
 
 Then = Callable[[Exception | None], None]
 
@@ -71,6 +70,7 @@ class SimulatedReplica:
 
     Attributes:
         core: the protocol; None while the replica is stopped.
+        mark: the log that it writes and the last entry in it. Restoring the disk does not change this.
         waiting: the tokens of everything that users still wait for here.
         is_working: whether effects of the core wait for the disk.
     """
@@ -93,7 +93,7 @@ class SimulatedReplica:
         self._around = surroundings
         self._expected = expected
         self._starts = 0
-        self._sent = ("", NOTHING_SEEN)  # the log and the version of the disk when the last message was sent
+        self.mark = ("", 0)
         self._queue: EffectQueue
         self._ticks_at = float("inf")
         self.is_working = False
@@ -130,7 +130,7 @@ class SimulatedReplica:
         around.checks.starts(self)
         core = self.core = around.core_type(
             self.replica_id,
-            log_id=disk.log_id,
+            log_id=disk.log_id if self._is_marked() else "",
             fresh_log_id=f"{self.replica_id}~{around.checks.fresh_number():x}",
             vector=disk.vector,
             floor=disk.floor,
@@ -140,22 +140,23 @@ class SimulatedReplica:
             now=self.now,
             settings=around.settings,
             expected=self._expected,
-            is_whole=self._is_whole(),
         )
         self._queue = EffectQueue(core, lambda: self.now, self._act)
         self.is_working = False
         self._ticks_at = float("inf")
         for persist in core.start(self.now).persist:
             disk.commit(persist)
-        self._sent = disk.log_id, disk.vector
+        self._raise_mark()
         self._tick_later(core, core.next_tick)
 
-    def _is_whole(self) -> bool:
-        """Return whether the disk holds everything that was sent before, like `SentMark`; sometimes this is unknown."""
+    def _is_marked(self) -> bool:
+        """Return whether the disk ends at the mark, so that its log can continue; sometimes the mark is gone."""
         if not self._around.marks_sent or self._around.random.random() < MARKS_LOST:
             return False
-        log_id, vector = self._sent
-        return log_id == self.disk.log_id and self.disk.vector[log_id] >= vector[log_id]
+        return self.mark == (self.disk.log_id, self.disk.vector[self.disk.log_id])
+
+    def _raise_mark(self) -> None:
+        self.mark = self.disk.log_id, self.disk.vector[self.disk.log_id]
 
     def crash(self) -> None:
         """Stop immediately. A commit that was under way becomes durable or not, at random."""
@@ -171,6 +172,7 @@ class SimulatedReplica:
         before = self.disk.vector
         with suppress(*_FAILURES):
             self._around.checks.committed(self, commit, before, self.disk.commit(commit))
+        self._raise_mark()
 
     # What its users do --------------------------------------------------------------------------------------------
 
@@ -311,6 +313,7 @@ class SimulatedReplica:
         except _FAILURES as error:
             then(error)
         else:
+            self._raise_mark()
             if entries:
                 self._around.checks.committed(self, commit, before, entries)
                 self.do(self.core.persisted(self.now, entries))
@@ -320,7 +323,6 @@ class SimulatedReplica:
     def _act(self, action: Action) -> None:
         around = self._around
         if type(action) is Send:  # faster than `match`
-            self._sent = self.disk.log_id, self.disk.vector
             around.checks.sent(self, action.peer, action.message)
             around.network.send(self.replica_id, action.peer, action.message)
         elif type(action) is Read or isinstance(action, (ReadStates, ReadStaged, ReadPiece)):

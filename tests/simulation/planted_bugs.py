@@ -142,26 +142,16 @@ class TearsCommits(Disk):
 class GoesOnInItsOldLog(ReplicaCore):
     """Trusts its disk."""
 
-    def __init__(self, *arguments, log_id, fresh_log_id, **options):
-        super().__init__(*arguments, log_id=log_id, fresh_log_id=log_id or fresh_log_id, **options)
+    def __init__(self, replica_id, *, log_id, fresh_log_id, **options):
+        super().__init__(replica_id, log_id="", fresh_log_id=f"{replica_id}~0", **options)
 
 
 @plant("a log that goes on though entries were lost", "numbers", "peace", draw_plan=draw_restarts)
 class BelievesThatNothingWasLost(ReplicaCore):
     """Continues its log after every start."""
 
-    def __init__(self, *arguments, is_whole, **options):
-        super().__init__(*arguments, is_whole=True, **options)
-
-
-@plant("a log taken back before everybody was asked", "numbers", "peace", first_seed=81)
-class AsksOnlyOne(ReplicaCore):
-    """Returns to its old log as soon as one member has no more of its entries."""
-
-    def __init__(self, *arguments, **options):
-        super().__init__(*arguments, **options)
-        decide = self._parts.own_log.decide
-        self._parts.own_log.decide = lambda told, effects, is_everybody: decide(told[:1], effects, is_everybody=True)
+    def __init__(self, replica_id, *, log_id, **options):
+        super().__init__(replica_id, log_id=log_id or f"{replica_id}~0", **options)
 
 
 @plant("a number left out", "exactly once", "peace")

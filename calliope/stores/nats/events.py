@@ -12,7 +12,12 @@ from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.removed.gaps import RemovedMessages
 from calliope.stores.nats.removed.starts import RemovedStarts
 from calliope.stores.nats.stream_info import StreamInfo
-from calliope.stores.nats.streams import FORMAT_WITH_REPLICATED_REMOVALS, has_removals, set_format_with_removals
+from calliope.stores.nats.streams import (
+    FORMAT_WITH_REMOVALS,
+    FORMAT_WITH_REPLICATED_REMOVALS,
+    has_removals,
+    raise_format,
+)
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StreamKind
 
@@ -53,9 +58,9 @@ class NatsEvents(NatsLog):
         """Change the journal to the format with removals from one kind of streams, unless it has it."""
         async with self._changing_format:
             if kind == "replicated":
-                await set_format_with_removals(self.connection, self.stream, FORMAT_WITH_REPLICATED_REMOVALS)
+                await raise_format(self.connection, self.stream, FORMAT_WITH_REPLICATED_REMOVALS)
             elif not await self.has_removals_now():
-                await set_format_with_removals(self.connection, self.stream)
+                await raise_format(self.connection, self.stream, FORMAT_WITH_REMOVALS)
             self.has_removals = True
 
     async def despite_removals(self, read: Callable[[], Awaitable[T]]) -> T:

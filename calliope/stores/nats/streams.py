@@ -42,6 +42,9 @@ FORMAT_WITH_REMOVALS = 2
 FORMAT_WITH_REPLICATED_REMOVALS = 3
 """The format of a journal that has archived replicated events. Its log has gaps, and its notes name a stream's kind."""
 
+FORMAT_OF_NODE = 4
+"""Set on `NAME_log` by the first start of a node. Earlier releases would extend its log without its mark."""
+
 NO_JETSTREAM_SECONDS = 2.0
 """How long a server may report that it has no JetStream before it is believed, because it may just have started."""
 
@@ -107,8 +110,8 @@ class _Configured(msgspec.Struct):
     config: dict[str, Any] = {}
 
 
-async def set_format_with_removals(connection: NatsConnection, name: str, form: int = FORMAT_WITH_REMOVALS) -> None:
-    """Raise the format in the metadata of the stream of events, and keep all its settings."""
+async def raise_format(connection: NatsConnection, name: str, form: int) -> None:
+    """Raise the format in the metadata of a stream, and keep all its settings."""
     decode = msgspec.json.Decoder(_Configured).decode
     answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.INFO.{name}", {}, decode)
     if answer.error is None and int(answer.config["metadata"][_FORMAT]) < form:
@@ -191,10 +194,9 @@ def _check(found: StreamConfig, name: str, content: str, shown: str) -> None:
     form, metadata = found.metadata.get(_FORMAT, ""), found.metadata
     if not form.isdecimal() or _JOURNAL not in metadata or metadata.get(_CONTENT) != content:
         raise JournalFormatError(f"{shown}: the stream {name!r} is not part of a journal; it was not changed")
-    if int(form) > FORMAT_WITH_REPLICATED_REMOVALS:
+    if int(form) > FORMAT_OF_NODE:
         raise JournalFormatError(
-            f"{shown} is a journal of format {form}; this version of Calliope reads up to"
-            f" {FORMAT_WITH_REPLICATED_REMOVALS}"
+            f"{shown} is a journal of format {form}; this version of Calliope reads up to {FORMAT_OF_NODE}"
         )
     if not (found.allow_direct and found.allow_atomic):
         raise JournalFormatError(f"{shown}: the stream {name!r} no longer allows direct gets and atomic batches")

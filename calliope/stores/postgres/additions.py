@@ -15,6 +15,9 @@ from calliope.stores.postgres.client.rows import Connection
 
 FORMAT_WITH_REMOVALS = 3
 
+FORMAT_OF_NODE = 4
+"""Set by the first start of a node. Earlier releases would extend its log without its mark, and cannot read it."""
+
 _TABLES = """
 CREATE TABLE IF NOT EXISTS event_summary (last bigint PRIMARY KEY, summary bytea NOT NULL);
 CREATE TABLE removed_range (first bigint NOT NULL UNIQUE, last bigint PRIMARY KEY);
@@ -52,6 +55,12 @@ def add_tables_if_allowed(connection: Connection) -> None:
 def allow_removals(connection: Connection) -> None:
     """Change the journal to the format with removals, unless it has it. The caller holds the journal's lock."""
     if connection.execute("UPDATE journal SET format = %s WHERE format < %s", [FORMAT_WITH_REMOVALS] * 2).rowcount:
+        add_tables(connection)
+
+
+def allow_node(connection: Connection) -> None:
+    """Change the journal to the format of a node, which allows removals too. The caller holds the journal's lock."""
+    if connection.execute("UPDATE journal SET format = %s WHERE format < %s", [FORMAT_OF_NODE] * 2).rowcount:
         add_tables(connection)
 
 

@@ -35,7 +35,7 @@ from psycopg import errors
 from psycopg.sql import SQL, Identifier
 
 from calliope.errors import JournalFormatError
-from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS, add_tables, add_tables_if_allowed
+from calliope.stores.postgres.additions import FORMAT_OF_NODE, add_tables, add_tables_if_allowed
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.replica.log import LOG_TABLES
 
@@ -166,10 +166,9 @@ def _found(connection: "psycopg.Connection[tuple[object, ...]]", address: Postgr
     if row is None:
         raise JournalFormatError(f"{address.shown}: the table journal in schema {address.schema!r} is empty")
     version, journal_id = row
-    if not isinstance(version, int) or version > FORMAT_WITH_REMOVALS:
+    if not isinstance(version, int) or version > FORMAT_OF_NODE:
         raise JournalFormatError(
-            f"{address.shown} is a journal of format {version}; this version of Calliope reads up to"
-            f" {FORMAT_WITH_REMOVALS}"
+            f"{address.shown} is a journal of format {version}; this version of Calliope reads up to {FORMAT_OF_NODE}"
         )
     return version, str(journal_id)
 

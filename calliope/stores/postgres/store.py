@@ -21,7 +21,7 @@ from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.lanes.forks import fork_count
 from calliope.stores.lanes.read_lane import ReadLane
 from calliope.stores.log_tail import LogTail
-from calliope.stores.postgres.additions import allow_removals
+from calliope.stores.postgres.additions import allow_node, allow_removals
 from calliope.stores.postgres.advance import Advance, advanced
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.connection import AnsweringConnection
@@ -77,6 +77,7 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         self.address = address
         self.journal_id = journal_id
         self._writer = writer
+        self._authorship = writer.authorship
         self.tail = Tail(writer.head)
         self.log_tail = LogTail(writer.log.state.position)
         self._log = writer.log.state
@@ -148,6 +149,9 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         """Delete archived entries from the log; see `ArchivingReplicaStore`."""
         await self._write(allow_removals)
         await self._write(entry_removal(after, archived))
+
+    async def _raise_format_for_node(self) -> None:
+        await self._write(allow_node)
 
     async def _take_step(self, removal: Removal) -> Progress:
         async with self._removing:  # otherwise appends would wait behind one step of every caller

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from calliope.stores.protocol import AppendRequest
-from calliope.stores.replica.log_state import LogState, check_forgettable, new_among
+from calliope.stores.replica.authorship import Authorship
+from calliope.stores.replica.log_state import LogState, check_forgettable, new_among, new_log_id
 from calliope.stores.replica_store import StoredState, Writing
 from calliope.stores.versioned import EntryGathering, EntryKind, LogEntry
 from crdts import VersionVector
@@ -32,6 +33,7 @@ class LogBatch:
     Args:
         state: the log before the transaction.
         tables: the stored log.
+        authorship: knows the log of this process.
 
     Attributes:
         before: the log before the transaction.
@@ -42,13 +44,14 @@ class LogBatch:
         archived: delete the entries of events after the first log position of each pair, up to the second.
     """
 
-    def __init__(self, state: LogState, tables: LogTables) -> None:
+    def __init__(self, state: LogState, tables: LogTables, authorship: Authorship) -> None:
         self.before = self.state = state
         self.entries: list[tuple[int, LogEntry]] = []
         self.states: dict[str, StoredState] = {}
         self.facts: dict[str, bytes | None] = {}
         self.archived: list[tuple[int, int]] = []
         self._tables = tables
+        self._authorship = authorship
         self._gathering: EntryGathering | None = None
         self._new: dict[tuple[str, int], LogEntry] = {}
 
@@ -57,17 +60,24 @@ class LogBatch:
         self.finish()
         self.state = self.state.using(log_id)
 
-    def add_changes(self, kind: EntryKind, changes: Sequence[bytes]) -> int:
-        """Add encoded changes of this journal; return the number of the entry that contains the last one."""
-        if self._gathering is None:
-            self._gathering = EntryGathering(self.state.log_id, self.state.vector[self.state.log_id])
+    def log_for_events(self, replica_id: str) -> str:
+        """Return the log to which this process adds events. The first writer of a journal gives a log its name."""
+        if not self.state.log_id:
+            self.use(new_log_id(replica_id))
+        return self._authorship.log_id(self.state)
+
+    def add_changes(self, log_id: str, kind: EntryKind, changes: Sequence[bytes]) -> int:
+        """Add encoded changes to a log of this journal; return the number of the entry that contains the last one."""
+        if self._gathering is None or self._gathering.log_id != log_id:
+            self.finish()
+            self._gathering = EntryGathering(log_id, self.state.vector[log_id])
         return self._gathering.add(kind, changes)
 
     def add_operations(self, changes: Sequence[bytes]) -> tuple[str, int]:
         """Add encoded operations; see `ReplicaStore.append_operations`."""
         if not changes or not self.state.log_id:
             raise ValueError("there are no operations" if self.state.log_id else "the journal has no log; call use_log")
-        return self.state.log_id, self.add_changes("operations", changes)
+        return self.state.log_id, self.add_changes(self.state.log_id, "operations", changes)
 
     def new_among(self, entries: Sequence[LogEntry], snapshot: VersionVector) -> list[LogEntry]:
         """Return the entries that the journal does not have, after checking that each is the next one of its log.
@@ -110,9 +120,14 @@ class LogBatch:
         self.facts[name] = fact
 
     def finish(self) -> None:
-        """Make entries of the collected changes. Before this call, `entries` and `state` do not include them."""
+        """Make entries of the collected changes. Before this call, `entries` and `state` do not include them.
+
+        Raises:
+            OSError: the mark was not raised. Unlike the refusal of one request, this fails the whole transaction.
+        """
         if self._gathering is not None:
             gathering, self._gathering = self._gathering, None
+            self._authorship.note(gathering.log_id, gathering.number)
             self.add_entries(gathering.entries())
 
     @property

@@ -11,6 +11,9 @@ from crdts import VersionVector
 from crdts.causality.large_vector import compact
 from crdts.causality.version_vector import NOTHING_SEEN
 
+_NODE_DIGITS = 8
+"""The incarnation in the id of a node's log has this many digits, in all releases. That of any other log has 16."""
+
 
 @dataclass(frozen=True, slots=True)
 class LogState:
@@ -72,20 +75,30 @@ class LogState:
         """Return the state after saving states that include all operations up to a log position."""
         return replace(self, checkpoint=max(self.checkpoint, checkpoint))
 
-    def writer(self, replica_id: str) -> str:
-        """Return the writer name under which this journal numbers the events of a replica id.
+    def writer(self, replica_id: str, log_id: str) -> str:
+        """Return the writer name under which this journal numbers the events of a replica id in a log.
 
         A journal that switched to a later log may have lost the end of an earlier one, and with it numbers that other
         replicas have seen. So the numbering starts again under a new name, which contains the incarnation.
         """
-        if self.log_id in ("", self.first_log_id):
+        if log_id == self.first_log_id:
             return replica_id
-        return f"{replica_id}~{self.log_id.rpartition('~')[2]}"
+        return f"{replica_id}~{log_id.rpartition('~')[2]}"
 
 
 def new_log_id(replica_id: str) -> str:
-    """Return the id of a new log with a random incarnation."""
+    """Return the id of a new log that no node writes, with a random incarnation."""
     return f"{replica_id}~{os.urandom(8).hex()}"
+
+
+def new_node_log_id(replica_id: str) -> str:
+    """Return the id of a new log for a node, with a random incarnation."""
+    return f"{replica_id}~{os.urandom(_NODE_DIGITS // 2).hex()}"
+
+
+def is_node_log(log_id: str) -> bool:
+    """Return whether a log belongs to a node, so that no other process may extend it."""
+    return len(log_id.rpartition("~")[2]) == _NODE_DIGITS
 
 
 def replica_id_of(writer: str) -> str:

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Protocol, TypeVar, cast
 
 from calliope.stores.protocol import AppendRequest
+from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import LogState, check_forgettable
 from calliope.stores.replica_store import Appended, LogPage, StoredState, Writing
@@ -49,11 +50,15 @@ class ReplicaBacked:
     """Implements the replica methods with the store's lane and readers. `_log` is the last announced log state."""
 
     _log: LogState
+    _authorship: Authorship
 
     async def _write(self, write: LogRequest) -> object:
         raise NotImplementedError
 
     async def _read_log(self, read: Callable[[LogReader], T]) -> T:
+        raise NotImplementedError
+
+    async def _raise_format_for_node(self) -> None:
         raise NotImplementedError
 
     @property
@@ -87,6 +92,12 @@ class ReplicaBacked:
     async def use_log(self, log_id: str) -> None:
         """Number new entries in another log; see `ReplicaStore.use_log`."""
         await self._write(LogWrite(lambda log: log.use(log_id)))
+
+    async def begin_node(self, log_id: str, raise_mark: Callable[[str, int], None]) -> None:
+        """Make this process the writer of a node's log; see `MarkedReplicaStore.begin_node`."""
+        await self._raise_format_for_node()
+        await self.use_log(log_id)
+        self._authorship.raise_mark = raise_mark  # only now, so that no write extends the log of the last run
 
     async def append_operations(self, changes: Sequence[Versioned]) -> tuple[str, int]:
         """Write operations durably; see `ReplicaStore.append_operations`."""

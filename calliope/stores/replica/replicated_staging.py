@@ -14,7 +14,6 @@ from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import StoredRecord
 from calliope.stores.replica.entry_checks import check_whole, checked_changes
 from calliope.stores.replica.log_batch import LogBatch, Receive, ReplicatedAppend
-from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.replica.stream_versions import (
     NOBODY,
     StreamVersions,
@@ -111,13 +110,12 @@ def staged_append(append: ReplicatedAppend, tables: StreamTables[S, R], staged: 
             return appended_before(earlier, writing, before)
     check_may_follow(request, stream.kind, stream.sequence_number)
     versions = tables.versions(stream)
-    change = versions.change(request, writing, staged.log.state.writer(writing.replica_id))
+    log_id = staged.log.log_for_events(writing.replica_id)
+    change = versions.change(request, writing, staged.log.state.writer(writing.replica_id, log_id))
     newest_first = _newest_first(request.stream_id, stream.sequence_number + 1, stream, tables, staged)
     news = unobserved(change, versions, newest_first)
     records = _staged_change(change, stream, tables, staged, writing.token)
-    if not staged.log.state.log_id:
-        staged.log.use(new_log_id(writing.replica_id))
-    staged.log.add_changes("events", [encode_change(change)])
+    staged.log.add_changes(log_id, "events", [encode_change(change)])
     return news.reply(records)
 
 

@@ -46,7 +46,7 @@ class StreamVersions:
         last = self.writers.get(writer)
         if last is not None and writer in writing.written_as and last.token != writing.token:
             raise ReplicaIdInUseError(request.stream_id, writing.replica_id)
-        earlier = self._earlier(writing.replica_id) if last is None else last.observed
+        earlier = last.observed if last and writer in writing.written_as else self._earlier(writing.replica_id)
         observed = merged(writing.observed, earlier)
         observed.pop(writer, None)
         first = request.events[0].attributes
@@ -63,7 +63,7 @@ class StreamVersions:
         )
 
     def _earlier(self, replica_id: str) -> dict[str, int]:
-        """Return what a replica had written and observed under the writer names of its earlier logs."""
+        """Return what a replica had written and observed under all its writer names, one for each log."""
         observed: dict[str, int] = {}
         for writer, version in self.writers.items():
             if writer.partition("~")[0] == replica_id:

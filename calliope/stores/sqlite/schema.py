@@ -37,6 +37,8 @@ record is checked from end to end; see `event_rows.py`. Every page has a checksu
 `application_id` identifies a database as a journal, and `user_version` is the version of its format. Journals of a
 newer format are rejected. A journal has format 2 until events are first removed from it. That transaction adds
 `removed_range` and `stream_start` and sets format 3, because releases that know only format 2 would misread the gaps.
+The first start of a node sets format 4, which has the tables of format 3. Earlier releases would extend the node's log
+without its mark, and cannot read its entries.
 """
 
 import os
@@ -57,8 +59,9 @@ from calliope.stores.sqlite.files.page import PAGE_BYTES, RESERVED_BYTES
 from calliope.stores.sqlite.log import LOG_TABLES
 
 APPLICATION_ID = 0x43616C6C  # "Call"
-FORMAT_VERSION = 3
-"""The newest format."""
+FORMAT_VERSION = 4
+"""The newest format: that of a journal on which a node has run."""
+FORMAT_WITH_REMOVALS = 3
 FORMAT_WITHOUT_REMOVALS = 2
 """The format of a new journal. Version 1 had a row for each event and was never released."""
 STREAM_INDEXES = ("event_by_stream", "recent_event_by_stream")
@@ -204,13 +207,25 @@ def create_or_check(connection: apsw.Connection, path: Path) -> bytes:
 
 def has_removals(connection: apsw.Connection) -> bool:
     """Return whether a journal has the tables that record removed events. Another process can add them at any time."""
-    return int(connection.execute("PRAGMA user_version").get) > FORMAT_WITHOUT_REMOVALS
+    return format_of(connection) > FORMAT_WITHOUT_REMOVALS
 
 
 def allow_removals(connection: apsw.Connection) -> None:
     """Add the tables that record removed events, if they are missing. The caller has started a write transaction."""
     if not has_removals(connection):
         connection.execute(_REMOVAL_TABLES)
+        connection.pragma("user_version", FORMAT_WITH_REMOVALS)
+
+
+def format_of(connection: apsw.Connection) -> int:
+    """Return the format of a journal. Another process can raise it at any time."""
+    return int(connection.execute("PRAGMA user_version").get)
+
+
+def allow_node(connection: apsw.Connection) -> None:
+    """Set the format of a node's journal, unless the journal has it. The caller has started a write transaction."""
+    if format_of(connection) < FORMAT_VERSION:
+        allow_removals(connection)
         connection.pragma("user_version", FORMAT_VERSION)
 
 
@@ -307,6 +322,6 @@ def _header(path: Path) -> bytes:
 def _check_version(path: Path, version: int) -> None:
     if not FORMAT_WITHOUT_REMOVALS <= version <= FORMAT_VERSION:
         raise JournalFormatError(
-            f"{path} is a journal of format {version}; this version of Calliope reads format {FORMAT_VERSION}"
-            f" and format {FORMAT_WITHOUT_REMOVALS}"
+            f"{path} is a journal of format {version}; this version of Calliope reads formats"
+            f" {FORMAT_WITHOUT_REMOVALS} to {FORMAT_VERSION}"
         )

@@ -36,11 +36,11 @@ class Staged:
         "_inserted",
         "_log_tables",
         "log",
+        "may_raise_format",
         "named",
         "other_write_count",
         "other_writes",
         "records",
-        "removes",
         "replicated",
         "rows",
         "starts",
@@ -60,7 +60,7 @@ class Staged:
         self.named: dict[tuple[int, str], list[StoredRecord]] = {}
         self.starts: list[tuple[int, int, int]] = []
         self.other_writes = 0
-        self.removes = False
+        self.may_raise_format = False
         self._inserted = 0
 
     def add(self, row: NewRow, tags: Sequence[str]) -> None:
@@ -71,7 +71,7 @@ class Staged:
 
     def count_removal(self) -> None:
         """Note that the transaction records removed events, so that the mark and other processes learn of it."""
-        self.removes = True
+        self.may_raise_format = True
         self.other_write_count += 1
 
     def insert_events(self, connection: apsw.Connection) -> None:
@@ -100,7 +100,7 @@ class Staged:
             self._log_tables.insert(self.log)
             if self.log.archived:
                 allow_removals(connection)
-                self.removes = True
+                self.may_raise_format = True
             self.other_writes = cast(int, connection.execute(_COUNT_OTHER_WRITES, (self.other_write_count,)).get)
 
 

@@ -41,6 +41,7 @@ from calliope.stores.sqlite.opening import opened
 from calliope.stores.sqlite.read_only import ReadingConnection, is_protected, opened_to_read
 from calliope.stores.sqlite.reader import SqliteReader
 from calliope.stores.sqlite.readers import SqliteReaders
+from calliope.stores.sqlite.schema import allow_node
 from calliope.stores.sqlite.search.blocks import Summaries
 from calliope.stores.sqlite.writer import Advance, Request, SqliteWriter
 from calliope.stores.tail import Tail
@@ -77,6 +78,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
         self.tail = Tail(writer.head)
         self.log_tail = LogTail(writer.log.position)
         self._log: LogState = writer.log
+        self._authorship = writer.authorship
         self._writer = writer
         self._readers = readers
         self._process = os.getpid()
@@ -179,6 +181,9 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
         finally:
             self.tail.close()
             self.log_tail.close()
+
+    async def _raise_format_for_node(self) -> None:
+        await self._write(allow_node)
 
     async def _take_step(self, removal: Removal) -> Progress:
         return cast(Progress, await self._write(removal))

@@ -23,6 +23,7 @@ from calliope.errors import CalliopeError, CorruptJournalError, CorruptRecordErr
 from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import StoredRecord, StoredType
+from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica.replicated_staging import VersionedStream, stage_received, staged_append
@@ -37,7 +38,7 @@ from calliope.stores.sqlite.log_reader import entries_after, log_state, stream_v
 from calliope.stores.sqlite.reader import SqliteReader, held_by
 from calliope.stores.sqlite.removal.gaps import was_removed
 from calliope.stores.sqlite.removal.steps import take_step
-from calliope.stores.sqlite.schema import HEAD_OF_STREAM, has_removals, transaction
+from calliope.stores.sqlite.schema import HEAD_OF_STREAM, allow_node, format_of, transaction
 from calliope.stores.sqlite.search.blocks import Summaries, save_summaries
 from calliope.stores.sqlite.search.open_block import OpenBlock
 from calliope.stores.sqlite.staged import Staged
@@ -99,6 +100,7 @@ class SqliteWriter:
         journal_id: the journal's id.
         head: the highest position.
         log: the committed state of the log.
+        authorship: knows the log of this process.
         summaries: the summaries of blocks. The next commit stores the new ones.
     """
 
@@ -111,6 +113,7 @@ class SqliteWriter:
         self._storage = storage
         self.journal_id = held.journal_id.hex()
         self._mark = mark
+        self.authorship = Authorship()
         self.summaries = Summaries()
         self._open_block = OpenBlock(self.summaries)
         self.head = held.position
@@ -122,7 +125,7 @@ class SqliteWriter:
         with transaction(self._connection, "DEFERRED"):
             _, _, self._other_writes = held_by(self._connection)
             self.log = log_state(self._connection)
-            self._had_removals = has_removals(self._connection)
+            self._format = format_of(self._connection)
 
     def commit(self, batch: Requests) -> Advance:
         """Commit a batch in one transaction; set the reply or the error of each request.
@@ -138,11 +141,11 @@ class SqliteWriter:
                 advance, other_writes = self._catch_up()
                 log = advance.log or self.log
                 tables = SqliteLog(self._connection, self._log_numbers)
-                staged = Staged(LogBatch(log, tables), tables)
+                staged = Staged(LogBatch(log, tables, self.authorship), tables)
                 for pending in batch:
                     self._stage(pending, staged)
                 staged.insert(self._connection)
-                is_upgraded = staged.removes and not self._had_removals and has_removals(self._connection)
+                form = format_of(self._connection) if staged.may_raise_format else self._format
                 self._fold_index(len(staged.rows))
                 if summaries:
                     save_summaries(self._connection, summaries)
@@ -163,8 +166,8 @@ class SqliteWriter:
             self._remember_acknowledged(log_salts)
         if staged.rows:
             self._open_block.note(self._connection, staged.rows, staged.records)
-        if is_upgraded:  # a release that only reads looks for the format in the database file, not in the log
-            self._had_removals = True
+        if form > self._format:  # a release that only reads looks for the format in the database file, not in the log
+            self._format = form
             self._storage.checkpoint_now()
         advance.records += staged.records
         return advance
@@ -195,6 +198,7 @@ class SqliteWriter:
         if self.summaries.has_unsaved:
             self.commit([])
         self._storage.close()
+        self.authorship.close()
         if self._mark is not None:
             if not has_log(self._path):
                 with suppress(OSError, CorruptJournalError):
@@ -298,6 +302,7 @@ class SqliteWriter:
                 pending.reply = request.write(staged.log)
             else:
                 pending.reply = cast(Write, request)(self._connection)
+                staged.may_raise_format |= request is allow_node
             staged.other_write_count += 1
         except (CalliopeError, ValueError) as error:
             pending.error = error

@@ -72,8 +72,6 @@ class Gossip:
         for link in self._next_to_hear():
             told = link.told
             told.take_turn(now)
-            if self._is_too_early(link):
-                continue
             introductions, claims = self._introductions(link), self._claims(link)
             is_known = told.vector is held or told.vector == held
             is_news = introductions or claims or told.rest != rest or told.fences != self._members.fence_changes
@@ -86,14 +84,7 @@ class Gossip:
 
     def tell(self, link: Link, now: float, effects: Effects, *, asks: bool = False) -> None:
         """Send a peer a digest with everything that is new to it."""
-        if not self._is_too_early(link):
-            self._send_digest(link, self._introductions(link), self._claims(link), now, effects, asks=asks)
-
-    def greet(self, now: float, effects: Effects) -> None:
-        """Send the first digest to the peers that had to wait for it."""
-        for link in self._neighbours.links:
-            if link.told.vector is None:
-                self.tell(link, now, effects, asks=True)
+        self._send_digest(link, self._introductions(link), self._claims(link), now, effects, asks=asks)
 
     def tell_everybody(self, now: float, effects: Effects) -> None:
         """Send a digest to every peer."""
@@ -140,15 +131,6 @@ class Gossip:
             self._members.hear_of(heartbeat.heard, now)
         if not link.holdings.is_known or heartbeat.fingerprint != fingerprint(link.holdings.vector):
             self.tell(link, now, effects, asks=True)
-
-    def _is_too_early(self, link: Link) -> bool:
-        """Return whether a peer must wait for our first digest.
-
-        The peer's disk may have been restored, and the peer returns to its old log if no member knows more of it.
-        Entries that it wrote before the restoration may still wait to be stored here, and our digest would not contain
-        them yet.
-        """
-        return link.told.vector is None and self._holdings.awaits(link.peer)
 
     def _takes_only_changes(self, link: Link) -> bool:
         """Return whether an acknowledgement replaces the digest. The heartbeat after it lets the peer check the sum."""

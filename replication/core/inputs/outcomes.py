@@ -46,7 +46,6 @@ class Outcomes:
         """Continue a snapshot after a `Receive` was stored, or acknowledge entries that were held before it."""
         parts = self._parts
         parts.holdings.waited(receive.entries)
-        parts.gossip.greet(now, effects)
         link, held = parts.neighbours.get(receive.peer), parts.holdings.vector
         if receive.snapshot is not None:
             parts.takeover.done(effects)

@@ -99,8 +99,6 @@ class Reception:
         parts.membership.hear(link, digest, now, effects)
         if parts.members.introductions != introductions:
             parts.gossip.pass_on(now, effects)
-        if parts.own_log.is_in_doubt:
-            self._decide_log(effects)
         parts.target.want(now, link, effects)
         if digest.asks:
             parts.gossip.tell(link, now, effects)
@@ -114,9 +112,3 @@ class Reception:
             link.hold(now, link.holdings.vector.merge(said.vector), parts.holdings.floor)
             parts.tally.announce(said.vector, effects)
             parts.anti_entropy.feed(link, effects)
-
-    def _decide_log(self, effects: Effects) -> None:
-        parts = self._parts
-        told = parts.membership.told()
-        is_everybody = len(told) == len(parts.members) and not parts.tally.is_somebody_unknown
-        parts.own_log.decide(told, effects, is_everybody=is_everybody)

@@ -1,13 +1,9 @@
-"""Writes `additions-1.json`: a mark file, and the CRDT operations that 0.2.0 added to format 1."""
+"""Writes `additions-1.json`: the CRDT operations that 0.2.0 added to format 1. Its mark file of 0.2.4 is kept."""
 
 import json
 from pathlib import Path
-from tempfile import TemporaryDirectory
-
-import anyio
 
 from crdts import RGA, BoundedCounter, LWWMap, ORList
-from replication.restarts.mark_file import MarkFile
 
 SAMPLE = Path(__file__).with_name("additions-1.json")
 
@@ -25,19 +21,9 @@ def changed_crdts():
     yield stock, [delivered, *stock.take_over("oslo"), stock.decrement(2)]
 
 
-def mark_file():
-    with TemporaryDirectory() as folder:
-        path = Path(folder) / "mark"
-        mark = MarkFile(path)
-        mark.begin(b"seal", "berlin~1", 7)
-        anyio.run(mark.save)
-        mark.close()
-        return path.read_bytes()
-
-
 if __name__ == "__main__":
     samples = {
         type(crdt).__name__: {"state": crdt.to_bytes().hex(), "operations": [each.to_bytes().hex() for each in changes]}
         for crdt, changes in changed_crdts()
     }
-    SAMPLE.write_text(json.dumps(samples | {"mark file": mark_file().hex()}, indent=1) + "\n")
+    SAMPLE.write_text(json.dumps(json.loads(SAMPLE.read_text()) | samples, indent=1) + "\n")

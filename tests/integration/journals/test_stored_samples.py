@@ -8,7 +8,7 @@ import json
 import subprocess
 import tarfile
 from collections.abc import Iterator
-from contextlib import aclosing, closing, contextmanager
+from contextlib import aclosing, contextmanager
 from decimal import Decimal
 from pathlib import Path
 
@@ -23,9 +23,9 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.verification import verify_journal
 from replication import Node
-from replication.restarts.mark_file import MarkFile
 from tests import nats, postgres
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS, Deposited, Opened
+from tests.marks import reboot
 
 STORED = Path(__file__).parents[2] / "data" / "stored"
 
@@ -148,8 +148,13 @@ def test_bytes_of_added_operations_are_read(name, value):
     assert replica.value == crdt_type.from_bytes(bytes.fromhex(sample["state"]), "lisbon").value == value
 
 
-def test_a_stored_mark_file_is_read(tmp_path):
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_a_mark_file_of_format_1_is_taken_over(tmp_path):
     (tmp_path / "mark").write_bytes(bytes.fromhex(ADDITIONS["mark file"]))
-    with closing(MarkFile(tmp_path / "mark")) as mark:
-        assert mark.is_reached(b"seal", "berlin~1", 7)
-        assert not mark.is_reached(b"seal", "berlin~1", 6)
+    logs = set()
+    for _ in range(2):
+        reboot()
+        async with Node.open(tmp_path / "node.db", replica_id="berlin", mark_file=tmp_path / "mark") as node:
+            logs.add((await node.replicator.update("starts", crdts.GCounter, crdts.GCounter.increment)).log_id)
+    assert len(logs) == 1

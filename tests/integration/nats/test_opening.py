@@ -141,7 +141,7 @@ async def test_a_foreign_stream_or_a_newer_journal_is_not_changed(url: str) -> N
     assert isinstance(config, dict)
     config["metadata"]["calliope.format"] = "99"
     await asked(url, f"$JS.API.STREAM.UPDATE.{name}", config)
-    with pytest.raises(JournalFormatError, match="a journal of format 99; this version of Calliope reads up to 3"):
+    with pytest.raises(JournalFormatError, match="a journal of format 99; this version of Calliope reads up to 4"):
         await NatsStore.open(url)
 
 

@@ -83,7 +83,8 @@ async def test_a_node_that_was_silent_for_too_long_is_replaced_and_can_no_longer
             ):
                 with pytest.raises(JournalBusyError, match="nothing was written"):
                     await write
-            await one.append_replicated(append_of("s", kind="replicated"), writing_of())
+            with pytest.raises(JournalBusyError, match="took over"):
+                await one.append_replicated(append_of("s", kind="replicated"), writing_of())
             await two.append_operations([operations(2)])
             monkeypatch.setattr(nats_replica, "RENEW_SECONDS", 0.01)
             with anyio.fail_after(PATIENCE_SECONDS):
@@ -91,7 +92,7 @@ async def test_a_node_that_was_silent_for_too_long_is_replaced_and_can_no_longer
                     JournalBusyError, match=r"another node took over .* while this node was disconnected"
                 ):
                     await watch()
-    assert [entry.number for entry in await whole_log(two)] == [1, 2, 3]
+    assert [entry.number for entry in await whole_log(two)] == [1, 2]
     assert two.checkpoint == 0
     await one.aclose()
     await two.aclose()

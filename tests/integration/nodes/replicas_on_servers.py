@@ -16,9 +16,9 @@ from calliope import Journal, JournalBusyError, ReplicaIdInUseError
 from calliope.stores.replica_store import ReplicaStore
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
-from replication.restarts import sent_mark
 from tests.integration.nodes.journal_clerks import clerks
 from tests.integration.nodes.node_processes import ReplicaProcess, converged, replica_processes
+from tests.marks import reboot
 
 PATIENCE_SECONDS = 300.0
 """How long anything may take before it counts as stuck."""
@@ -211,11 +211,11 @@ async def check_one_log_with_a_mark_file(url: str, tmp_path: Path) -> None:
 
 
 async def check_logs_without_a_mark_file(url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that writes as soon as it starts keeps its second log on its host. Another host does not continue it."""
+    """A node that writes as soon as it starts keeps its log on its host, until the host restarts."""
     logs = []
-    for host in ("one", "one", "one", "one", "other"):
-        (tmp_path / host).mkdir(exist_ok=True)
-        monkeypatch.setattr(sent_mark, "MEMORY", tmp_path / host)
+    for has_rebooted in (False, False, False, True, False):
+        if has_rebooted:
+            reboot()
         async with Node.open(url, replica_id="berlin", listen="127.0.0.1:0") as node:
             logs.append((await node.replicator.update("starts", GCounter, GCounter.increment)).log_id)
-    assert logs[0] != logs[1] == logs[2] == logs[3] != logs[4]
+    assert logs[0] == logs[1] == logs[2] != logs[3] == logs[4]

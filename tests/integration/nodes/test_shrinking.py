@@ -13,10 +13,10 @@ from replication.core.settings import Settings
 from replication.core.stability import HELD
 from replication.keys.writes.retiring import SPARE_MIN
 from replication.keys.writes.tidying import Tidying
-from replication.restarts import sent_mark
 from replication.transports.memory import MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
 from tests.integration.nodes.test_forgetting import node_on
+from tests.marks import reboot
 
 pytestmark = pytest.mark.anyio
 
@@ -34,19 +34,7 @@ async def network():
         yield network
 
 
-@pytest.fixture
-def reboot(tmp_path: Path, monkeypatch):
-    """Loses the marks, so that the next node that writes alone begins a log."""
-
-    def reboot() -> None:
-        memory = tmp_path / f"memory {len([*tmp_path.glob('memory *')])}"
-        memory.mkdir()
-        monkeypatch.setattr(sent_mark, "MEMORY", memory)
-
-    return reboot
-
-
-async def test_a_run_that_ends_before_its_next_gossip_round_retires_logs(network, tmp_path: Path, reboot):
+async def test_a_run_that_ends_before_its_next_gossip_round_retires_logs(network, tmp_path: Path):
     async with (
         node_on(network, tmp_path / "home", "home"),
         node_on(network, tmp_path / "phone", "phone", "home") as phone,
@@ -68,7 +56,7 @@ async def test_a_run_that_ends_before_its_next_gossip_round_retires_logs(network
 
 
 async def test_a_restored_replica_does_not_reorder_a_text_by_tidying_its_old_state(
-    network, tmp_path: Path, monkeypatch, reboot
+    network, tmp_path: Path, monkeypatch
 ):
     async def edit(node: Node, change) -> None:
         await node.replicator.update("note", Text, change)

@@ -23,6 +23,7 @@ from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.postgres.writing.streams import PostgresStreams
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord
+from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
@@ -58,7 +59,7 @@ def staged_behind(connection: Connection, head: int, request: AppendRequest) -> 
     streams = PostgresStreams("nobody's", PostgresReader(connection), head)
     streams.read(connection, [request.stream_id], [])
     log = PostgresLog(connection, StoredLog(), {})
-    staged = Staged(Advance([]), LogBatch(StoredLog().state, log), log, 1, 1)
+    staged = Staged(Advance([]), LogBatch(StoredLog().state, log, Authorship()), log, 1, 1)
     assert are_known_appends([pending(request)], streams)
     assert stage_appends([pending(request)], streams, staged)
     return staged

@@ -125,7 +125,7 @@ NO_JOURNALS = {
     "another database with a log": (_wal_database, "is an SQLite database, but not a Calliope journal"),
     "a newer format": (
         lambda path: _database(path, application_id=APPLICATION_ID, user_version=FORMAT_VERSION + 1),
-        f"is a journal of format {FORMAT_VERSION + 1}; this version of Calliope reads format {FORMAT_VERSION}",
+        f"is a journal of format {FORMAT_VERSION + 1}; this version of Calliope reads formats 2 to {FORMAT_VERSION}",
     ),
     "no format": (lambda path: _database(path, application_id=APPLICATION_ID), "is a journal of format 0"),
     "a device": (lambda path: path.symlink_to("/dev/null"), "is not a regular file, so it cannot be a journal"),

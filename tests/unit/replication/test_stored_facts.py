@@ -8,8 +8,6 @@ from replication.core.members.recalled import Held, decode_held
 from replication.core.stability import HELD
 from replication.keys.log_stretches import STRETCHES, LogStretches
 from replication.keys.shared_time import EARLIEST, SharedTime
-from replication.restarts.log_keeper import START
-from replication.restarts.server_mark import tie_of
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "replica-facts-1.json"
 FACTS = {name: bytes.fromhex(fact) for name, fact in json.loads(SAMPLE.read_text()).items()}
@@ -28,10 +26,6 @@ def test_what_the_members_hold():
         "ben": Held(7, VersionVector({"anna~1": 4})),
         "cora": Held(9, VersionVector({"anna~1": 9, "cora~1": 2})),
     }
-
-
-def test_the_log_that_is_tied_to_a_host():
-    assert FACTS[START] == tie_of("anna~1")
 
 
 def test_the_correction_of_a_clock_that_is_five_years_ahead():

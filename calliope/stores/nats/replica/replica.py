@@ -29,6 +29,7 @@ from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.replica.replica_writer import Hold, Learn, LogAdvance, NatsReplicaWriter, Request
 from calliope.stores.nats.replica.replicated import NatsReplicated
 from calliope.stores.nats.replica.trimming import LogTrimmer
+from calliope.stores.nats.streams import FORMAT_OF_NODE, log_of, raise_format
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.log_batch import Receive
 from calliope.stores.replica.log_state import LogState
@@ -78,8 +79,9 @@ class NatsReplica(ReplicaBacked):
         self._log_writer = NatsReplicaWriter(
             thread, publisher.connection.address, commits, redo, streams, arrivals, self._say
         )
+        self._authorship = self._log_writer.authorship
         self._lane: CommitLane[Request, object, LogAdvance] = CommitLane(
-            self._log_writer.commit, self._announce_log, self._look, lambda: None
+            self._log_writer.commit, self._announce_log, self._look, self._authorship.close
         )
 
     async def read_log(self, *, have: VersionVector, after: int, bytes_max: int) -> LogPage:
@@ -130,6 +132,9 @@ class NatsReplica(ReplicaBacked):
         finally:
             with anyio.CancelScope(shield=True), suppress(JournalClosedError):
                 await self._run(lease.release)
+
+    async def _raise_format_for_node(self) -> None:
+        await self._run(lambda: raise_format(self._servers, log_of(self._servers.address.name), FORMAT_OF_NODE))
 
     async def _watch(self, lease: NatsLease) -> None:
         while True:

@@ -47,6 +47,7 @@ from calliope.stores.nats.replica.lease import taken_over
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.replica.replicated import NatsReplicated, Staged
 from calliope.stores.record import StoredRecord
+from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch, Receive, ReplicatedAppend
 from calliope.stores.replica.replica_backed import LogRequest
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
@@ -112,6 +113,7 @@ class NatsReplicaWriter:
 
     Attributes:
         head: the last known commit. Its effects are complete.
+        authorship: knows the log of this process.
         is_open: whether the state of the log is known.
     """
 
@@ -126,6 +128,7 @@ class NatsReplicaWriter:
         say: Callable[[], None],
     ) -> None:
         self.head = NOTHING_STORED
+        self.authorship = Authorship()
         self._thread = thread
         self._address = address
         self._commits = commits
@@ -191,7 +194,7 @@ class NatsReplicaWriter:
         self._in_doubt = False
         self._catch_up(advance, for_reading=all(isinstance(pending.request, Learn) for pending in batch))
         self._streams.prepare([pending.request for pending in batch])
-        staged = Staged(LogBatch(self.head.commit.state, self), self.head.commit.holder)
+        staged = Staged(LogBatch(self.head.commit.state, self, self.authorship), self.head.commit.holder)
         for pending in batch:
             self._stage(pending, staged)
         commit = self._commit_of(staged)
@@ -304,14 +307,14 @@ class NatsReplicaWriter:
         request = pending.request
         pending.reply = pending.error = None
         try:
-            if isinstance(request, ReplicatedAppend):
-                pending.reply = staged_append(request, self._streams, staged)
-            elif isinstance(request, Hold):
+            if isinstance(request, Hold):
                 staged.holder = self._holder = request.holder
             elif isinstance(request, Learn):
                 pending.reply = None
             elif self._holder and staged.holder != self._holder:
                 raise taken_over(self._address)
+            elif isinstance(request, ReplicatedAppend):
+                pending.reply = staged_append(request, self._streams, staged)
             elif isinstance(request, Receive):
                 stage_received(request, self._streams, staged, self._streams.changes_of)
             else:

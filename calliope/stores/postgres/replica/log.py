@@ -11,7 +11,7 @@
     replica_fact small named facts about this replica and its peers
 
 A commit writes all this together with the events, while it holds the lock on the journal's row. So any number of
-processes can number the log of one replica, in the order of their commits. No process trusts its memory: the version,
+processes can add entries, in the order of their commits. No process trusts its memory: the version,
 read under the lock, tells whether the memory is up to date.
 
 A database can go back in time: after a restore from a backup, or when a standby takes over that had not received
@@ -19,7 +19,7 @@ everything. Then numbers are in use that the database does not know. Its *lineag
 server's identifier and timeline (https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-TIMELINES)
 and of the numbers of the database and the table, which differ in a copy and after a restore from a dump. A writer that
 finds another lineage than at the last commit starts a new log, whether or not a node runs. Other causes, such as a disk
-that was restored underneath the server, do not change the lineage; a node learns of them from the other replicas.
+that was restored underneath the server, do not change the lineage; a node learns of them from its mark.
 """
 
 from collections.abc import Mapping, Sequence

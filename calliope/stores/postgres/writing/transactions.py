@@ -34,8 +34,9 @@ from calliope.stores.postgres.writing.prefetch import Wanted
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.postgres.writing.streams import PostgresStreams
 from calliope.stores.protocol import AppendRequest
+from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
-from calliope.stores.replica.log_state import new_log_id
+from calliope.stores.replica.log_state import is_node_log, new_log_id, new_node_log_id
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
 from calliope.stores.rows.staging import stage_plain
 from calliope.stores.versioned import replica_of
@@ -63,6 +64,7 @@ class Transactions:
         head: the highest known position.
         log: the last known state of the log.
         holder: the node that uses this writer, if there is one.
+        authorship: knows the log of this process.
         history: the last writes that this process knows.
     """
 
@@ -72,6 +74,7 @@ class Transactions:
         self.log = PostgresLogReader(connection).log(StoredLog())
         self.head = self._reader.head()
         self.holder = ""
+        self.authorship = Authorship()
         self.history = PostgresHistory(self._reader, self.head)
         self._lineage = lineage_of(connection)
         self._streams = PostgresStreams(journal_id, self._reader, self.head)
@@ -89,6 +92,8 @@ class Transactions:
         lineage = lineage_of(connection)
         if not self._address.durable or lineage != self._lineage:  # otherwise a loss is damage, and `prepared` raises
             self._accept_loss(connection)
+        if lineage != self._lineage or self._log_is_shorter:
+            self.authorship.leave()
         self._lineage = lineage
 
     def forget(self) -> None:
@@ -102,7 +107,8 @@ class Transactions:
         self._streams.forget_oldest()
         self._streams.head = self.head
         log = PostgresLog(connection, self.log, {})
-        staged = Staged(Advance([]), LogBatch(self.log.state, log), log, self._stream_count, self._type_count)
+        log_batch = LogBatch(self.log.state, log, self.authorship)
+        staged = Staged(Advance([]), log_batch, log, self._stream_count, self._type_count)
         if stage_appends(batch, self._streams, staged):
             return staged
         self._streams.forget()
@@ -135,7 +141,7 @@ class Transactions:
         self._streams.head = head
         log = advance.log or self.log
         stored = PostgresLog(connection, log, wanted.held)
-        staged = Staged(advance, LogBatch(log.state, stored), stored, stream_count, type_count)
+        staged = Staged(advance, LogBatch(log.state, stored, self.authorship), stored, stream_count, type_count)
         staged.keys = wanted.keys
         if wanted.concerns_log:
             self._leave_log_of_another_lineage(log, staged.log)
@@ -192,7 +198,7 @@ class Transactions:
     def _accept_loss(self, connection: Connection) -> None:
         """Continue at the current end of the journal, if the server lost events that it may lose.
 
-        A node does not continue its log, because its peers know more of it. When a node starts, it asks them.
+        A node does not continue its log, because its peers know more of it. Its mark shows that to the next start.
         """
         losses = len(self.history.losses)
         if losses == self._accepted_losses:
@@ -220,7 +226,8 @@ class Transactions:
         """Start a new log if the database may have gone back in time: see `log.py`."""
         is_of_another = log.lineage and self._lineage and log.lineage != self._lineage
         if log.state.log_id and (is_of_another or self._log_is_shorter):
-            batch.use(new_log_id(replica_of(log.state.log_id)))
+            new_id = new_node_log_id if is_node_log(log.state.log_id) else new_log_id
+            batch.use(new_id(replica_of(log.state.log_id)))
 
     def _may_delete_states(self, connection: Connection) -> bool:
         """Return whether the role may delete states; warn once if not. Ask each time, because rights can change."""
@@ -241,12 +248,12 @@ class Transactions:
         try:
             if isinstance(request, AppendRequest):
                 pending.reply = stage_plain(self._streams, request, staged)
-            elif isinstance(request, ReplicatedAppend):
-                pending.reply = staged_append(request, self._streams, staged)
             elif isinstance(request, Hold):
                 staged.holder = self.holder = request.holder
             elif self.holder and not callable(request) and staged.holder != self.holder:
                 raise taken_over(self._address)
+            elif isinstance(request, ReplicatedAppend):
+                pending.reply = staged_append(request, self._streams, staged)
             elif isinstance(request, Receive):
                 stage_received(request, self._streams, staged, wanted.changes_of)
             elif isinstance(request, LogWrite):

@@ -46,6 +46,7 @@ class PostgresWriter:
 
     Attributes:
         writer_id: identifies this writer among all that have the journal open.
+        authorship: knows the log of this process.
         when_moved: called when the server no longer accepts writes, so another one must be the primary.
     """
 
@@ -55,6 +56,7 @@ class PostgresWriter:
         self._address = address
         self._connection: AnsweringConnection | None = connection
         self._transactions = Transactions(address, journal_id, connection)
+        self.authorship = self._transactions.authorship
         self._batch = 0
         self._in_doubt: Staged | None = None
         self._began_on_standby = is_to_standby(connection)
@@ -131,6 +133,7 @@ class PostgresWriter:
 
     def close(self) -> None:
         """Close the connection."""
+        self.authorship.close()
         if self._connection is not None:
             with suppress(psycopg.Error):
                 self._connection.execute(_FORGET_WRITERS, (self.writer_id,))

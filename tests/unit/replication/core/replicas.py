@@ -117,10 +117,10 @@ class Replica:
         self.refused: list[tuple[str, str]] = []
         self.announced: list[object] = []
         state = self.log.state
-        log_id, fresh = state.log_id, f"{self.replica_id}~{self.starts}"
+        fresh = f"{self.replica_id}~{self.starts}"
         place = {"vector": state.vector, "floor": state.floor, "head": state.position, "facts": dict(self.facts)}
         told = {"random": Random(1), "now": self.now, "settings": self._settings}
-        self.core = ReplicaCore(self.replica_id, log_id=log_id, fresh_log_id=fresh, **{**place, **told, **start})
+        self.core = ReplicaCore(self.replica_id, fresh_log_id=fresh, **{"log_id": "", **place, **told, **start})
         self.do(self.core.start(self.now))
 
     # Actions ------------------------------------------------------------------------------------------------------

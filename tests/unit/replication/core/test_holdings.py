@@ -31,15 +31,6 @@ def test_the_bytes_that_wait_for_the_disk_are_counted():
     assert held.waiting_bytes == 0
 
 
-def test_it_is_known_whose_entries_are_being_stored():
-    held = holdings()
-    held.wait(entry("ben~1", 1))
-    assert held.awaits("ben")
-    assert not held.awaits("carla")
-    held.hold([(1, entry("ben~1", 1))])
-    assert not held.awaits("ben")
-
-
 def test_logs_that_have_grown_come_in_the_order_of_their_entries():
     grown = [(1, entry("zoe~1", 1)), (2, entry("anna~1", 1)), (3, entry("zoe~1", 2))]
     assert holdings().hold(grown) == ["zoe~1", "anna~1"]

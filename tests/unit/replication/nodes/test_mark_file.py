@@ -5,13 +5,13 @@ import shutil
 import sqlite3
 from contextlib import closing
 
-import anyio
 import pytest
 
 from crdts import BoundedCounter, PNCounter
-from replication import Node, QuorumTimeoutError
-from replication.restarts import log_keeper, mark_file, sent_mark
-from replication.restarts.copy_check import CopyCheck
+from replication import Node
+from replication.restarts import log_count, mark_file
+from replication.restarts.mark import Mark
+from tests.marks import reboot
 from tests.unit.replication.nodes.test_restored import copied, walk_on
 
 pytestmark = pytest.mark.anyio
@@ -33,21 +33,20 @@ async def home():
 
 
 @pytest.fixture
-def watch(tmp_path, monkeypatch):
+def watch(tmp_path):
     """Return a function that opens a node. Each start is like one after a restart of the machine."""
-    monkeypatch.setattr(sent_mark, "MEMORY", tmp_path / "missing")
 
-    def opened(*peers, mark=tmp_path / "mark"):
+    def opened(*peers, mark=tmp_path / "mark", reboots=True):
+        if reboots:
+            reboot()
         addresses = [peer.address for peer in peers]
         return Node.open(tmp_path / "watch.db", replica_id="watch", peers=addresses, mark_file=mark)
 
     return opened
 
 
-@pytest.fixture
-def disk_images(monkeypatch):
-    """Let the lock file show no restore, as with an image of the whole disk."""
-    monkeypatch.setattr(CopyCheck, "seal", b"unchanged")
+def fail(descriptor):
+    raise OSError(errno.EIO, "Input/output error")
 
 
 async def walk(opened, steps):
@@ -78,7 +77,7 @@ async def test_rights_can_be_spent_offline_after_restarts(watch, home):
 
 
 @pytest.mark.parametrize("has_met", [False, True])
-async def test_a_restored_disk_image_loses_no_write(watch, home, disk_images, tmp_path, has_met):
+async def test_a_restored_disk_image_loses_no_write(watch, home, tmp_path, has_met):
     await walk(watch(home) if has_met else watch(), 1)
     copied(tmp_path, "watch", "image", "-node")
     await walk(watch(home), 10)
@@ -87,7 +86,7 @@ async def test_a_restored_disk_image_loses_no_write(watch, home, disk_images, tm
     assert await steps_of_both(watch, home) == [111, 111]
 
 
-async def test_an_image_from_the_last_run_loses_no_write(watch, home, disk_images, tmp_path):
+async def test_an_image_from_the_last_run_loses_no_write(watch, home, tmp_path):
     async with watch(home) as node:
         await walk_on(node, 1)
         with closing(sqlite3.connect(tmp_path / "watch.db")) as connection:
@@ -100,11 +99,10 @@ async def test_an_image_from_the_last_run_loses_no_write(watch, home, disk_image
     assert await steps_of_both(watch, home) == [111, 111]
 
 
-async def test_a_start_without_the_mark_file_never_writes_to_its_log(watch, home, disk_images, tmp_path):
+async def test_a_start_without_the_mark_file_never_writes_to_its_log(watch, home, tmp_path):
     await walk(watch(home), 1)
     copied(tmp_path, "watch", "image", "-node")
     async with watch(home, mark=None) as node:
-        await node.replicator.get("steps", PNCounter, "all", LONG)  # otherwise enough to return to the old log
         await walk_on(node, 10)
         await node.wait_until_held(2, LONG)
     copied(tmp_path, "image", "watch", "-node")
@@ -119,20 +117,63 @@ async def test_a_lost_mark_costs_one_log(watch, home, tmp_path, left):
     assert first != await walk(watch(), 1) == await walk(watch(), 1)
 
 
-async def test_nothing_is_sent_while_the_mark_cannot_be_written(watch, home, monkeypatch, caplog):
-    def fail(descriptor):
-        raise OSError(errno.EIO, "Input/output error")
-
-    async with watch(home) as node:
-        await node.replicator.get("steps", PNCounter, 2, LONG)
-        with monkeypatch.context() as broken, anyio.fail_after(LONG):
-            broken.setattr(mark_file, "_flush", fail)
+async def test_commits_do_not_wait_for_the_mark_file(watch, monkeypatch):
+    flushes = []
+    monkeypatch.setattr(mark_file, "_flush", flushes.append)
+    async with watch() as node:
+        for _ in range(5):
             await walk_on(node, 1)
-            while "the mark file cannot be written" not in caplog.text:
-                with pytest.raises(QuorumTimeoutError):
-                    await node.wait_until_held(2, 0.01)
-            assert not home.journal.store.vector
-        await node.wait_until_held(2, LONG)
+        assert len(flushes) == 1
+    assert len(flushes) == 2
+
+
+@pytest.mark.parametrize("reboots", [False, True], ids=["killed", "power-cut"])
+async def test_without_a_clean_stop_the_log_continues_only_while_the_machine_runs(watch, monkeypatch, reboots):
+    first = await walk(watch(), 1)
+    with monkeypatch.context() as killed:
+        killed.setattr(Mark, "close", lambda mark: None)
+        assert await walk(watch(), 1) == first
+    assert (await walk(watch(reboots=reboots), 1) != first) == reboots
+
+
+async def test_a_clean_stop_leaves_no_second_mark_in_memory(watch, home, tmp_path):
+    """Another machine with the same disks may have continued the log, before the journal was restored."""
+    first = await walk(watch(home), 1)
+    with closing(mark_file.MarkFile(tmp_path / "mark")) as file:
+        file.write(mark_file.RUNNING)
+    assert await walk(watch(reboots=False), 1) != first
+
+
+async def test_a_copy_that_runs_after_the_original_takes_the_log_with_the_mark_file(watch, home, tmp_path):
+    first = await walk(watch(home), 1)
+    copied(tmp_path, "watch", "copy")
+    copy = Node.open(tmp_path / "copy.db", replica_id="watch", peers=[home.address], mark_file=tmp_path / "mark")
+    assert await walk(copy, 10) == first
+    assert await walk(watch(reboots=False), 100) != first
+    assert await steps_of_both(watch, home) == [111, 111]
+
+
+async def test_a_second_node_runs_without_a_mark_file_that_is_in_use(watch, tmp_path, caplog):
+    first = await walk(watch(), 1)
+    copied(tmp_path, "watch", "copy")
+    async with watch() as node:
+        assert await walk(Node.open(tmp_path / "copy.db", replica_id="watch", mark_file=tmp_path / "mark"), 1) != first
+        assert await walk_on(node, 1) == first
+    assert "another node uses the mark file" in caplog.text
+    assert await walk(watch(), 1) == first
+
+
+async def test_a_node_does_not_start_if_its_mark_file_cannot_say_that_it_runs(watch, monkeypatch):
+    await walk(watch(), 1)
+    monkeypatch.setattr(mark_file, "_flush", fail)
+    with pytest.raises(OSError, match="Input/output error"):
+        await walk(watch(), 1)
+
+
+async def test_a_mark_file_that_cannot_be_written_at_the_stop_is_reported(watch, monkeypatch, caplog):
+    async with watch():
+        monkeypatch.setattr(mark_file, "_flush", fail)
+    assert "the mark file was not written" in caplog.text
 
 
 async def test_a_file_with_other_content_is_refused_and_not_changed(watch, tmp_path):
@@ -148,7 +189,7 @@ def test_a_mark_file_that_is_not_a_path_is_refused(watch):
 
 
 async def test_a_replica_with_many_logs_warns_and_names_the_remedy(watch, home, monkeypatch, caplog):
-    monkeypatch.setattr(log_keeper, "MANY_LOGS", 2)
+    monkeypatch.setattr(log_count, "MANY_LOGS", 2)
     await walk(watch(home, mark=None), 1)
     await walk(watch(mark=None), 1)
     assert "mark_file" not in caplog.text

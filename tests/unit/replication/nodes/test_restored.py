@@ -3,14 +3,18 @@
 import shutil
 import sqlite3
 from contextlib import closing
+from dataclasses import dataclass
+from itertools import permutations
 from pathlib import Path
 
 import pytest
 
+from calliope import Journal, StorageError
+from calliope.stores.replica import memory_marks
 from crdts import PNCounter
 from replication import Node
-from replication.restarts import sent_mark
 from replication.transports.memory import MemoryNetwork
+from tests.marks import lose_all_marks, reboot
 
 pytestmark = pytest.mark.anyio
 
@@ -61,7 +65,7 @@ async def test_a_replica_that_has_met_another_one_keeps_its_log_over_offline_res
 
 
 async def test_without_shared_memory_each_offline_restart_begins_a_log(tmp_path, monkeypatch):
-    monkeypatch.setattr(sent_mark, "MEMORY", tmp_path / "missing")
+    lose_all_marks(monkeypatch)
     watch, home = tmp_path / "watch.db", tmp_path / "home.db"
     await walk(watch, 1)
     await steps_after_meeting(watch, home)
@@ -121,3 +125,99 @@ async def test_a_backup_of_an_open_journal_from_before_a_peer_was_added_loses_no
     shutil.copy(backup, watch)
     await walk(watch, 100)
     assert await steps_after_meeting(watch, home) == [111, 111]
+
+
+async def test_a_node_that_is_alone_begins_a_log_after_a_reboot(tmp_path):
+    first = await walk(tmp_path / "watch.db", 1)
+    reboot()
+    assert await walk(tmp_path / "watch.db", 1) != first
+
+
+@pytest.mark.parametrize("order", list(permutations(["one", "two", "three"])), ids="-".join)
+async def test_backups_of_unsent_entries_can_be_restored_in_any_order(tmp_path, order):
+    watch, home = tmp_path / "watch.db", tmp_path / "home.db"
+    for backup in sorted(order):
+        await walk(watch, 1)
+        copied(tmp_path, "watch", backup)
+    for backup in order:
+        copied(tmp_path, backup, "watch")
+        await walk(watch, 10)
+        values = await steps_after_meeting(watch, home)
+    assert values == [33, 33]
+
+
+@pytest.mark.parametrize("order", [("watch", "copy"), ("copy", "watch")], ids="-".join)
+async def test_only_the_original_continues_the_log_while_a_copy_runs_too(tmp_path, order):
+    first = await walk(tmp_path / "watch.db", 1)
+    copied(tmp_path, "watch", "copy", "-node")
+    one, other = [Node.open(tmp_path / f"{name}.db", replica_id="watch") for name in order]
+    async with one, other:
+        logs = dict(zip(order, [await walk_on(one, 1), await walk_on(other, 1)], strict=True))
+    assert logs["watch"] == first != logs["copy"]
+
+
+async def test_an_entry_is_not_committed_while_the_earlier_mark_still_counts(tmp_path, monkeypatch):
+    def refuse(mark):
+        raise PermissionError("Permission denied")
+
+    async with Node.open(tmp_path / "watch.db", replica_id="watch") as node:
+        with monkeypatch.context() as broken:
+            broken.setattr(memory_marks, "take", refuse)
+            with pytest.raises(StorageError, match="Permission denied"):
+                await walk_on(node, 1)
+        assert not node.journal.store.vector
+        first = await walk_on(node, 1)
+    assert await walk(tmp_path / "watch.db", 1) == first
+
+
+@dataclass(frozen=True)
+class Noted:
+    text: str
+
+
+async def note(journal: Journal, text: str) -> None:
+    await journal.replicated_event_stream("notes", Noted, replica_id="watch").persist(Noted(text))
+
+
+async def note_as_guest(path: Path, text: str) -> dict[str, int]:
+    """Write an event without a node; return the journal's vector."""
+    async with Journal.open(path) as journal:
+        await note(journal, text)
+        return journal.store.vector.to_dict()
+
+
+async def test_other_processes_share_one_log_of_their_own_if_they_run_in_turn(tmp_path):
+    watch = tmp_path / "watch.db"
+    first = await walk(watch, 1)
+    for text in "abc":
+        vector = await note_as_guest(watch, text)
+    assert (vector.pop(first), [*vector.values()]) == (1, [3])
+    assert await walk(watch, 1) == first
+
+
+async def test_other_processes_that_run_together_have_a_log_each_and_observe_their_earlier_events(tmp_path):
+    watch = tmp_path / "watch.db"
+    async with Node.open(watch, replica_id="watch") as node:
+        for _ in range(3):
+            async with Journal.open(watch) as one, Journal.open(watch) as other:
+                for journal in (other, node.journal, one):
+                    stream = journal.replicated_event_stream("notes", Noted, replica_id="watch")
+                    assert not (await stream.persist(Noted("a"))).concurrent_update_detected
+                vector = one.store.vector
+    assert [number for _, number in vector.items()] == [3, 3, 3]
+
+
+async def test_a_process_that_writes_to_a_restored_journal_before_its_node_starts_loses_no_event(tmp_path):
+    watch, home = tmp_path / "watch.db", tmp_path / "home.db"
+    await walk(watch, 1)
+    await note_as_guest(watch, "a")
+    copied(tmp_path, "watch", "backup")
+    await note_as_guest(watch, "b")
+    await steps_after_meeting(watch, home)
+    copied(tmp_path, "backup", "watch")
+    await note_as_guest(watch, "c")
+    await steps_after_meeting(watch, home)
+    for path in (watch, home):
+        async with Journal.open(path) as journal:
+            events = await journal.replicated_event_stream("notes", Noted, replica_id="reader").query().run_collect()
+        assert sorted(event.text for event in events) == ["a", "b", "c"]

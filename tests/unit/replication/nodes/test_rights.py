@@ -8,9 +8,8 @@ import pytest
 
 from crdts import BoundedCounter, GCounter, InsufficientRightsError, ORMap
 from replication import Node
-from replication.restarts import sent_mark
-from replication.restarts.copy_check import CopyCheck
 from replication.transports.memory import MemoryNetwork
+from tests.marks import lose_all_marks
 from tests.unit.replication.nodes.test_restored import copied
 
 pytestmark = pytest.mark.anyio
@@ -41,7 +40,7 @@ async def office(network):
 @pytest.fixture
 def till(tmp_path, monkeypatch, network, office):
     """Return a function that opens a node. Each start is like one after a restart of the machine."""
-    monkeypatch.setattr(sent_mark, "MEMORY", tmp_path / "missing")
+    lose_all_marks(monkeypatch)
 
     @asynccontextmanager
     async def opened(*, is_online=True):
@@ -96,7 +95,6 @@ async def test_so_does_a_counter_in_a_map(till, office):
 
 async def test_two_values_from_get_inherit_the_rights_only_once(till, office, ten_in_an_earlier_log):
     async with till() as node:
-        await node.wait_until_held(2, LONG)  # by now the node has chosen its log, so values do not become stale
         values = [await node.replicator.get("stock", BoundedCounter, "all", LONG) for _ in range(3)]
         for value in values:
             value.decrement(4)
@@ -189,9 +187,8 @@ async def test_rights_for_an_absent_replica_can_be_spent_while_another_member_is
 
 
 @pytest.mark.parametrize("precaution", ["none", "delete the mark file", "read at all"])
-async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tmp_path, monkeypatch, precaution):
+async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tmp_path, precaution):
     """The first host sees the same journal and mark as without the failover. The documentation states this limit."""
-    monkeypatch.setattr(CopyCheck, "seal", b"unchanged")  # a journal on a server has no lock file
 
     def opened(host, *peers):
         transport = network.transport("till", address="till")

@@ -1,0 +1,69 @@
+"""`Authorship`: the log to which one process adds the entries that it writes to a journal.
+
+* In a journal that no node has ever opened, all processes share one log.
+* The node writes the journal's current log, and raises its mark before each commit (`replication/restarts/`).
+* Any other process is a *guest*. It cannot raise the node's mark, so it writes a log of its own. When it closes the
+  journal, it leaves a mark in memory. A later guest continues that log if it can take the mark. So a machine needs only
+  as many logs as it has guests at the same time.
+"""
+
+from collections.abc import Callable
+
+from calliope.stores.replica import memory_marks
+from calliope.stores.replica.log_state import LogState, is_node_log, new_log_id
+from calliope.stores.versioned import replica_of
+
+_ANY_JOURNAL = "guest"
+"""A guest's mark names no journal. If a copy of the journal takes it, the original begins a new log."""
+
+
+class Authorship:
+    """Chooses the log of one open store. Only the thread that commits uses it, until the store is closed.
+
+    Attributes:
+        raise_mark: set if this process runs the node; see `MarkedReplicaStore.begin_node`.
+    """
+
+    def __init__(self) -> None:
+        self.raise_mark: Callable[[str, int], None] | None = None
+        self._guest_log_id = ""
+        self._number = 0
+
+    def log_id(self, state: LogState) -> str:
+        """Return the log for the next events of this process. The journal must have a current log."""
+        if self.raise_mark is not None or not is_node_log(state.log_id):
+            return state.log_id
+        replica_id = replica_of(state.log_id)
+        if replica_of(self._guest_log_id) != replica_id:
+            self._guest_log_id = _continued(state, replica_id) or new_log_id(replica_id)
+            self._number = state.vector[self._guest_log_id]
+        return self._guest_log_id
+
+    def note(self, log_id: str, number: int) -> None:
+        """Note an entry before its commit.
+
+        Raises:
+            OSError: an earlier mark may still count, so the entry must not be committed.
+        """
+        if log_id == self._guest_log_id:
+            self._number = max(self._number, number)
+        elif self.raise_mark is not None:
+            self.raise_mark(log_id, number)
+
+    def leave(self) -> None:
+        """End the log of a guest, because the journal may have lost entries of it."""
+        self._guest_log_id = ""
+
+    def close(self) -> None:
+        """Leave the mark of a guest for the next one. No commit may follow."""
+        if self._guest_log_id and self._number:
+            memory_marks.put(memory_marks.mark_of(_ANY_JOURNAL, self._guest_log_id, self._number))
+        self.leave()
+
+
+def _continued(state: LogState, replica_id: str) -> str:
+    """Return a log whose mark this process has taken; empty if the journal reaches no guest's mark."""
+    for log_id, number in state.vector.items():
+        if replica_of(log_id) == replica_id and memory_marks.claim(memory_marks.mark_of(_ANY_JOURNAL, log_id, number)):
+            return log_id
+    return ""

@@ -1,0 +1,31 @@
+"""Chooses the log that a node writes after its start: the last one if the mark allows it, or else a new one."""
+
+import anyio.to_thread
+
+from calliope.stores.replica_store import MarkedReplicaStore, ReplicaStore
+from calliope.stores.versioned import replica_of
+from replication.restarts.log_count import warn_of_new_log
+from replication.restarts.mark import Mark
+
+
+async def begin_log(store: ReplicaStore, mark: Mark, fresh_log_id: str) -> str:
+    """Make this process the node of a journal, and return the log that it writes.
+
+    Args:
+        store: the journal's store. This node holds its lock.
+        mark: the mark of this run.
+        fresh_log_id: an id of this replica that was never used.
+
+    Raises:
+        JournalError, OSError: the journal or the mark file cannot be written.
+    """
+    if not isinstance(store, MarkedReplicaStore):
+        return fresh_log_id
+    log_id = store.log_id
+    is_reached = await anyio.to_thread.run_sync(mark.take, log_id, store.vector[log_id])
+    if not is_reached or replica_of(log_id) != replica_of(fresh_log_id):
+        log_id = fresh_log_id
+        warn_of_new_log(replica_of(log_id), store.vector)
+        mark.raise_to(log_id, 0)
+    await store.begin_node(log_id, mark.raise_to)
+    return log_id

@@ -29,8 +29,8 @@ A seed can also decide what goes wrong, and how often. Then everything is repair
 True
 
 `Schedule(7, draw_plan=draw_newcomers)` deletes log entries early, so that replicas often need snapshots, which are
-often interrupted. With `draw_restarts`, replicas restart again and again. With `draw_tidying`, they forget what was
-removed. With `draw_large_states`, states travel in pieces.
+often interrupted. With `draw_restarts`, replicas restart again and again. With `draw_tidying`, they delete keys and
+forget what was removed. With `draw_large_states`, states travel in pieces. With `draw_clones`, disks are cloned.
 
 A failure is a `SimulationError` that names its seed; `python -m replication.testing SEED` shows the whole run again.
 To test that an error is found, pass another protocol or disk: `Schedule(7, core_type=…, disk_type=…)`.
@@ -38,7 +38,15 @@ To test that an error is found, pass another protocol or disk: `Schedule(7, core
 
 from replication.testing.disk import Disk
 from replication.testing.network import NetworkFaults
-from replication.testing.plan import Plan, draw, draw_large_states, draw_newcomers, draw_restarts, draw_tidying
+from replication.testing.plan import (
+    Plan,
+    draw,
+    draw_clones,
+    draw_large_states,
+    draw_newcomers,
+    draw_restarts,
+    draw_tidying,
+)
 from replication.testing.promises import SimulationError
 from replication.testing.scenario import Scenario
 from replication.testing.schedule import Report, Schedule
@@ -58,6 +66,7 @@ __all__ = [
     "Simulation",
     "SimulationError",
     "draw",
+    "draw_clones",
     "draw_large_states",
     "draw_newcomers",
     "draw_restarts",

@@ -34,6 +34,7 @@ class Checks:
         trusts_stability: the same.
         removed: the replicas that were removed.
         waiting: everything that users wait for, by replica and token.
+        overtaken: the reads that were open when a disk was restored. An answer may name entries that are lost now.
         agreements: how often a user got the requested quorum.
     """
 
@@ -43,6 +44,7 @@ class Checks:
         self.trusts_stability = trusts_stability
         self._written: dict[tuple[str, int], Written] = {}
         self._lost: set[tuple[str, int]] = set()  # entries that their writer has lost by a restore
+        self._unsafe_logs: set[str] = set()
         self._known: dict[str, Known] = {}
         self._replicas: dict[str, Checked] = {}
         self._numbers = 0
@@ -50,12 +52,8 @@ class Checks:
         self._true_claims: dict[tuple[int, VersionVector], int] = {}
         self.removed: set[str] = set()
         self.waiting: dict[tuple[str, Hashable], Wait | Asked] = {}
+        self.overtaken: set[tuple[str, Hashable]] = set()
         self.agreements = 0
-
-    @property
-    def has_gone_back(self) -> bool:
-        """Whether any disk was restored from a backup."""
-        return any(known.went_back for known in self._known.values())
 
     def fail(self, promise: Promise, problem: str) -> NoReturn:
         """End the simulation.
@@ -71,7 +69,7 @@ class Checks:
         return self._numbers
 
     def everything_ever_written(self) -> int:
-        """Return the number of entries that were written and not lost everywhere."""
+        """Return the number of entries that were written."""
         return len(self._written)
 
     def what_was_written(self, disk: Disk, through: VersionVector) -> Disk:
@@ -87,6 +85,7 @@ class Checks:
         """A replica starts from its disk."""
         self._replicas[replica.replica_id] = replica
         known = self._known.setdefault(replica.replica_id, Known())
+        known.ever = known.ever.merge(replica.disk.vector)
         self._trace.note("starts", replica.replica_id)
         if not replica.disk.vector.descends(known.told):
             self.fail(
@@ -103,8 +102,12 @@ class Checks:
             for log_id, number in self._written
             if replica_of(log_id) == replica.replica_id and number > known.told[log_id]
         )
-        known.went_back = True
+        self.overtaken.update(name for name, waited in self.waiting.items() if isinstance(waited, Asked))
         self._trace.note("goes back", replica.replica_id)
+
+    def copied_mark(self, mark: tuple[str, int]) -> None:
+        """A mark was copied or rolled back, so its log may fork."""
+        self._unsafe_logs.add(mark[0])
 
     def stepped(self, replica: Checked) -> None:
         """Something happened at a replica."""
@@ -164,21 +167,14 @@ class Checks:
     def _written_by(self, replica: Checked, entry: LogEntry, held: dict[str, int], *, is_own: bool) -> Written:
         name = entry.log_id, entry.number
         if is_own:
-            others = [other for other in self._replicas.values() if other is not replica]
-            holders = {other.replica_id for other in others if other.disk.vector[entry.log_id] >= entry.number}
-            if holders and not holders <= _removed_by(replica):
-                held_by = sorted(holders)
-                self.fail(
-                    "numbers", f"{replica.replica_id} writes {entry.log_id}:{entry.number} again, which {held_by} hold"
-                )
-            self._written.pop(name, None)
-            self._lost.discard(name)
+            if name in self._written:
+                self.fail("numbers", f"{replica.replica_id} writes {entry.log_id}:{entry.number} again")
             self._written[name] = Written(entry, VersionVector.wrap(held.copy()))
         written = self._written.get(name)
         if written is None:
             self.fail("numbers", f"{replica.replica_id} receives {name}, which was never written")
         elif written.entry.checksum != entry.checksum:
-            self.fail("numbers", f"{replica.replica_id} receives {name} with other content than was written last")
+            self.fail("numbers", f"{replica.replica_id} receives {name} with other content than was written")
         return written
 
     def _saw_stable(self, written: Written, entry: LogEntry, known: Known) -> bool:
@@ -274,7 +270,7 @@ class Checks:
             vector = replica.running.vector
             nothing = VersionVector()
             known = [name for name in self._replicas if vector.descends(waited.held.get(name, nothing))]
-            if len(known) < waited.needed and not self.removed and not self.has_gone_back:
+            if len(known) < waited.needed and not self.removed and (replica.replica_id, token) not in self.overtaken:
                 self.fail(
                     "quorums", f"{replica.replica_id} has read at {waited.needed} replicas, and holds what {known} held"
                 )
@@ -304,9 +300,3 @@ class Checks:
 
     def _count(self, replica: Checked, replicas: Replicas) -> int:
         return required(replicas, replica.running.member_count)
-
-
-def _removed_by(replica: Checked) -> set[str]:
-    """Return the replicas that a replica knows to be removed; entries that only they hold are never received again."""
-    members = [] if replica.core is None else replica.core.members(0.0)
-    return {member.replica_id for member in members if member.state == "removed"}

@@ -1,7 +1,7 @@
 """A simulated disk: the journal of one replica, with the promises of `calliope.stores.replica_store`, without waiting.
 
 A disk is a list of commits, and its contents can be computed again from this list. A crash removes the commits that
-were not synced, and restoring a backup removes all commits after it. The log is that of the memory store, which rejects
+were not synced, and a backup is a copy of the list. The log is that of the memory store, which rejects
 gaps and forks like every store.
 """
 
@@ -86,6 +86,7 @@ class Disk:
     def __init__(self, make_values: Callable[[], Values] = AppliedOperations) -> None:
         self._make_values = make_values
         self._commits: list[Commit] = []
+        self._backups: list[tuple[Commit, ...]] = [()]
         self._synced = 0
         self.is_full = False
         self._clear()
@@ -168,16 +169,24 @@ class Disk:
     def crash(self) -> None:
         """Lose everything that was not synced."""
         if self._synced < len(self._commits):
-            self.go_back(self._synced)
+            self._load(self._commits[: self._synced])
 
     def mark(self) -> int:
-        """Make a backup; return its number for `go_back`."""
-        return len(self._commits)
+        """Make a backup; return its number for `go_back`. Backup 0 is the empty disk."""
+        self._backups.append(tuple(self._commits))
+        return len(self._backups) - 1
 
     def go_back(self, mark: int) -> None:
-        """Restore a backup."""
-        del self._commits[mark:]
-        self._synced = mark
+        """Restore a backup. All backups stay, also later ones."""
+        self._load(self._backups[mark])
+
+    def clone(self, other: "Disk") -> None:
+        """Replace the contents by those of another disk."""
+        self._load(other._commits)  # noqa: SLF001 - another disk of this class
+
+    def _load(self, commits: Sequence[Commit]) -> None:
+        self._commits = list(commits)
+        self._synced = len(commits)
         self._clear()
         for commit in self._commits:
             self._carry_out(commit)

@@ -59,11 +59,9 @@ class Known:
         told: the version that it last reported to hold.
         durable: the version of its disk at the last check.
         stable: the highest version that it reported as stable.
-        went_back: whether its disk was restored from a backup, so that it may hold less than before.
     """
 
     ever: VersionVector = field(default_factory=VersionVector)
     told: VersionVector = field(default_factory=VersionVector)
     durable: VersionVector | None = None
     stable: VersionVector = field(default_factory=VersionVector)
-    went_back: bool = False

@@ -27,7 +27,8 @@ class Plan:
         is_cautious: whether new replicas, and those whose disk was restored, write only after all others know them.
             Then stability is promised, checked, and used to delete operations.
         has_crdts: whether values are real CRDTs.
-        marks_sent: whether replicas usually know after a start how much of their log they had sent.
+        marks_sent: whether replicas usually find their marks when they start.
+        collects_eagerly: whether replicas compact their logs and tidy their keys at every opportunity.
     """
 
     names: list[str]
@@ -43,6 +44,7 @@ class Plan:
     is_cautious: bool
     has_crdts: bool
     marks_sent: bool = False
+    collects_eagerly: bool = False
 
 
 def draw(seed: int) -> Plan:
@@ -120,14 +122,15 @@ def draw_newcomers(seed: int) -> Plan:
 
 
 def draw_tidying(seed: int) -> Plan:
-    """Return a plan in which replicas forget removed data, whatever else happens to them and their disks.
+    """Return a plan in which replicas delete keys and forget removed data, whatever else happens to them.
 
     Replicas do not wait until the others know them before they write: new ones bring older writes, and disks are
-    restored from backups, so old operations arrive late.
+    restored from backups, so old operations arrive late. With every third seed, garbage is collected at every
+    opportunity.
     """
-    plan = (draw, draw_newcomers, draw_restarts)[seed % 3](seed)
-    weights = plan.weights | {"write": 25.0, "tidy": 12.0}
-    return replace(plan, weights=weights, is_cautious=False, has_crdts=True)
+    plan = (draw, draw_newcomers, draw_restarts, draw_clones)[seed % 4](seed)
+    weights = plan.weights | {"write": 25.0, "tidy": 12.0, "delete": 3.0}
+    return replace(plan, weights=weights, is_cautious=False, has_crdts=True, collects_eagerly=seed % 3 == 0)
 
 
 def draw_large_states(seed: int) -> Plan:
@@ -145,3 +148,15 @@ def draw_restarts(seed: int) -> Plan:
     weights = plan.weights | {"write": 15.0, "crash": 6.0, "start": 12.0, "cut": random.choice([0.0, 4.0])}
     weights |= {"mark": 3.0, "restore": random.choice([0.0, 1.0, 3.0]), "remove": 0.0}
     return replace(plan, weights=weights, marks_sent=True)
+
+
+def draw_clones(seed: int) -> Plan:
+    """Return a plan in which any backup is restored, replicas move between machines, and clones join under new ids.
+
+    No mark is copied or rolled back, so no number may be used twice. Logs are compacted whatever is stable.
+    """
+    plan, random = draw_restarts(seed), Random(f"clones {seed}")
+    weights = plan.weights | {"crash": 2.0, "restore": 2.0, "clone": 1.5, "switch": 3.0, "join as clone": 1.0}
+    weights |= {"compact all": random.choice([0.0, 1.0, 4.0]), "remove": random.choice([0.0, 0.0, 0.5])}
+    names = NAMES[: random.choice([3, 4, 5])]
+    return replace(plan, names=names, late=random.choice([0, 1]), weights=weights, is_cautious=False)

@@ -9,7 +9,7 @@
 * Stability: no entry arrives whose writer did not know everything that was reported as stable. This is not
   promised for an entry that its writer has lost by a restore: the only member that holds it may not have reported it
   yet. Nodes stay equal even if the stable version is too high.
-* Numbers: a number that another replica holds is never used again for another entry.
+* Numbers: a number is never used again for another entry.
 * Fences: after a replica was removed, its entries are only accepted up to its *fence*: the version that was known at
   the removal.
 * Bounds: the data that waits for the disk, and the data on its way, have a maximum size.

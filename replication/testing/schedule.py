@@ -82,6 +82,7 @@ class Schedule:
             disk_type=disk_type,
             trusts_stability=plan.is_cautious,
             marks_sent=plan.marks_sent,
+            collects_eagerly=plan.collects_eagerly,
             is_detailed=is_detailed,
             show=show,
         )
@@ -151,10 +152,12 @@ class Schedule:
         return all(replica.is_idle for replica in self.simulation.up) and not self._unanswered()
 
     def _unanswered(self) -> str:
-        """Return the open waits; waiting is no error after a disk was restored, or before all replicas have joined."""
-        if self._troubles.late or self.simulation.checks.has_gone_back:
+        """Return the open waits. Until all replicas have joined, a wait can need more replicas than there are."""
+        if self._troubles.late:
             return ""
+        checks = self.simulation.checks
         for replica in self.simulation.up:
-            if replica.waiting and replica.replica_id not in self.simulation.checks.removed:
-                return f"{replica.replica_id} still waits for {sorted(map(str, replica.waiting))}"
+            tokens = [token for token in replica.waiting if (replica.replica_id, token) not in checks.overtaken]
+            if tokens and replica.replica_id not in checks.removed:
+                return f"{replica.replica_id} still waits for {sorted(map(str, tokens))}"
         return ""

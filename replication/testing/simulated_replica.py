@@ -8,10 +8,11 @@ from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
+from typing import NamedTuple
 
 from calliope.errors import ForkedLogError, LogGapError, StorageFullError
 from calliope.stores.versioned import Item, Versioned
-from crdts import MalformedOperationError
+from crdts import MalformedOperationError, VersionVector
 from replication.core.agreement import Replicas
 from replication.core.effect_queue import RETRY_SECONDS, Action, EffectQueue
 from replication.core.effects import (
@@ -33,7 +34,7 @@ from replication.core.messages import Message
 from replication.core.replica import ReplicaCore
 from replication.core.settings import Settings
 from replication.testing.checks import Checks
-from replication.testing.disk import Commit, Disk, Forget, WriteEvents, WriteOperations
+from replication.testing.disk import Commit, Disk, Entries, Forget, WriteEvents, WriteOperations
 from replication.testing.network import Network
 from replication.testing.values import Change
 from replication.testing.virtual_time import SkewedClock, VirtualTime
@@ -41,7 +42,16 @@ from replication.testing.virtual_time import SkewedClock, VirtualTime
 MARKS_LOST = 0.2
 """The fraction of starts after which the mark is gone, as after a restart of the whole machine."""
 
+NO_MARK = ("", 0)
+
 Then = Callable[[Exception | None], None]
+
+
+class Image(NamedTuple):
+    """The number of a backup of a replica's disk, and the mark at that time."""
+
+    backup: int
+    mark: tuple[str, int]
 
 
 @dataclass(slots=True)
@@ -55,6 +65,7 @@ class Surroundings:
     settings: Settings
     core_type: Callable[..., ReplicaCore]
     marks_sent: bool = False
+    collects_eagerly: bool = False
 
 
 class SimulatedReplica:
@@ -93,7 +104,8 @@ class SimulatedReplica:
         self._around = surroundings
         self._expected = expected
         self._starts = 0
-        self.mark = ("", 0)
+        self.mark = NO_MARK
+        self._changed_keys: set[str] = set()
         self._queue: EffectQueue
         self._ticks_at = float("inf")
         self.is_working = False
@@ -158,6 +170,10 @@ class SimulatedReplica:
     def _raise_mark(self) -> None:
         self.mark = self.disk.log_id, self.disk.vector[self.disk.log_id]
 
+    def image(self) -> Image:
+        """Make a backup of the disk, and return it with the mark."""
+        return Image(self.disk.mark(), self.mark)
+
     def crash(self) -> None:
         """Stop immediately. A commit that was under way becomes durable or not, at random."""
         self.core = None
@@ -204,9 +220,9 @@ class SimulatedReplica:
         """Remove another replica from the cluster."""
         self.do(self.running.remove(self.now, replica_id))
 
-    def compact(self) -> None:
-        """Delete operations from the log that are stable and contained in the states."""
-        through = self.disk.forgettable(self.running.stable)
+    def compact(self, version: VersionVector | None = None) -> None:
+        """Delete operations from the log that are within a version; by default, those that are stable."""
+        through = self.disk.forgettable(self.running.stable if version is None else version)
         if through and not self.disk.is_full:
             self.disk.commit(Forget(through))
             self.running.compacted(self.disk.floor)
@@ -318,7 +334,18 @@ class SimulatedReplica:
                 self._around.checks.committed(self, commit, before, entries)
                 self.do(self.core.persisted(self.now, entries))
             then(None)
+            if self._around.collects_eagerly:
+                self._tidy(entries)
         self._around.checks.stepped(self)
+
+    def _tidy(self, entries: Entries) -> None:
+        """Tidy the keys that entries have changed, as soon as nothing else waits for the disk."""
+        operations = [entry for _, entry in entries if entry.kind == "operations"]
+        self._changed_keys.update(change.stream_id for entry in operations for change in entry.changes)
+        while self._changed_keys and self.is_idle:
+            key = min(self._changed_keys)
+            self._changed_keys.remove(key)
+            self.change(Change(key, "tidy", None), self._around.checks.fresh_number())
 
     def _act(self, action: Action) -> None:
         around = self._around
@@ -339,6 +366,8 @@ class SimulatedReplica:
             around.checks.agreed(self, action.token)
         elif type(action) is Stable:
             around.checks.stable(self, action.vector)
+            if around.collects_eagerly:
+                self.compact()
 
     def _read(self, start: int, read: Reading) -> None:
         if start != self._starts or self.core is None:

@@ -12,7 +12,7 @@ from replication.core.settings import Settings
 from replication.testing.checks import Checks
 from replication.testing.disk import Disk
 from replication.testing.network import Network, NetworkFaults, Pair
-from replication.testing.simulated_replica import SimulatedReplica, Surroundings
+from replication.testing.simulated_replica import Image, SimulatedReplica, Surroundings
 from replication.testing.trace import Trace
 from replication.testing.values import AppliedOperations, Change, Values
 from replication.testing.virtual_time import SkewedClock, VirtualTime
@@ -40,7 +40,8 @@ class Simulation:
         core_type: the protocol; pass another one to see it fail.
         disk_type: the disk; pass another one to see it fail.
         trusts_stability: whether stability is checked.
-        marks_sent: whether replicas usually know after a start how much of their log they had sent.
+        marks_sent: whether replicas usually find their marks when they start.
+        collects_eagerly: whether replicas compact their logs and tidy their keys at every opportunity.
         is_detailed: whether the hash of the trace includes the bytes of all messages.
         show: called with each line of the trace immediately; for example `print`.
 
@@ -69,6 +70,7 @@ class Simulation:
         disk_type: Callable[[Callable[[], Values]], Disk] = Disk,
         trusts_stability: bool = True,
         marks_sent: bool = False,
+        collects_eagerly: bool = False,
         is_detailed: bool = False,
         show: Callable[[str], object] | None = None,
     ) -> None:
@@ -84,7 +86,9 @@ class Simulation:
         self._edges: list[Pair] = []
         self._edges_of: dict[str, list[Pair]] = {}
         self._add_edges(edges)
-        self._around = Surroundings(self.time, self.random, self.network, self.checks, settings, core_type, marks_sent)
+        self._around = Surroundings(
+            self.time, self.random, self.network, self.checks, settings, core_type, marks_sent, collects_eagerly
+        )
         self._expected = expected
         self._disk_type = disk_type
         self._make_values = make_values
@@ -95,13 +99,15 @@ class Simulation:
 
     # Replicas -----------------------------------------------------------------------------------------------------
 
-    def join(self, replica_id: str) -> SimulatedReplica:
-        """Start a new replica and connect it with its neighbours."""
+    def join(self, replica_id: str, *, clone_of: str = "") -> SimulatedReplica:
+        """Start a new replica and connect it with its neighbours. Its disk is empty, or a clone of another one's."""
         clock = SkewedClock()
         if self._skew:
             rate = 1 + self.random.uniform(-self._skew, self._skew)
             clock = SkewedClock(rate, self.random.uniform(0, 1e6))
         disk = self._disk_type(self._make_values)
+        if clone_of:
+            disk.clone(self.replicas[clone_of].disk)
         expected = max(self._expected, len(self.replicas) + 1 - len(self.checks.removed))
         replica = SimulatedReplica(replica_id, disk, self._around, clock, self._commit_seconds, expected)
         self.replicas[replica_id] = replica
@@ -125,6 +131,11 @@ class Simulation:
         replica = self.replicas[replica_id]
         replica.disk.go_back(mark)
         self.checks.went_back(replica)
+
+    def move(self, replica_id: str, image: Image) -> None:
+        """Give a stopped replica another disk and the mark that belongs to it."""
+        self.restore(replica_id, image.backup)
+        self.replicas[replica_id].mark = image.mark
 
     def remove(self, remover: str, replica_id: str) -> None:
         """Remove a replica, by a command at another one."""

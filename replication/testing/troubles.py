@@ -5,6 +5,7 @@ from itertools import accumulate
 from random import Random
 from typing import ClassVar, Literal
 
+from replication.testing.backups import Backups
 from replication.testing.plan import Plan
 from replication.testing.simulated_replica import SimulatedReplica
 from replication.testing.simulation import Simulation
@@ -28,7 +29,7 @@ class Troubles:
         self.plan = plan
         self._random = random
         self.late = plan.names[len(plan.names) - plan.late :]
-        self._marks: dict[str, int] = {}
+        self._backups = Backups(simulation, random)
         self._unsettled: set[str] = set()
         self._names = list(plan.weights)
         self._summed_weights = list(accumulate(plan.weights.values()))
@@ -43,6 +44,14 @@ class Troubles:
     def _one_that(self, is_meant: Callable[[SimulatedReplica], bool]) -> SimulatedReplica | None:
         meant = [replica for replica in self.simulation.replicas.values() if is_meant(replica)]
         return self._random.choice(meant) if meant else None
+
+    def _do(
+        self, act: Callable[[SimulatedReplica], None], is_meant: Callable[[SimulatedReplica], bool] = lambda _: True
+    ) -> SimulatedReplica | None:
+        replica = self._one_that(is_meant)
+        if replica is not None:
+            act(replica)
+        return replica
 
     def _one_up(self) -> SimulatedReplica | None:
         return self._one_that(lambda replica: replica.core is not None)
@@ -77,7 +86,7 @@ class Troubles:
 
     def _change(self) -> Change:
         random = self._random
-        if self.plan.weights.get("tidy"):
+        if self.plan.weights.get("tidy") and random.random() < 0.8:
             return self._change_with_removals()
         if not self.plan.has_crdts:
             return Change(f"key {random.randrange(9)}", "increment", random.choice([1, 1, 50, 400, 1500]))
@@ -107,6 +116,11 @@ class Troubles:
             if is_stable or self._random.random() < 0.2:
                 self.simulation.write(replica.replica_id, Change(key, "tidy", None))
 
+    def _delete(self) -> None:
+        replica = self._writer()
+        if replica is not None:
+            self.simulation.write(replica.replica_id, Change(self._change().key, "delete", None))
+
     def _write_events(self) -> None:
         replica = self._writer()
         if replica is not None:
@@ -132,6 +146,10 @@ class Troubles:
         replica = self._one_up()
         if replica is not None:
             replica.compact()
+
+    def _compact_all(self) -> None:
+        """Compact a whole log, as if the stable version were far too high."""
+        self._do(lambda replica: replica.compact(replica.disk.vector), lambda replica: replica.is_up)
 
     def _cut(self) -> None:
         """Separate one replica from all others."""
@@ -167,18 +185,30 @@ class Troubles:
             self.simulation.start(replica.replica_id)
 
     def _mark(self) -> None:
-        """Back up a replica that knows all others, because a restored one must ask them which numbers it has used."""
-        replica = self._one_that(self._knows_everybody)
-        if replica is not None and not self.late:
-            self._marks[replica.replica_id] = replica.disk.mark()
+        """Back up any replica; if stability is promised, only one that knows all others."""
+        is_cautious = self.plan.is_cautious
+        if not (is_cautious and self.late):
+            self._do(self._backups.back_up, lambda replica: not is_cautious or self._knows_everybody(replica))
 
     def _restore(self) -> None:
-        replica = self._one_that(lambda replica: replica.is_up and replica.replica_id in self._marks)
-        if replica is not None:
-            name = replica.replica_id
-            self.simulation.crash(name)
-            self.simulation.restore(name, self._marks.pop(name))
-            self._unsettled.add(name)
+        if (replica := self._do(self._backups.restore, self._backups.has_backup)) is not None:
+            self._unsettled.add(replica.replica_id)
+
+    def _roll_back(self) -> None:
+        self._do(self._backups.roll_back, self._backups.has_backup)
+
+    def _clone(self) -> None:
+        self._do(self._backups.clone)
+
+    def _clone_with_mark(self) -> None:
+        self._do(self._backups.clone_with_mark)
+
+    def _switch(self) -> None:
+        self._do(self._backups.switch, self._backups.has_clone)
+
+    def _join_as_clone(self) -> None:
+        if self.late and (original := self._one_that(lambda _: True)) is not None:
+            self.simulation.join(self.late.pop(0), clone_of=original.replica_id)
 
     def _fill(self) -> None:
         replica = self._one_up()
@@ -242,6 +272,13 @@ class Troubles:
         "start": _start,
         "mark": _mark,
         "restore": _restore,
+        "roll back": _roll_back,
+        "clone": _clone,
+        "clone with mark": _clone_with_mark,
+        "switch": _switch,
+        "join as clone": _join_as_clone,
+        "delete": _delete,
+        "compact all": _compact_all,
         "fill": _fill,
         "empty": _empty,
         "slow": _slow,

@@ -35,7 +35,7 @@ class Change(NamedTuple):
 
     Attributes:
         key: the key.
-        action: one of `ACTIONS`; or "tidy", to forget what was removed.
+        action: one of `ACTIONS`; "tidy", to forget what was removed; or "delete", to clear the key.
         argument: the element, the name or the amount.
     """
 
@@ -156,6 +156,8 @@ class CrdtValues:
         seen = self._values.get(change.key)
         if change.action == "tidy":
             operation = None if seen is None else seen.copy(log_id).tidy(thorough=True)
+        elif change.action == "delete":
+            operation = None if seen is None else seen.copy(log_id).clear()
         else:
             crdt_type, act = ACTIONS[change.action]
             operation = act(crdt_type(log_id) if seen is None else seen.copy(log_id), change.argument)

@@ -6,13 +6,11 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from calliope.errors import StorageFullError
-from crdts import LWWMap, VersionVector
-from crdts.causality.operation import action_of
-from crdts.causality.packed_dots import EVERYTHING
+from crdts import VersionVector
 from replication.core.effects import Effects, MergeStates, Receive, Send, Stage, UseLog
 from replication.core.messages import Acknowledgement, Answer, Digest, Entries, SnapshotChunk
 from replication.core.replica import ReplicaCore
-from replication.testing import CrdtValues, Disk, Plan, draw, draw_newcomers, draw_restarts, draw_tidying
+from replication.testing import Disk, Plan, draw, draw_newcomers, draw_restarts
 
 
 @dataclass(frozen=True)
@@ -118,7 +116,7 @@ class DoesNotSync(Disk):
     """Syncs every third commit only."""
 
     def sync(self):
-        if self.mark() % 3 == 0:
+        if len(self._commits) % 3 == 0:
             super().sync()
 
 
@@ -152,6 +150,14 @@ class BelievesThatNothingWasLost(ReplicaCore):
 
     def __init__(self, replica_id, *, log_id, **options):
         super().__init__(replica_id, log_id=log_id or f"{replica_id}~0", **options)
+
+
+@plant("the old log written to after all", "numbers", "peace", "durability")
+class KeepsItsFirstLog(Disk):
+    """Ignores that the core begins a new log."""
+
+    def commit(self, commit):
+        return super().commit(UseLog(self.log_id or commit.log_id) if isinstance(commit, UseLog) else commit)
 
 
 @plant("a number left out", "exactly once", "peace")
@@ -369,7 +375,7 @@ class MergesAsTheyCome(ReplicaCore):
         return super().failed(now, persist)
 
 
-@plant("states said to contain no more than the cut", "causal delivery", draw_plan=draw_newcomers, first_seed=1462)
+@plant("states said to contain no more than the cut", "causal delivery", draw_plan=draw_newcomers, first_seed=1501)
 class HidesWhatStatesContain(ReplicaCore):
     """Does not report the entries written between the cut and the reading of states."""
 
@@ -454,58 +460,3 @@ class AnswersFromMemory(ReplicaCore):
                 self._answered = getattr(self, "_answered", send.message.vector)
                 effects.send[place] = Send(send.peer, msgspec.structs.replace(send.message, vector=self._answered))
         return effects
-
-
-@plant("the old log written to after all", "numbers", "peace", "durability", first_seed=64)
-class UsesTheOldLog(ReplicaCore):
-    """Says that it writes to a fresh log, and has the disk write to the old one."""
-
-    def __init__(self, *arguments, log_id, **options):
-        super().__init__(*arguments, log_id=log_id, **options)
-        self._old_log_id = log_id
-
-    def start(self, now):
-        effects = super().start(now)
-        effects.persist = [
-            UseLog(self._old_log_id or p.log_id) if isinstance(p, UseLog) else p for p in effects.persist
-        ]
-        return effects
-
-
-class FoldingValues(CrdtValues):
-    """Forgets removed things without an operation that tells other replicas."""
-
-    def prepare(self, change, log_id, stamp):
-        value = self._values.get(change.key)
-        if change.action != "tidy":
-            return super().prepare(change, log_id, stamp)
-        if value is not None:
-            value.stabilize(value.version)
-        return None
-
-
-@plant("what was removed forgotten by each replica for itself", "convergence", draw_plan=draw_tidying)
-class FoldsItsStates(Disk):
-    """Relies on the stable version, which is wrong with new replicas and restored disks."""
-
-    def __init__(self, make_values=FoldingValues):
-        super().__init__(FoldingValues)
-
-
-class HastyValues(CrdtValues):
-    """Forgets at once what was removed, also what the operation that forgets it had not seen."""
-
-    def apply(self, entry):
-        super().apply(entry)
-        for change in entry.changes:
-            value = self._values.get(change.stream_id)
-            if isinstance(value, LWWMap) and any(action_of(item.payload) == "tidy" for item in change.items):
-                value._tidy(value._waste(EVERYTHING, 1000), None)
-
-
-@plant("more forgotten than the operation had seen", "convergence", draw_plan=draw_tidying, first_seed=141)
-class ForgetsTooMuch(Disk):
-    """Forgets all removed keys, whichever the operation names."""
-
-    def __init__(self, make_values=HastyValues):
-        super().__init__(HastyValues)

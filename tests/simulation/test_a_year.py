@@ -10,6 +10,7 @@ import pytest
 from calliope import Journal
 from calliope.copying import copy_journal
 from calliope.domain.jobs.events import JobEvent, JobStarted
+from tests.scale import FULL, scaled
 from tests.simulation.shop_of_a_year import NIGHTLY, PAYMENT_DAYS, START, Ordered, Remind, Shop, happened
 from tests.unit.domain.away import AwayStore, journal_on
 
@@ -90,7 +91,7 @@ async def test_a_shop_lives_for_some_days(tmp_path: Path) -> None:
     await live(tmp_path, seed=7, days=6)
 
 
-@pytest.mark.soak(seconds=50)
-async def test_a_shop_lives_for_a_year(tmp_path: Path) -> None:
-    shop = await live(tmp_path, seed=1, days=365)
+@pytest.mark.soak(seconds=50 if FULL else 0)
+async def test_a_shop_lives_for_up_to_a_year(tmp_path: Path) -> None:
+    shop = await live(tmp_path, seed=1 if FULL else 2, days=scaled(365))  # these seeds have every incident
     assert shop.incidents.keys() > {"restart", "kill", "outage", "restore", "upgrade"}

@@ -1,4 +1,4 @@
-"""A thousand replicas, each connected with about four others: a day of devices that gossip every five minutes."""
+"""Up to a thousand replicas, each connected with about four others: a day of devices that gossip every five minutes."""
 
 import gc
 import os
@@ -13,12 +13,14 @@ import pytest
 from replication.core.settings import Settings
 from replication.testing import Change, NetworkFaults, Simulation
 from replication.testing.network import topology
+from tests.scale import FULL, scaled
 
 ROOT = Path(__file__).parents[2]
 
 HUGE_PAGES = {"PYTHONMALLOC": "malloc", "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
 """Puts Python's objects on huge pages where Linux and glibc offer them. With so much memory, that saves a tenth."""
 
+MANY = scaled(1000)
 WRITERS = 20
 HOUR = 3600.0
 SETTINGS = Settings(
@@ -84,18 +86,18 @@ def test_thirty_replicas_agree_all_day():
     a_day(30)
 
 
-@pytest.mark.soak(seconds=110)
-def test_a_thousand_replicas_agree_all_day():
+@pytest.mark.soak(seconds=110 if FULL else 0)
+def test_many_replicas_agree_all_day():
     """Millions of objects are in use until the end, so their own process runs faster than a worker of pytest."""
     command = [sys.executable, "-W", "error", "-m", "tests.simulation.test_many_replicas"]
     done = subprocess.run(command, cwd=ROOT, env=os.environ | HUGE_PAGES, capture_output=True, text=True, check=False)
     print(done.stdout)
     assert done.returncode == 0, done.stderr
-    assert "a day of 1,000 replicas" in done.stdout
+    assert f"a day of {MANY:,} replicas" in done.stdout
 
 
 if __name__ == "__main__":
     gc.disable()  # collecting would take a third of the time
-    virtual, real = a_day(1000)
-    print(f"a day of 1,000 replicas takes {real:.1f} seconds: {virtual / real:,.0f} times as fast", flush=True)
+    virtual, real = a_day(MANY)
+    print(f"a day of {MANY:,} replicas takes {real:.1f} seconds: {virtual / real:,.0f} times as fast", flush=True)
     os._exit(0)  # freeing the objects would take seconds

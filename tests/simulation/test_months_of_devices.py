@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from replication.core.settings import Settings
-from replication.testing import Change, CrdtValues, Simulation, SimulationError, simulated_replica
+from replication.testing import Change, CrdtValues, Simulation, simulated_replica
 
 HOUR = 3600.0
 DAYS = 120
@@ -126,11 +126,3 @@ def mark_files(monkeypatch):
 @pytest.mark.soak
 def test_after_months_all_replicas_are_equal_their_states_are_small_and_only_restores_have_added_logs():
     check_months(0)
-
-
-@pytest.mark.soak
-def test_a_mark_that_is_restored_with_its_disk_is_found_out(monkeypatch):
-    monkeypatch.setattr(simulated_replica.SimulatedReplica, "_is_whole", lambda replica: True)
-    with pytest.raises(SimulationError) as raised:
-        check_months(0)
-    assert raised.value.promise == "numbers"

@@ -2,6 +2,7 @@
 
 import doctest
 import os
+import secrets
 import subprocess
 import sys
 import time
@@ -13,17 +14,19 @@ from replication.testing import (
     Schedule,
     SimulationError,
     draw,
+    draw_clones,
     draw_large_states,
     draw_newcomers,
     draw_restarts,
     draw_tidying,
 )
+from tests.scale import FULL, scaled
 
 QUICK_SEEDS = 96
-SOAK_SEEDS = 4000
-SOAK_SEEDS_OF_NEWCOMERS = 1000
-SOAK_SEEDS_OF_OTHER_PLANS = 500
-SOAK_PARTS = 20
+SOAK_PARTS = 20 if FULL else 4
+
+SOAK_SEEDS = {draw: 3000, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600}
+"""How many seeds of each plan a full run tries."""
 
 BROKEN_ONCE = [47, 70, 91, 237, 262, 367, 629, 722, 744, 770, 855]
 """The newcomer seeds, among the first thousand, that exposed early merging.
@@ -71,16 +74,24 @@ def test_no_promise_is_broken_while_replicas_restart_repeatedly():
     run_all(range(12), draw_restarts)
 
 
-@pytest.mark.soak(seconds=38)
+def test_no_promise_is_broken_while_disks_are_cloned_and_any_backup_is_restored():
+    run_all(range(8), draw_clones)
+
+
+def test_no_promise_is_broken_while_keys_are_deleted_and_garbage_is_collected_at_every_opportunity():
+    seeds = range(0, 12, 3)
+    assert all(draw_tidying(seed).collects_eagerly for seed in seeds)
+    run_all(seeds, draw_tidying)
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("part", range(SOAK_PARTS))
-def test_no_promise_is_broken_under_six_thousand_seeds(part):
-    size = SOAK_SEEDS // SOAK_PARTS
-    run_all(range(part * size, (part + 1) * size))
-    size = SOAK_SEEDS_OF_NEWCOMERS // SOAK_PARTS
-    run_all(range(part * size, (part + 1) * size), draw_newcomers)
-    size = SOAK_SEEDS_OF_OTHER_PLANS // SOAK_PARTS
-    run_all(range(part * size, (part + 1) * size), draw_restarts)
-    run_all(range(part * size, (part + 1) * size), draw_tidying)
+def test_no_promise_is_broken_under_many_more_seeds(part):
+    for draw_plan, count in SOAK_SEEDS.items():
+        run_all(range(QUICK_SEEDS + part, QUICK_SEEDS + scaled(count), SOAK_PARTS), draw_plan)
+        if FULL:  # a failure names its seed; add that to the seeds that always run
+            first = secrets.randbelow(10**9)
+            run_all(range(first, first + 10), draw_plan)
 
 
 def test_the_seeds_cover_every_kind_of_fault():

@@ -1,0 +1,277 @@
+"""Random stories of whole nodes in virtual time: the shipped engine and keys, on journals in memory.
+
+Nodes write, delete keys, stop at any moment, lose their marks, and are restored from any backup. New replicas begin
+empty, or as clones. Every addition has a token of its own, and a deletion removes the tokens that its replica shows.
+So the story knows the final value of each key without any CRDT.
+"""
+
+import asyncio
+import copy
+import selectors
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from random import Random
+from typing import Any, NamedTuple
+
+import anyio
+import pytest
+
+from calliope import Journal
+from calliope.stores.log_tail import LogTail
+from calliope.stores.memory import MemoryStore
+from calliope.stores.tail import Tail
+from crdts import Crdt, GCounter, LWWMap, ORMap, ORSet, PNCounter, RWSet, Text
+from replication import Node, Replicator, Settings, VersionToken
+from replication import node as node_module
+from replication.connections.links import Links
+from replication.engine.engine import Engine
+from replication.transports.memory import MemoryNetwork
+
+NAMES = ("anna", "ben", "carla", "dora", "emil")
+
+CONVERGING_SECONDS_MAX = 600
+
+
+def bits(number: int) -> set[int]:
+    return {token for token in range(number.bit_length()) if number >> token & 1}
+
+
+class Kind(NamedTuple):
+    """How a type holds tokens."""
+
+    crdt_type: type[Crdt]
+    add: Callable[[Any, int], object]
+    tokens: Callable[[Any], set[int]]
+
+
+KEYS = {
+    "set": Kind(ORSet, ORSet.add, set),
+    "permissions": Kind(RWSet, RWSet.add, set),
+    "visits": Kind(GCounter, lambda counter, token: counter.increment(1 << token), bits),
+    "sessions": Kind(LWWMap, lambda names, token: names.assign(token, "here"), set),
+    "note": Kind(
+        Text,
+        lambda text, token: text.insert(token * 7 % (len(text) + 1), chr(token + 48)),
+        lambda text: {ord(character) - 48 for character in text},
+    ),
+    "cart": Kind(
+        ORMap,
+        lambda cart, token: cart.update(token % 2, PNCounter, lambda counter: counter.increment(1 << token)),
+        lambda cart: bits(sum(cart.values())),
+    ),
+}
+
+
+class Write(NamedTuple):
+    """An acknowledged write, and the tokens that it has added or removed."""
+
+    version: VersionToken
+    key: str
+    added: set[int]
+    removed: set[int]
+
+
+class VirtualLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock jumps to the next timer instead of waiting for it."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        selector = selectors.SelectSelector()
+        selector.select = self._jump
+        super().__init__(selector)
+
+    def time(self) -> float:
+        return self.now
+
+    def _jump(self, timeout: float | None) -> list:
+        assert timeout is not None, "all tasks wait, and no timer is set"
+        self.now += timeout + 1e-6  # so that a loop that waits for a moment reaches it despite rounding
+        return []
+
+
+def copy_of(store: MemoryStore) -> MemoryStore:
+    """Return an open store with the contents of a closed one."""
+    anew = {id(store.tail): Tail(store.tail.position), id(store.log_tail): LogTail(store.log_tail.position)}
+    copied = copy.deepcopy(store, anew | {id(store._loop): None})
+    copied._closed = False
+    return copied
+
+
+class Machine:
+    """A replica, its journal, its mark and its backups."""
+
+    def __init__(self, name: str, story: "Story", store: MemoryStore) -> None:
+        self.name, self.store, self._story = name, store, story
+        self.backups = [copy_of(store)]
+        self.mark: tuple[str, int] | None = None
+        self.node: Node | None = None
+
+    async def start(self) -> None:
+        if self.node is None:
+            self.store = copy_of(self.store)
+            await self._story.tasks.start(self._run)
+
+    async def stop(self, *, cleanly: bool = False) -> None:
+        if self.node is not None:
+            self._leave.set() if cleanly else self._scope.cancel()
+            await self._has_stopped.wait()
+
+    async def _run(self, task_status) -> None:
+        async def opened() -> MemoryStore:
+            return self.store
+
+        story, self._leave, self._has_stopped = self._story, anyio.Event(), anyio.Event()
+        transport = story.network.transport(self.name, address=self.name)
+        node = Node(Journal(opened), transport, replica_id=self.name, peers=NAMES[:2], settings=story.settings)
+        with anyio.CancelScope() as self._scope:
+            async with node as self.node:
+                task_status.started()
+                await self._leave.wait()
+        story.refusals += node.refusals
+        story.quarantined += node.replicator.quarantined
+        self.node, self.mark = None, (self.store.log_id, self.store.vector[self.store.log_id])
+        self._has_stopped.set()
+
+
+class Story:
+    """What happens to some machines, as a seed decides."""
+
+    def __init__(self, seed: int, *, collects_eagerly: bool) -> None:
+        self.random = random = Random(seed)
+        self.collects_eagerly = collects_eagerly
+        self.settings = Settings(gossip_interval_seconds=1.0, batch_bytes=random.choice([1, 500, 100_000]))
+        self.keys = random.sample(sorted(KEYS), 2)
+        self.machines: list[Machine] = []
+        self.writes: list[Write] = []
+        self.tokens = count()
+        self.told: list[str] = []
+        self.refusals = self.quarantined = 0
+
+    async def tell(self, step_count: int) -> None:
+        weights = {self.add: 6, self.delete: 5, self.wait: 6, self.cut: 1, self.heal: 2, self.stop: 1, self.reboot: 0.5}
+        weights |= {self.back_up: 2, self.restore: self.random.choice([0, 2]), self.join: 0.5, self.compact: 2}
+        async with MemoryNetwork() as self.network, anyio.create_task_group() as self.tasks:
+            self.machines += [Machine(name, self, MemoryStore()) for name in NAMES[:3]]
+            for machine in self.machines:
+                await machine.start()
+            for step in self.random.choices(list(weights), list(weights.values()), k=step_count):
+                machine, key = self.random.choice(self.machines), self.random.choice(self.keys)
+                self.told.append(f"{anyio.current_time():.2f} {machine.name} {step.__name__} {key}")
+                await machine.start()
+                await step(machine, key)
+            await self.converge()
+            await self.check()
+            for machine in self.machines:
+                await machine.stop()
+        assert self.refusals == self.quarantined == 0
+
+    async def add(self, machine: Machine, key: str) -> None:
+        kind, token = KEYS[key], next(self.tokens)
+        version = await machine.node.replicator.update(key, kind.crdt_type, lambda value: kind.add(value, token))
+        self.writes.append(Write(version, key, {token}, set()))
+
+    async def delete(self, machine: Machine, key: str) -> None:
+        kind, seen = KEYS[key], set()
+
+        def clear(value: Crdt) -> None:
+            seen.update(kind.tokens(value.value))
+            value.clear()
+
+        version = await machine.node.replicator.update(key, kind.crdt_type, clear)
+        self.writes.append(Write(version, key, set(), seen))
+
+    async def wait(self, *_: object) -> None:
+        await anyio.sleep(self.random.choice([0.0001, 0.001, 1, 4, 12]))
+
+    async def cut(self, machine: Machine, _key: str) -> None:
+        for other in NAMES:
+            self.network.cut(machine.name, other)
+
+    async def heal(self, *_: object) -> None:
+        self.network.heal()
+
+    async def stop(self, machine: Machine, _key: str) -> None:
+        await machine.stop(cleanly=self.random.random() < 0.5)
+
+    async def reboot(self, machine: Machine, _key: str) -> None:
+        await machine.stop()
+        machine.mark = None
+
+    async def back_up(self, machine: Machine, _key: str) -> None:
+        await machine.stop()
+        machine.backups.append(copy_of(machine.store))
+
+    async def restore(self, machine: Machine, _key: str) -> None:
+        await machine.stop()
+        machine.store = self.random.choice(machine.backups)
+
+    async def join(self, machine: Machine, _key: str) -> None:
+        """Add a replica with a copy of any backup; the first backup is empty."""
+        if len(self.machines) < len(NAMES):
+            self.machines.append(Machine(NAMES[len(self.machines)], self, self.random.choice(machine.backups)))
+
+    async def compact(self, machine: Machine, _key: str) -> None:
+        """Compact the whole log, as if the stable version were far too high."""
+        if self.collects_eagerly:
+            await machine.node.replicator.checkpoint()
+            await machine.store.forget_operations(through=machine.store.checkpoint)
+
+    async def converge(self) -> None:
+        """Repair everything, and wait until the replicas hold the same and have written nothing for a while."""
+        self.network.heal()
+        for machine in self.machines:
+            await machine.start()
+        before = None
+        with anyio.fail_after(CONVERGING_SECONDS_MAX):
+            while (vectors := {machine.store.vector for machine in self.machines}) != before or len(vectors) > 1:
+                before = vectors
+                await anyio.sleep(15)
+
+    async def check(self) -> None:
+        held = self.machines[0].store.vector
+        surviving = [write for write in self.writes if held[write.version.log_id] >= write.version.number]
+        replicators = [machine.node.replicator for machine in self.machines]
+        for key in self.keys:
+            first, *others = [await replicator.get(key, KEYS[key].crdt_type) for replicator in replicators]
+            for other in others:
+                assert (key, other.value, other.version) == (key, first.value, first.version)
+            added = {token for write in surviving if write.key == key for token in write.added}
+            removed = {token for write in surviving if write.key == key for token in write.removed}
+            assert (key, KEYS[key].tokens(first.value)) == (key, added - removed)
+        assert len({tuple(await replicator.keys().run_collect()) for replicator in replicators}) == 1
+
+
+def tell(seed: int, step_count: int = 60) -> Story:
+    """Run the story of a seed. With an odd seed, garbage is collected at every opportunity."""
+    story, loop = Story(seed, collects_eagerly=seed % 2 == 1), VirtualLoop()
+    with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
+        make_repeatable(patch, story, loop)
+        try:
+            runner.run(story.tell(step_count))
+        except Exception as error:
+            error.add_note("\n".join([f"the story of seed {seed}:", *story.told]))
+            raise
+    return story
+
+
+def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) -> None:
+    """Give nodes the virtual clock, seeded randomness, no threads, and marks, which journals in memory lack."""
+
+    async def in_this_thread(function, *arguments, **_options):
+        return function(*arguments)
+
+    async def begin_log(store: MemoryStore, _mark: object, fresh_log_id: str) -> str:
+        machine = next(machine for machine in story.machines if machine.store is store)
+        return store.log_id if machine.mark == (store.log_id, store.vector[store.log_id]) else fresh_log_id
+
+    random = Random(story.random.random())
+    limits = {"log_kept_bytes": 0} if story.collects_eagerly else {}
+    patch.setattr("os.urandom", random.randbytes)
+    patch.setattr("anyio.to_thread.run_sync", in_this_thread)
+    patch.setattr(node_module, "monotonic", loop.time)
+    patch.setattr(node_module, "SystemRandom", lambda: random)
+    patch.setattr(node_module, "Engine", partial(Engine, clock=loop.time))
+    patch.setattr(node_module, "Links", partial(Links, random=random.random))
+    patch.setattr(node_module, "Replicator", partial(Replicator, wall_clock=lambda: int(loop.now * 1e6), **limits))
+    patch.setattr(node_module, "begin_log", begin_log)

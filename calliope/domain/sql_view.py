@@ -9,8 +9,7 @@ them. Readers in all processes see the old view until that transaction commits. 
 `sql/postgres_switch.py` in `projections/`.
 """
 
-import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from hashlib import blake2s
 from os import PathLike
@@ -21,26 +20,25 @@ from typing import Any, Self
 import anyio
 from sqlalchemy import Executable, Row, Table, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
-from sqlalchemy.schema import CreateIndex, CreateTable
 
 from calliope.domain.projections.errors import OffsetMovedError
+from calliope.domain.projections.sql.claims import Claim, Exchange
+from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
-from calliope.domain.projections.sql.offsets import OFFSETS, keep_offset, kept_lineage, offset_of, upgrade
-from calliope.domain.projections.sql.postgres import engine_beside, is_postgres, lock_definitions, until_planned_anew
+from calliope.domain.projections.sql.offsets import Entry, entry_of, keep_offset
+from calliope.domain.projections.sql.postgres import drop_beside, engine_beside, is_postgres, until_planned_anew
 from calliope.domain.projections.sql.postgres_switch import switch_schema
-from calliope.domain.projections.sql.sqlite_switch import erase_deleted, remove_file, switch_tables
+from calliope.domain.projections.sql.purging import purge_file, purge_tables
+from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
-
-Definition = Table | str
-"""A SQLAlchemy table, or SQL that creates a table or an index if it does not exist."""
 
 
 class SqlView:
     """Tables, with the offsets of the projections that fill them. `async with` opens the view and creates its tables.
 
-    The tables of a view belong to one projection, because a rebuild replaces all of them. One database can contain
-    several views.
+    The tables of a view belong to one projection, because a rebuild replaces all of them. A second projection is
+    refused. One database can contain several views with different tables.
 
     Args:
         database: the path of a SQLite file, or an `AsyncEngine` of another database. You must dispose of the engine.
@@ -51,6 +49,7 @@ class SqlView:
 
     Attributes:
         path: the SQLite file; None for another database.
+        can_rebuild: whether the view can be rebuilt: in a SQLite file that is given by its path, or in PostgreSQL.
         schema_beside: the PostgreSQL schema in which a rebuild fills this view; None if this view is not being rebuilt.
     """
 
@@ -61,7 +60,11 @@ class SqlView:
         self.path = None if isinstance(database, AsyncEngine) else _path_of(database)
         self._engine = database if isinstance(database, AsyncEngine) else None
         self.schema_beside: str | None = None
+        on_postgres = self._engine is not None and is_postgres(self._engine)
+        self.can_rebuild = self.path is not None or on_postgres
         self._definitions = definitions
+        self._tables, self._shape = table_names(definitions, keeps_case=on_postgres), shape_of(definitions)
+        self._is_defined = False
         self._writing: AsyncEngine | None = None
         self._reading: AsyncEngine | None = None
 
@@ -73,8 +76,7 @@ class SqlView:
             self._reading = sqlite_engine(self.path, begin="DEFERRED")
         try:
             async with transaction(_opened(self._writing)) as connection:
-                await _define(connection, self._definitions)
-                await upgrade(connection)
+                self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
         except BaseException:
             await self._dispose()
             raise
@@ -103,22 +105,39 @@ class SqlView:
 
     async def offset(self, name: str) -> int:
         """Return the position up to which a projection has filled the tables."""
-        async with self.reading() as connection:
-            return await offset_of(connection, name)
+        return (await self._entry(name)).position
 
     async def lineage(self, name: str) -> str | None:
-        """Return which journal the offset belongs to; see `Traceable`."""
-        async with self.reading() as connection:
-            return await kept_lineage(connection, name)
+        """Return what the view reflects; see `Traceable`."""
+        return (await self._entry(name)).lineage
+
+    async def is_replaced(self, name: str) -> bool:
+        """Return whether the view was rebuilt with later definitions than these."""
+        return self._claim(name).is_replaced_in(await self._entry(name))
+
+    async def claim(self, name: str) -> None:
+        """Record that a projection owns the tables.
+
+        Raises:
+            ProjectionError: the projection is new, and another one owns one of the tables.
+        """
+        claim = self._claim(name)
+        if not self._is_defined or not claim.is_recorded_in(await self._entry(name)):
+            async with transaction(_opened(self._writing)) as connection:
+                if not self._is_defined:  # the tables were those of another version when the view was opened
+                    await define(connection, self._definitions, may_differ=False)
+                await claim.record(connection)
+            self._is_defined = True
 
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
         """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
         async with transaction(_opened(self._writing)) as connection:
-            actual = await offset_of(connection, name, locked=True)
-            if actual != offset:
-                raise OffsetMovedError(name, offset, actual)
+            entry = await entry_of(connection, name, locked=True)
+            if entry.position != offset:
+                raise OffsetMovedError(name, offset, entry.position)
             batch = Transaction(SqlTransaction(connection), offset)
+            batch.saved, batch.is_replaced = entry.lineage, self._claim(name).is_replaced_in(entry)
             yield batch
             await batch.view.flush()
             await keep_offset(connection, name, batch.reached, batch.lineage)
@@ -130,30 +149,67 @@ class SqlView:
         Raises:
             TypeError: the database is neither a SQLite file nor PostgreSQL.
             ValueError: on PostgreSQL, a definition names the schema of a table.
-            ProjectionError: on PostgreSQL, the role may not create a schema.
+            ProjectionError: another projection owns one of the tables, or the role may not create a schema.
         """
+        async with self.reading() as connection:
+            await self._claim(name).check_sole(connection, "cannot be rebuilt")
         if self.path is None:
             async with self._rebuilding_in_schema(name) as beside:
                 yield beside
             return
-        path = self.path.with_name(f"{self.path.name}-rebuild-{blake2s(name.encode(), digest_size=4).hexdigest()}")
+        path = _path_beside(self.path, name)
         remove_file(path)
         async with AsyncExitStack() as stack:
             stack.callback(remove_file, path)
             yield await stack.enter_async_context(SqlView(path, *self._definitions))
 
     async def switch(self, name: str, rebuilt: Target[SqlTransaction]) -> bool:
-        """Replace the tables and the offset with those of a rebuilt view, in one transaction."""
-        if isinstance(rebuilt, SqlView) and rebuilt.schema_beside is not None:
-            return await switch_schema(_opened(self._writing), rebuilt.schema_beside, name)
-        if not isinstance(rebuilt, SqlView) or rebuilt.path is None or self.path is None:
-            raise TypeError(f"{rebuilt!r} is not a rebuilt view")
-        return await switch_tables(self.path, rebuilt.path, name)
+        """Replace the tables and the offset with those of a rebuilt view, unless this view includes more."""
 
-    async def erase_deleted(self) -> None:
-        """Leave no byte of deleted rows in the view's file; see `Erasable`. PostgreSQL deletes the files of tables."""
-        if self.path is not None:
-            await erase_deleted(self.path)
+        async def has_caught_up(offset: int) -> bool:
+            return await rebuilt.offset(name) >= offset
+
+        return await self.switch_after(name, rebuilt, has_caught_up)
+
+    async def switch_after(
+        self, name: str, rebuilt: Target[SqlTransaction], finish: Callable[[int], Awaitable[bool]]
+    ) -> bool:
+        """Replace the tables, the offset and the lineage in one transaction; see `Claimable`."""
+        if not isinstance(rebuilt, SqlView):
+            raise TypeError(f"{rebuilt!r} is not a rebuilt view")
+        claim = self._claim(name)
+
+        async def prepare(connection: AsyncConnection) -> Exchange | None:
+            old = await entry_of(connection, name, locked=True)
+            if not await finish(old.position):
+                return None
+            async with rebuilt.reading() as beside:
+                await claim.check_unclaimed(connection, beside)
+                new = await entry_of(beside, name)
+            return await claim.switch(connection, old, new)
+
+        if rebuilt.schema_beside is not None:
+            return await switch_schema(_opened(self._writing), rebuilt.schema_beside, prepare)
+        if rebuilt.path is None or self.path is None:
+            raise TypeError(f"{rebuilt!r} is not a rebuilt view")
+        return await switch_tables(self.path, rebuilt.path, prepare)
+
+    async def purge(self, name: str) -> None:
+        """Erase deleted rows in SQLite and PostgreSQL, and the remains of a killed rebuild; see `Claimable`."""
+        engine = _opened(self._writing)
+        if is_postgres(engine):
+            await drop_beside(engine, name)
+            await purge_tables(engine, name, self._tables)
+        elif engine.dialect.name == "sqlite" and (path := Path(engine.url.database or "")).is_file():
+            remove_file(_path_beside(path, name))
+            await purge_file(path, name, self._tables)
+
+    def _claim(self, name: str) -> Claim:
+        return Claim(name, self._tables, self._shape)
+
+    async def _entry(self, name: str) -> Entry:
+        async with self.reading() as connection:
+            return await entry_of(connection, name)
 
     @asynccontextmanager
     async def _rebuilding_in_schema(self, name: str) -> "AsyncIterator[SqlView]":
@@ -191,17 +247,5 @@ def _path_of(database: str | PathLike[str]) -> Path:
     return Path(path).absolute()
 
 
-_UNESCAPED_COLON = re.compile(r"(?<![:\w\\]):(?=\w)")
-"""Matches what SQLAlchemy would treat as a parameter. Definitions have none, but may contain text such as ' :night'."""
-
-
-async def _define(connection: AsyncConnection, definitions: Sequence[Definition]) -> None:
-    if is_postgres(connection):
-        await lock_definitions(connection)
-    for definition in (OFFSETS, *definitions):
-        if isinstance(definition, str):
-            await connection.execute(text(_UNESCAPED_COLON.sub(r"\\:", definition)))
-            continue
-        await connection.execute(CreateTable(definition, if_not_exists=True))
-        for index in definition.indexes:
-            await connection.execute(CreateIndex(index, if_not_exists=True))
+def _path_beside(path: Path, name: str) -> Path:
+    return path.with_name(f"{path.name}-rebuild-{blake2s(name.encode(), digest_size=4).hexdigest()}")

@@ -11,27 +11,26 @@ Invariant: an event is handled only after all events before it. Events are left 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
-import anyio
-
 from calliope.domain.projections.agreed_order import AgreedOrder
-from calliope.domain.projections.errors import OffsetMovedError
+from calliope.domain.projections.erasure_reports import ErasureReport, save_erasure_report
+from calliope.domain.projections.errors import RESTARTS
 from calliope.domain.projections.handlers import Handler, Handlers
-from calliope.domain.projections.lineage import lineage_at
-from calliope.domain.projections.progress import Progress
-from calliope.domain.projections.target import AtLeastOnce, Target
-from calliope.domain.reacting.leader_election import TurnLostError
+from calliope.domain.projections.lineage import anchor_at
+from calliope.domain.projections.stored_view import StoredView
+from calliope.domain.projections.target import AtLeastOnce, can_rebuild
 from calliope.domain.reacting.outages import Outages
-from calliope.domain.reacting.parked import Parked, parked_at
+from calliope.domain.reacting.parked import Parked, in_words, parked_at
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.user_calls import finish
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Backoff, Clock
 from calliope.journal import Journal
+from calliope.personal.forgetting import STREAM_ID, Erasure
 from calliope.runtime.tracing import is_recording, span
 
 View = TypeVar("View")
@@ -83,13 +82,10 @@ class Batches(Generic[View]):
     """Applies the records of one projection to one target.
 
     Args:
-        name: the projection.
-        target: the view.
+        view: the view.
         handlers: the functions that handle the events.
         skipped: the positions of events to skip. It may grow.
         patience: how often and when to try again.
-        progress: is updated after each commit.
-        lane: is locked while the view changes.
         journal: the journal of the records.
         order: determines which events are handled at the position of a record.
 
@@ -99,39 +95,40 @@ class Batches(Generic[View]):
 
     def __init__(
         self,
-        name: str,
-        target: Target[View],
+        view: StoredView[View],
         handlers: Handlers[View],
         skipped: set[int],
         patience: Patience,
-        progress: Progress,
-        lane: anyio.Lock,
         journal: Journal,
         order: AgreedOrder,
     ) -> None:
-        self._name = name
+        self._name = view.name
         self._journal = journal
-        self._target = target
+        self._view = view
         self._handlers = handlers
         self._skipped = skipped
         self._patience = patience
-        self._progress = progress
-        self._lane = lane
+        self._progress = view.progress
+        self._lane = view.lane
         self._order = order
-        self._has_lasting_effects = isinstance(target, AtLeastOnce)
+        self._has_lasting_effects = isinstance(view.target, AtLeastOnce)
         self._handled = 0  # the position up to which handlers had such effects, even if saving the offset failed
+        self._heeded = 0  # all records are read after this many erasures
         self.offset = 0
 
-    async def load(self) -> None:
-        """Read the offset of the target."""
-        self.offset = await self._target.offset(self._name)
-        self._progress.start_at(self.offset)
+    async def open(self) -> None:
+        """Prepare the view. Read records only afterwards."""
+        self.offset, self._heeded = await self._view.open()
+
+    async def erasures_reflected(self) -> int:
+        """Return the number of the last erasure that the view reflects."""
+        return (await self._view.read())[1].erasures
 
     async def take(self, records: Sequence[Record]) -> Parked | None:
         """Apply the records after the offset to the view. Return the event at which this failed, or None.
 
         Raises:
-            OffsetMovedError: another process moved the offset. Call `load` and continue from there.
+            OffsetMovedError: another process changed the view. Continue with a new feed.
             UnreadableEventError, CorruptRecordError: see `AgreedOrder.prepare`; nothing was applied.
 
         After cancellation or a stop, the view is as of the last commit.
@@ -148,12 +145,52 @@ class Batches(Generic[View]):
         """Save a higher offset, because the journal has no events for this view up to that position."""
         async with self._lane:
             if position > self.offset:
-                lineage = await lineage_at(self._journal, position)
-                async with self._target.transaction(self._name, self.offset) as transaction:
-                    transaction.reached, transaction.lineage = position, lineage
-                    transaction.is_disordered = self._progress.is_disordered
-                    transaction.forgotten = self._progress.forgotten
+                anchor = await anchor_at(self._journal, position)
+                async with self._view.transaction(self.offset, self._heeded) as transaction:
+                    transaction.reached, transaction.reflected = position, transaction.reflected.including(anchor)
                 self._move_to(position)
+
+    async def erase(self, erasure: Erasure) -> Parked | None:
+        """Pass an erasure to its handler, after all events before it. Return the failure that parks it, or None."""
+        patience, failures = self._patience, 0
+        if erasure.subjects is None or erasure.position in self._skipped:
+            return None
+        self._heeded = max(self._heeded, erasure.number)
+        async with self._lane:
+            while not patience.stop.requested:
+                try:
+                    await self._erase(erasure)
+                except RESTARTS:
+                    raise
+                except Exception as error:
+                    if patience.outages.is_outage(error):
+                        raise
+                    failures, cause = failures + 1, patience.outages.hide(error)
+                    if failures >= patience.attempts:
+                        return Parked(erasure.position, "an erasure", STREAM_ID, in_words(cause), failures, cause=cause)
+                    await patience.pause(failures)
+                else:
+                    break
+        return None
+
+    async def _erase(self, erasure: Erasure) -> None:
+        # After later events, the handler could delete the new data of a person who has returned. So a late erasure is
+        # left to a rebuild, if the target can have one.
+        is_rebuildable = can_rebuild(self._view.target)
+        if erasure.position < self.offset and is_rebuildable:
+            return
+        anchor = await anchor_at(self._journal, erasure.position)
+        await self._view.refresh()
+        async with self._view.transaction(self.offset, self._heeded) as transaction:
+            reflected = transaction.reflected.including(anchor)
+            if erasure.position > self.offset or erasure.number > reflected.erasures:
+                await self._handlers.forget(erasure.subjects or (), transaction.view)
+            is_next = erasure.number == reflected.erasures + 1
+            transaction.reflected = replace(reflected, erasures=erasure.number) if is_next else reflected
+            transaction.reached = max(self.offset, erasure.position)
+        self._move_to(transaction.reached)
+        if is_next and self._has_lasting_effects:  # its offset store may keep no lineage, so the report must not lag
+            await save_erasure_report(self._journal, self._name, ErasureReport(erasure.number))
 
     async def _take(self, pending: Sequence[Record]) -> Parked | None:
         size_max = len(pending)
@@ -192,7 +229,7 @@ class Batches(Generic[View]):
         if is_recording():  # even an empty span takes longer than most handlers
             handle = self._recorded
         try:
-            async with self._target.transaction(self._name, self.offset) as transaction:
+            async with self._view.transaction(self.offset, self._heeded) as transaction:
                 for record in lot:
                     if self._patience.stop.requested:
                         break
@@ -205,12 +242,10 @@ class Batches(Generic[View]):
                     if self._has_lasting_effects:
                         self._handled = max(self._handled, position)
                     if self._order.is_broken_by(record):
-                        self._progress.note_disordered()
+                        transaction.reflected = replace(transaction.reflected, is_disordered=True)
                     transaction.reached, transaction.last = position, record
-                    transaction.is_disordered = self._progress.is_disordered
-                    transaction.forgotten = self._progress.forgotten
                 at, reached = None, transaction.reached
-        except (OffsetMovedError, TurnLostError):
+        except RESTARTS:
             raise
         except Exception as error:
             await self._look_again()
@@ -228,7 +263,8 @@ class Batches(Generic[View]):
     async def _look_again(self) -> None:
         """Read the offset again after a failed transaction."""
         with suppress(Exception):  # if the target does not answer, the next transaction will show the error
-            await self.load()
+            self.offset = await self._view.target.offset(self._name)
+            self._progress.start_at(self.offset)
 
     def _move_to(self, offset: int) -> None:
         self.offset = offset

@@ -4,8 +4,10 @@ So a process without the view can tell what remains of a person. The report is a
 progress, which every worker replaces every few seconds.
 """
 
+from contextlib import suppress
 from dataclasses import dataclass
 
+from calliope.errors import ReadOnlyJournalError
 from calliope.journal import Journal
 
 _PREFIX = "calliope:erased:"
@@ -53,5 +55,6 @@ async def erasure_reports(journal: Journal) -> dict[str, ErasureReport]:
 
 
 async def save_erasure_report(journal: Journal, name: str, report: ErasureReport) -> None:
-    """Replace the report of a projection."""
-    await journal.snapshots.save_snapshot(_PREFIX + name, report, sequence_number=1)
+    """Replace the report of a projection. A projection of a read-only journal leaves no trace in it."""
+    with suppress(ReadOnlyJournalError):
+        await journal.snapshots.save_snapshot(_PREFIX + name, report, sequence_number=1)

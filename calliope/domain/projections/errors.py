@@ -5,10 +5,12 @@ CalliopeError
     ├── ProjectionParkedError     an event could not be handled: repair the handler and retry, or skip the event
     ├── ProjectionStoppedError    the projection was stopped before it reached the awaited position
     ├── ProjectionTimeoutError    the projection did not reach the position in time, but may do so later
+    ├── ProjectionOutdatedError   newer code has built the view, so this worker must not write to it
     ├── ForeignViewError          the view belongs to another journal, or includes more than this one contains
     └── OffsetMovedError          another process runs the same projection with the same view
 """
 
+from calliope.domain.reacting.leader_election import TurnLostError
 from calliope.domain.reacting.parked import Parked
 from calliope.errors import CalliopeError
 
@@ -71,7 +73,26 @@ class OffsetMovedError(ProjectionError):
     def __init__(self, name: str, expected: int, actual: int) -> None:
         self.expected = expected
         self.actual = actual
-        super().__init__(name, f"left its offset at {expected}, but it is now {actual}: another process runs it too")
+        moved = f"left its offset at {expected}, but it is now {actual}: another process runs it too"
+        super().__init__(name, moved if actual != expected else f"finds that its view at {actual} was rebuilt")
+
+
+class ProjectionOutdatedError(ProjectionError):
+    """Newer code has built the view; nothing was written. A running projection stands back instead of raising this.
+
+    Attributes:
+        version: the version of this projection.
+        view_version: the version that has built the view. If both are equal, the definitions of the tables differ.
+    """
+
+    def __init__(self, name: str, version: int, view_version: int) -> None:
+        self.version = version
+        self.view_version = view_version
+        if view_version > version:
+            reason, remedy = f"version {view_version} has built its view", f"give it version={view_version + 1}"
+        else:
+            reason, remedy = "its view was rebuilt with other definitions", "call rebuild() or raise its version"
+        super().__init__(name, f"of version {version} stands back, because {reason}; to use this code again, {remedy}")
 
 
 class ForeignViewError(ProjectionError):
@@ -79,3 +100,7 @@ class ForeignViewError(ProjectionError):
 
     The journal was deleted or restored from a backup, or its URL was changed.
     """
+
+
+RESTARTS = (OffsetMovedError, ProjectionOutdatedError, TurnLostError)
+"""The errors which say that another worker has changed the view. They are never the fault of an event."""

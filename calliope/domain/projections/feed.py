@@ -1,14 +1,22 @@
-"""`Feed`: reads the records of a projection and passes them on in batches, until one cannot be handled."""
+"""`Feed`: reads the records of a projection and passes them on in batches, until one cannot be handled.
 
+A handler of erasures is called at the erasure's position in the journal, like a handler of events. So it comes after
+all earlier events of the person and before those of a person who returns, and a rebuild gives the same view.
+"""
+
+from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.projections.batches import Batches
+from calliope.domain.projections.progress import first_of
 from calliope.domain.projections.selection import ProjectionSelection, Record
 from calliope.domain.reacting.parked import Parked, parked_unread
 from calliope.domain.reacting.stop import Stop
 from calliope.flow import Inlet, Source
 from calliope.flow.running.closing import opened
+from calliope.personal.forgetting import Erasure, Erasures
 
 View = TypeVar("View")
 
@@ -22,6 +30,7 @@ class Feed(Generic[View]):
         skipped: the positions of events to skip, including unreadable ones.
         batch: the maximum number of records that are passed on together.
         stop: ends the feed early.
+        erasures: the erasures of the journal, if the projection has a handler for them.
     """
 
     def __init__(
@@ -31,23 +40,58 @@ class Feed(Generic[View]):
         skipped: set[int],
         batch: int,
         stop: Stop,
+        erasures: Erasures | None,
     ) -> None:
         self._selection = selection
         self._batches = batches
         self._skipped = skipped
         self._batch = batch
         self._stop = stop
+        self._erasures = erasures
+        self._due: deque[Erasure] = deque()
+        self._listed: int | None = None  # the number of the last erasure that was put into `_due`
 
     async def catch_up(self, until: int) -> Parked | None:
         """Handle everything stored up to a position, and save that position as the offset."""
-        parked = await self._drain(lambda after: self._selection.stored(after, until))
+        await self._list_erasures()
+        while self._due and self._due[0].position <= until:
+            erasure = self._due[0]
+            # Each call reads anew, so no record that was decrypted before an erasure is handled after it.
+            parked = await self._drain(partial(self._selection.stored, until=erasure.position))
+            if parked is None and not self._stop.requested:
+                parked = await self._batches.erase(erasure)
+            if parked is not None or self._stop.requested:
+                return parked
+            self._due.popleft()
+        parked = await self._drain(partial(self._selection.stored, until=until))
         if parked is None and not self._stop.requested:
             await self._batches.move_to(until)
         return parked
 
     async def follow(self) -> Parked | None:
         """Handle everything stored, then new records as they are committed."""
-        return await self._drain(self._selection.live)
+        if self._erasures is None:
+            return await self._drain(self._selection.live)
+        parked = None
+        while parked is None and not self._stop.requested:
+            if not self._due:
+                record = partial(self._selection.wait_for_any, self._batches.offset)
+                erasure = partial(self._erasures.wait, self._listed or 0)
+                await self._stop.unless_requested(partial(first_of, record, erasure))
+            parked = await self.catch_up(await self._selection.journal.head())
+        return parked
+
+    async def _list_erasures(self) -> None:
+        if self._erasures is None:
+            return
+        if self._listed is None:
+            reflected = await self._batches.erasures_reflected()
+            last = (await self._erasures.after(reflected - 1))[:1] if reflected else []
+            # A view that was begun after some erasures reflects them before it has reached their positions.
+            self._listed = reflected if last and last[0].position <= self._batches.offset else 0
+        for erasure in await self._erasures.after(self._listed):
+            self._due.append(erasure)
+            self._listed = erasure.number
 
     async def _drain(self, records_after: Callable[[int], Source[Record]]) -> Parked | None:
         while not self._stop.requested:

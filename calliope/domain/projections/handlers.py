@@ -1,9 +1,10 @@
 """`Handlers`: the functions of a projection that handle events, by the classes of the events."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from inspect import isawaitable
 from typing import Any, Generic, TypeVar
 
+from calliope.domain.reacting.user_calls import finish
 from calliope.events.codec import stored_names
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.arguments import check_callable
@@ -14,10 +15,19 @@ Handler = Callable[[RecordedEvent[Any], View], Awaitable[None] | None]
 """Applies an event to a view."""
 
 
+ErasureHandler = Callable[[str, View], Awaitable[None] | None]
+"""Removes a person from a view."""
+
+
 class Handlers(Generic[View]):
-    """The handlers by the class of their events. A class includes its subclasses without their own handler."""
+    """The handlers by the class of their events. A class includes its subclasses without their own handler.
+
+    Attributes:
+        forgotten: the handler of erasures, if there is one.
+    """
 
     def __init__(self) -> None:
+        self.forgotten: ErasureHandler[View] | None = None
         self._by_class: dict[type, Handler[View]] = {}
         self._found: dict[type, Handler[View]] = {}
 
@@ -37,6 +47,18 @@ class Handlers(Generic[View]):
         self._by_class[event_class] = handler
         self._found.clear()
 
+    def add_forgotten(self, handler: ErasureHandler[View]) -> None:
+        """Register the function for erasures.
+
+        Raises:
+            TypeError: the handler is not callable.
+            ValueError: there already is one.
+        """
+        check_callable("handler", handler)
+        if self.forgotten is not None:
+            raise ValueError(f"erasures already have a handler: {self.forgotten!r}")
+        self.forgotten = handler
+
     @property
     def classes(self) -> tuple[type, ...]:
         """The classes with handlers."""
@@ -50,6 +72,13 @@ class Handlers(Generic[View]):
             handler = self._found[event_class] = self._nearest(event_class)
         result = handler(record, view)
         return result if result is not None and isawaitable(result) else None
+
+    async def forget(self, subjects: Iterable[str], view: View) -> None:
+        """Call the handler of erasures for each person, if there is one."""
+        for subject in sorted(subjects):
+            result = None if self.forgotten is None else self.forgotten(subject, view)
+            if result is not None and isawaitable(result):
+                await finish(result)
 
     def _nearest(self, event_class: type) -> Handler[View]:
         found = (self._by_class[ancestor] for ancestor in event_class.__mro__ if ancestor in self._by_class)

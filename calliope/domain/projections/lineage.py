@@ -1,11 +1,15 @@
-"""The *lineage* of a view: which journal its offset belongs to. It is saved together with the offset.
+"""The *lineage* of a view: what the view reflects. It is saved as one text, together with the offset.
 
 An offset alone does not identify its journal. After the journal was deleted, restored from a backup or replaced by
 another one, the same position belongs to another event or to none, and the view would silently miss events. So the
-lineage names the journal and the event at the offset.
+lineage names the journal and one of its events:
+
+    <journal> [<position> <checksum>] [forgotten=<erasures>] [disordered] [version=<version>]
 """
 
 from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Self
 
 from calliope.errors import CorruptRecordError
 from calliope.events.codec import UntypedEvent
@@ -14,58 +18,81 @@ from calliope.journal import Journal
 from calliope.retention.ledger import may_be_removed
 
 STALE = "stale"
-"""The lineage of a view that must be rebuilt. No journal has such an id."""
-
-DISORDERED = " disordered"
-"""The end of the lineage if the view has handled concurrent events of a replicated stream in the order of arrival."""
-
-_FORGOTTEN = " forgotten="
-"""What comes before the number of times that people had been forgotten when the view was begun."""
+"""The anchor of a view that must be rebuilt. No journal has such an id."""
 
 
-def with_marks(lineage: str, forgotten: int, *, is_disordered: bool) -> str:
-    """Return a lineage that says how often people had been forgotten, and whether the view is disordered."""
-    return f"{lineage}{f'{_FORGOTTEN}{forgotten}' if forgotten else ''}{DISORDERED if is_disordered else ''}"
+@dataclass(frozen=True)
+class Lineage:
+    """What a view reflects.
+
+    Attributes:
+        anchor: the journal and the latest of its events on which the view depends: the event at the offset, or the
+            record of the last reflected erasure. Empty if that is not known.
+        erasures: the view has no data of the erasures up to this number.
+        is_disordered: whether the view has handled concurrent events of a replicated stream in the order of arrival.
+        version: the version of the projection that built the view.
+    """
+
+    anchor: str = ""
+    erasures: int = 0
+    is_disordered: bool = False
+    version: int = 1
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Return the lineage that was saved as a text."""
+        text, _, version = text.partition(" version=")
+        anchor, _, erasures = text.removesuffix(" disordered").partition(" forgotten=")
+        return cls(anchor, int(erasures or 0), text.endswith(" disordered"), int(version or 1))
+
+    def __str__(self) -> str:
+        version = f" version={self.version}" if self.version > 1 else ""
+        # A worker that knows no versions cannot read a count that a version follows. So it stops, and does not take the
+        # view for a foreign one, which it would rebuild.
+        erasures = f" forgotten={self.erasures}" if self.erasures or version else ""
+        return f"{self.anchor}{erasures}{' disordered' if self.is_disordered else ''}{version}"
+
+    def including(self, anchor: str) -> Self:
+        """Return the lineage with another anchor of the same journal, unless its own names a later event."""
+        return self if _position_in(self.anchor) > _position_in(anchor) else replace(self, anchor=anchor)
 
 
-def forgotten_in(lineage: str) -> int:
-    """Return how often people had been forgotten when the view was begun."""
-    return int(lineage.removesuffix(DISORDERED).partition(_FORGOTTEN)[2] or 0)
-
-
-def lineage_of(record: RecordedEvent[object]) -> str:
-    """Return the lineage of a view whose offset is the position of a record."""
+def anchor_of(record: RecordedEvent[object]) -> str:
+    """Return the anchor that names a record."""
     return f"{record.journal_id} {record.position} {record.checksum}"
 
 
-async def lineage_at(journal: Journal, position: int) -> str:
-    """Return the lineage of a view whose offset is `position`. Without an event there, it names only the journal."""
+async def anchor_at(journal: Journal, position: int) -> str:
+    """Return the anchor for a position. Without an event there, it names only the journal."""
     found = await _record_at(journal, position)
-    return journal.id if found is None else lineage_of(found)
+    return journal.id if found is None else anchor_of(found)
 
 
-async def belongs(journal: Journal, offset: int, lineage: str | None) -> bool:
+async def belongs(journal: Journal, offset: int, anchor: str) -> bool:
     """Return whether a view belongs to this journal and includes nothing that the journal does not contain.
 
     Args:
         journal: the journal.
         offset: the position up to which the view includes its journal.
-        lineage: the saved lineage; None if an earlier version saved none, so that only the offset can be checked.
+        anchor: the saved anchor. If it is empty, only the offset can be checked.
     """
-    if lineage == STALE or offset > await journal.head():
+    if anchor == STALE or offset > await journal.head():
         return False
-    if lineage is None or offset == 0:
+    if not anchor or offset == 0:
         return True
-    lineage = lineage.removesuffix(DISORDERED).partition(_FORGOTTEN)[0]
-    journal_id, _, event = lineage.partition(" ")
-    if journal_id != journal.id or not event:
+    journal_id, position = anchor.partition(" ")[0], _position_in(anchor)
+    if journal_id != journal.id or not position:
         return journal_id == journal.id
-    position = int(event.split()[0])
     if (found := await _record_at(journal, position)) is not None:
-        return lineage == lineage_of(found)
+        return anchor == anchor_of(found)
     with suppress(CorruptRecordError):
         return await may_be_removed(journal.store, position)
     return False
+
+
+def _position_in(anchor: str) -> int:
+    words = anchor.split()
+    return int(words[1]) if len(words) > 1 else 0
 
 
 async def _record_at(journal: Journal, position: int) -> RecordedEvent[UntypedEvent] | None:

@@ -4,6 +4,7 @@ Invariant: while a view is in use, the reached position never decreases.
 Invariant: no task polls; each update wakes the tasks whose position was reached.
 """
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -11,7 +12,6 @@ import anyio
 
 from calliope.domain.projections.errors import ProjectionParkedError, ProjectionStoppedError
 from calliope.domain.reacting.parked import Parked
-from calliope.flow.running.pump import Signal
 
 __all__ = ["Parked", "Progress", "ProjectionState", "ProjectionStatus"]
 
@@ -24,6 +24,7 @@ class ProjectionState(StrEnum):
     IDLE = "idle"  # it waits for new events
     PARKED = "parked"  # it has stopped at an event that it cannot handle
     WAITING = "waiting"  # the journal, the view or a service is unavailable, or another process has the turn
+    OUTDATED = "outdated"  # newer code has built the view, so this process stands back
 
 
 @dataclass(frozen=True)
@@ -45,6 +46,39 @@ class ProjectionStatus:
     parked: Parked | None
 
 
+class Changes:
+    """Wakes all tasks that wait for the next change of something."""
+
+    def __init__(self) -> None:
+        self._next: anyio.Event | None = None
+
+    def next(self) -> anyio.Event:
+        """Return an event that the next change sets. Get it before you look, so that no change is missed."""
+        self._next = self._next or anyio.Event()
+        return self._next
+
+    def announce(self) -> None:
+        """Note a change."""
+        if self._next is not None:
+            self._next.set()
+            self._next = None
+
+
+async def first_of(*waits: Callable[[], Awaitable[object]]) -> None:
+    """Return when the first of several waits has ended, and cancel the others."""
+
+    async def end_all(wait: Callable[[], Awaitable[object]]) -> None:
+        await wait()
+        tasks.cancel_scope.cancel()
+
+    try:
+        async with anyio.create_task_group() as tasks:
+            for wait in waits:
+                tasks.start_soon(end_all, wait)
+    except ExceptionGroup as errors:  # a closed journal ends all waits, and callers expect its error without a group
+        raise errors.exceptions[0] from errors.exceptions[0].__cause__
+
+
 class Progress:
     """The position that a projection has reached, and the tasks that wait for it.
 
@@ -56,9 +90,8 @@ class Progress:
         state: what the projection is doing.
         parked: the event at which it has stopped.
         is_live: whether it has handled everything that was stored when it started.
-        is_disordered: whether the view has handled concurrent events of replicated streams in the order of arrival,
-            or was begun before a person was forgotten. Then it must be rebuilt.
-        forgotten: how often people had been forgotten when the view was begun.
+        is_fed: whether a run has opened the view for events, and is not parked.
+        needs: changes whenever the view may need other work than before: a rebuild, or an erasure of its files.
     """
 
     def __init__(self, name: str) -> None:
@@ -66,10 +99,9 @@ class Progress:
         self._waiting: dict[anyio.Event, int] = {}
         self.seen = 0
         self.is_live = False
-        self.is_disordered = False
-        self.forgotten = 0
-        self._disorder = Signal()
-        self._change = Signal()
+        self.is_fed = False
+        self.needs = Changes()
+        self._moves = Changes()
         self.state = ProjectionState.STOPPED
         self.parked: Parked | None = None
 
@@ -81,7 +113,7 @@ class Progress:
     def reach(self, position: int) -> None:
         """Increase the position, and wake the tasks that wait for it."""
         self.seen = max(self.seen, position)
-        self._change.set()
+        self._moves.announce()
         for woken, wanted in self._waiting.items():
             if wanted <= self.seen:
                 woken.set()
@@ -89,23 +121,14 @@ class Progress:
     async def wait_for_change(self, position: int) -> None:
         """Return when the projection is at another position than this one."""
         while self.seen == position:
-            await self._change.wait()
-
-    def note_disordered(self) -> None:
-        """Note that the view does not have the common order."""
-        self.is_disordered = True
-        self._disorder.set()
-
-    async def wait_until_disordered(self) -> None:
-        """Return when the view does not have the common order."""
-        while not self.is_disordered:
-            await self._disorder.wait()
+            await self._moves.next().wait()
 
     def park(self, parked: Parked) -> None:
         """Note that the projection is parked. Tasks that wait for this event or a later one get the reason."""
         self.parked = parked
-        self.is_live = False
+        self.is_live = self.is_fed = False
         self.state = ProjectionState.PARKED
+        self.needs.announce()
         self._wake_all()
 
     def begin(self) -> None:
@@ -113,6 +136,17 @@ class Progress:
         self.parked = None
         self.is_live = False
         self.state = ProjectionState.RUNNING
+
+    def feed(self) -> None:
+        """Note that a run has opened the view for events."""
+        if not self.is_fed:
+            self.is_fed = True
+            self.needs.announce()
+
+    def stand_back(self) -> None:
+        """Note that newer code has built the view."""
+        self.is_live = self.is_fed = False
+        self.state = ProjectionState.OUTDATED
 
     def go_live(self) -> None:
         """Note that the projection has handled everything that was stored."""
@@ -135,7 +169,7 @@ class Progress:
     def stop(self) -> None:
         """Note that the projection has stopped, and end all waits."""
         self.parked = None
-        self.is_live = False
+        self.is_live = self.is_fed = False
         self.state = ProjectionState.STOPPED
         self._wake_all()
 

@@ -34,6 +34,8 @@ Rules of a run:
 5. Replicas receive concurrent events of a replicated stream in different orders. When such events have arrived, a view
    that can be rebuilt is rebuilt. It then handles the events of each stream in the order that is the same on all
    replicas.
+6. When a person is forgotten, the handler of `on_forgotten` removes their data. Without one, the view is rebuilt.
+7. A projection with a higher version than the view rebuilds it. A projection with a lower one stands back.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
@@ -45,18 +47,21 @@ import anyio
 
 from calliope.domain.aggregates.repository import Repository
 from calliope.domain.projections.batches import Patience
+from calliope.domain.projections.erasing import Erasing
 from calliope.domain.projections.errors import ProjectionError, ProjectionTimeoutError
 from calliope.domain.projections.handlers import Handlers
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.progress import Progress, ProjectionState, ProjectionStatus
+from calliope.domain.projections.progress import ProjectionState, ProjectionStatus
 from calliope.domain.projections.run import ProjectionRun
 from calliope.domain.projections.selection import ProjectionSelection, Repositories
-from calliope.domain.projections.target import Rebuildable, Target
+from calliope.domain.projections.stored_view import StoredView
+from calliope.domain.projections.target import Target, Traceable, can_rebuild
 from calliope.domain.projections.waiting import Waiting
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.outages import Outages, is_outage
 from calliope.domain.reacting.parked import Parked
 from calliope.domain.reacting.start import After, checked_after
+from calliope.domain.reacting.stop import Stop
 from calliope.errors import EventsRemovedError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Backoff, Clock, Run
@@ -103,6 +108,10 @@ class Projection(Generic[View]):
             their aggregates that the conflict policy accepts. See rule 5. Cannot be combined with `tags`.
         skip_removed: build the view from the events that are left if others were archived or deleted. Otherwise a run
             or a rebuild that needs them raises `EventsRemovedError`, and the view stays as it is.
+        version: raise it when handlers or tables change. See rule 7. A version above 1 needs a target that can be
+            rebuilt and that saves a lineage.
+        keeps_personal_data: False says that the handlers store no personal value anywhere, so that erasures need no
+            work. Use it for a projection that only sends mails, or only counts.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -128,6 +137,8 @@ class Projection(Generic[View]):
         is_outage: Callable[[BaseException], bool] = is_outage,
         accepted_by: Repositories | Repository[Any, Any, Any] = (),
         skip_removed: bool = False,
+        version: int = 1,
+        keeps_personal_data: bool = True,
     ) -> None:
         self.name = checked_text("name", name, NAME_BYTES_MAX)
         if not isinstance(target, Target):
@@ -136,28 +147,41 @@ class Projection(Generic[View]):
         check_count("batch", batch)
         check_count("attempts", attempts)
         check_clock(clock)
+        check_count("version", version)
+        checked_number("version", version)
+        if version > 1 and not (can_rebuild(target) and isinstance(target, Traceable)):
+            raise TypeError(
+                f"version={version} needs a target that can be rebuilt and saves a lineage, which this"
+                f" {type(target).__name__} does not; use a projection with a new name and a new target"
+            )
         self._journal = journal
-        self._target = target
         self._handlers = Handlers[View]()
         repositories = (accepted_by,) if isinstance(accepted_by, Repository) else tuple(accepted_by)
         if repositories and tags:
             raise ValueError("accepted_by needs all events of an aggregate, so it cannot be combined with tags")
-        hide = hiding(lambda: self._parts.selection.has_personal_data)  # handlers are added later
+        hide = hiding(lambda: selection.has_personal_data)  # handlers are added later
         outages = Outages(f"projection {name!r}", clock.sleep, random, is_outage, hide=hide)
-        self._parts = ProjectionParts(
+        selection = ProjectionSelection(
+            journal,
+            self._handlers,
+            tags,
+            prefix,
+            repositories,
+            skip_removed=skip_removed,
+            keeps_personal_data=keeps_personal_data,
+        )
+        self._view = StoredView(name, version, target, selection)
+        self._parts: ProjectionParts[View] = ProjectionParts(
             name=name,
             journal=journal,
-            target=target,
+            view=self._view,
             handlers=self._handlers,
-            selection=ProjectionSelection(
-                journal, self._handlers, tags, prefix, repositories, skip_removed=skip_removed
-            ),
+            selection=selection,
             batch=batch,
             patience=lambda stop: Patience(attempts, backoff, clock, random, stop, outages),
             clock=clock,
             after=checked_after(after),
             log=FollowerLog(journal, "projection", name, outages),
-            progress=Progress(name),
             outages=outages,
             repositories=repositories,
         )
@@ -182,6 +206,30 @@ class Projection(Generic[View]):
 
         return register
 
+    def on_forgotten(self, handler: Callable[[str, View], Result]) -> Callable[[str, View], Result]:
+        """Register the decorated function for erasures, so that they need no rebuild.
+
+        The function gets the id of a forgotten person as a text, and the view or the transaction of a `SqlView`. It
+        must remove all personal data of that person, who may be unknown to the view. It may be `async def`. It is
+        called in the order of the journal, also in a rebuild. If it fails, the projection is parked at the erasure.
+
+        Raises:
+            TypeError: the handler is not callable.
+            ValueError: erasures already have a handler.
+        """
+        self._handlers.add_forgotten(handler)
+        return handler
+
+    async def confirm_erasures(self) -> None:
+        """Declare that you have removed everyone who was forgotten so far from a target that cannot be rebuilt.
+
+        Raises:
+            TypeError: the target can be rebuilt, so the projection erases the data itself.
+        """
+        if can_rebuild(self._view.target):
+            raise TypeError(f"projection {self.name!r} can rebuild its view; call rebuild(). Nothing was confirmed")
+        await Erasing(self._parts, Stop()).confirm()
+
     # Running.
 
     @asynccontextmanager
@@ -191,7 +239,7 @@ class Projection(Generic[View]):
         If the run fails, for example because the journal was closed, the block is cancelled and the error is raised.
         """
         if not self._run.is_running:
-            self._parts.progress.start_at(0)  # the view may be another one than in the last run
+            self._view.progress.start_at(0)  # the view may be another one than in the last run
         async with Run(self.run):
             if self._parts.after == "now":
                 await self._run.begun.wait()
@@ -204,7 +252,7 @@ class Projection(Generic[View]):
         Raises:
             JournalError: the journal was closed or is damaged. While it is unavailable, the projection waits.
             ForeignViewError: the view does not belong to this journal, and cannot be rebuilt automatically.
-            ProjectionError: the projection is already running.
+            ProjectionError: the projection is already running, or another projection owns a table of the view.
 
         After cancellation the view and the offset are as of the last commit.
         """
@@ -221,7 +269,8 @@ class Projection(Generic[View]):
 
         Raises:
             ProjectionParkedError: an event could not be handled. The view includes the events before it.
-            ProjectionError: the projection is already running.
+            ProjectionOutdatedError: newer code has built the view.
+            ProjectionError: the projection is already running, or another projection owns a table of the view.
         """
         await self._run.catch_up()
 
@@ -244,13 +293,13 @@ class Projection(Generic[View]):
         with anyio.move_on_after(timeout):
             await Waiting(self._parts, self._run).wait_for(position)
             return
-        raise ProjectionTimeoutError(self.name, position, self._parts.progress.seen, timeout or 0)
+        raise ProjectionTimeoutError(self.name, position, self._view.progress.seen, timeout or 0)
 
     async def status(self) -> ProjectionStatus:
         """Return what the projection is doing and how far it is behind. If another process runs it, only the latter."""
-        progress, parked = self._parts.progress, self._parts.progress.parked
+        progress, parked = self._view.progress, self._view.progress.parked
         if not self._run.is_running:
-            await self._run.load()
+            await self._view.load()
             parked = await self._parked()
         state = ProjectionState.PARKED if parked else progress.state
         seen, head = progress.seen, await self._journal.head()
@@ -307,23 +356,21 @@ class Projection(Generic[View]):
             TypeError: the target cannot be rebuilt. Create a second projection with a new name and a new target
                 instead.
             ProjectionParkedError: an event could not be handled. The old view stays, and the new one is removed.
+            ProjectionOutdatedError: a higher version has built the view.
 
         Cancellation keeps the old view and removes the new one.
         """
-        target = self._target
-        if not isinstance(target, Rebuildable):
-            raise TypeError(f"{type(target).__name__} cannot be rebuilt next to itself")
-        await self._run.rebuild(target)
+        await self._run.rebuild()
 
     async def _parked(self) -> Parked | None:
         """Return the event at which the projection is parked, in any process."""
         log = self._parts.log
         await log.load()
-        return next((each for each in log.parked.values() if each.position > self._parts.progress.seen), None)
+        return next((each for each in log.parked.values() if each.position > self._view.progress.seen), None)
 
     async def _check_parked(self, position: int) -> None:
         if not self._run.is_running:
-            await self._run.load()
+            await self._view.load()
         parked = await self._parked()
         if parked is None:
             raise ProjectionError(self.name, "is not parked")

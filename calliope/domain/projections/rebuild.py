@@ -1,22 +1,22 @@
 """`Rebuild`: builds a view again next to the current one, and switches to it."""
 
 import logging
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from functools import partial
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, cast
 
-from calliope.domain.projections.errors import ForeignViewError, OffsetMovedError, ProjectionError
+from calliope.domain.projections.errors import RESTARTS, ForeignViewError, ProjectionError
 from calliope.domain.projections.feed import Feed
-from calliope.domain.projections.lineage import STALE, lineage_at
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.progress import Progress
 from calliope.domain.projections.rebuild_requests import RebuildRequests
-from calliope.domain.projections.target import Erasable, InMemory, Rebuildable, Target, Traceable
+from calliope.domain.projections.stored_view import StoredView
+from calliope.domain.projections.target import Claimable, InMemory, Rebuildable, Target
 from calliope.domain.reacting.leader_election import queued
 from calliope.domain.reacting.parked import Parked, in_words
 from calliope.domain.reacting.stop import Stop
-from calliope.errors import EventsRemovedError
+from calliope.errors import EventsRemovedError, JournalClosedError
 
 View = TypeVar("View")
 
@@ -36,144 +36,157 @@ class Rebuild(Generic[View]):
 
     def __init__(self, parts: ProjectionParts[View], stop: Stop) -> None:
         self._parts = parts
+        self._view = parts.view
         self._stop = stop
 
-    async def run(self, target: Rebuildable[View]) -> Parked | None:
+    async def run(self) -> Parked | None:
         """Rebuild the view and switch to it; return the event that prevents this, or None.
 
         Raises:
             TypeError: the target cannot be rebuilt.
+            ProjectionOutdatedError: a newer version has built the view.
         """
-        async with self._turn(target), target.rebuilding(self._parts.name) as rebuilt:
-            return await self._fill(target, rebuilt)
+        async with self.turn():
+            await self._view.check_current(may_take_back=True)
+            async with self._rebuilding() as rebuilt:
+                return await self._fill(rebuilt, may_take_back=True)
 
-    async def run_if_disordered(self, target: Rebuildable[View]) -> Exception | None:
-        """Do the same, unless another process has restored the order meanwhile; return what prevents it, or None."""
-        parts = self._parts
-        async with self._turn(target):
-            await parts.recall_order()
-            return await self._attempt(target) if parts.progress.is_disordered else None
+    async def run_if(self, is_needed: Callable[[], Awaitable[bool]], *, up_to_head: bool) -> Exception | None:
+        """Rebuild the view unless another worker has done so meanwhile; return what prevents it, or None.
+
+        Args:
+            is_needed: tells whether the view still needs the rebuild.
+            up_to_head: whether the new view must include all events, and not only those of the old view.
+        """
+        async with self.turn():
+            await self._view.check_current()
+            return await self._attempt(up_to_head=up_to_head) if await is_needed() else None
 
     async def run_if_requested(self, requests: RebuildRequests, request: int) -> None:
         """Rebuild the view unless another process has done so for this request, and record the outcome."""
-        parts, target = self._parts, self._parts.target
-        if not isinstance(target, Rebuildable):
-            await requests.answer(request, f"{type(target).__name__} cannot be rebuilt next to itself")
-            return
-        async with self._turn(target):
+        async with self.turn():
             await requests.load()
-            is_done = requests.answered >= request and not isinstance(target, InMemory)  # each process has its own
-            if is_done or self._stop.requested:
+            is_own = isinstance(self._view.target, InMemory)  # each process has its own
+            if (requests.answered >= request and not is_own) or self._stop.requested:
                 return
-            try:
-                reason = await self._attempt(target)
-            except Exception as error:  # a request from outside must not end the program
-                if parts.outages.is_outage(error):
-                    raise
-                reason = parts.outages.hide(error)
+            await self._view.check_current()
+            reason = await self._attempt(up_to_head=True)
             if reason is not None:
-                _logger.error("%s: the requested rebuild failed; the old view stays", parts.log.title, exc_info=reason)
+                message = "%s: the requested rebuild failed; the old view stays"
+                _logger.error(message, self._parts.log.title, exc_info=reason)
             if not self._stop.requested:
                 await requests.answer(request, "" if reason is None else in_words(reason))
 
-    async def run_if_foreign(self) -> Parked | None:
-        """Rebuild the view if it does not belong to this journal; return the event that prevents this, or None.
+    async def run_if_unusable(self) -> Parked | None:
+        """Rebuild a view of another journal or of an older version; return the event that prevents this, or None.
 
         Raises:
             ForeignViewError: it does not belong to this journal, and the target cannot be rebuilt.
+            ProjectionOutdatedError: newer code has built the view.
         """
-        parts, target = self._parts, self._parts.target
-        if await parts.belongs():
+        await self._view.check_current()
+        if await self._view.is_usable():
             return None
-        if not isinstance(target, Rebuildable):
-            raise ForeignViewError(parts.name, await self._instruction())
-        async with self._turn(target), AsyncExitStack() as stack:
-            if await parts.belongs():  # another process has rebuilt it meanwhile
+        async with self.turn(), AsyncExitStack() as stack:
+            await self._view.check_current()
+            if self._stop.requested or await self._view.is_usable():  # another process may have rebuilt it meanwhile
                 return None
+            is_foreign = not await self._view.belongs()
             try:
-                rebuilt = await stack.enter_async_context(target.rebuilding(parts.name))
+                rebuilt = await stack.enter_async_context(self._rebuilding())
             except UNABLE as error:
-                raise ForeignViewError(parts.name, await self._instruction()) from error
-            _logger.warning("%s: the view does not belong to this journal, so it is rebuilt", parts.log.title)
-            return await self._fill(target, rebuilt)
+                if is_foreign:
+                    raise ForeignViewError(self._view.name, await self._instruction()) from error
+                raise
+            if is_foreign:
+                _logger.warning("%s: the view does not belong to this journal, so it is rebuilt", self._parts.log.title)
+            return await self._fill(rebuilt)
 
     @asynccontextmanager
-    async def _turn(self, target: Rebuildable[View]) -> AsyncIterator[None]:
-        if isinstance(target, InMemory):  # other processes cannot use it
-            yield
-            return
-        async with queued(self._parts.journal, f"rebuild of {self._parts.name}", self._parts.clock) as turn:
-            await self._stop.unless_requested(turn.come)
-            yield
+    async def turn(self) -> AsyncIterator[None]:
+        """Wait until no other task or process rebuilds the view, or until a stop is requested."""
+        parts, target = self._parts, self._view.target
+        async with parts.rebuilding:
+            if isinstance(target, InMemory) or not isinstance(target, Rebuildable):  # no other process rebuilds it
+                yield
+                return
+            async with queued(parts.journal, f"rebuild of {parts.name}", parts.clock) as turn:
+                await self._stop.unless_requested(turn.come)
+                yield
 
-    async def _attempt(self, target: Rebuildable[View]) -> Exception | None:
-        async with AsyncExitStack() as stack:
-            try:
-                rebuilt = await stack.enter_async_context(target.rebuilding(self._parts.name))
-            except UNABLE as error:
-                return error
-            if isinstance(target, InMemory) and isinstance(rebuilt, InMemory) and rebuilt.view is target.view:
-                return TypeError("`make` returned the view that is in use, where all events would count twice")
-            try:
-                parked = await self._fill(target, rebuilt)
-            except EventsRemovedError as error:
-                return error
-            return None if parked is None else parked.cause
+    @asynccontextmanager
+    async def _rebuilding(self) -> AsyncIterator[Target[View]]:
+        target = self._view.target
+        if not isinstance(target, Rebuildable):
+            raise TypeError(f"{type(target).__name__} cannot be rebuilt next to itself")
+        async with target.rebuilding(self._view.name) as rebuilt:
+            in_use = target.view if isinstance(target, InMemory) else None
+            if in_use is not None and isinstance(rebuilt, InMemory) and rebuilt.view is in_use:
+                raise TypeError("`make` returned the view that is in use, where all events would count twice")
+            yield rebuilt
 
-    async def _fill(self, target: Rebuildable[View], rebuilt: Target[View]) -> Parked | None:
-        parts = self._parts
-        beside = Progress(parts.name)
-        feed = await parts.feed_beside(rebuilt, self._stop, beside)
-        is_foreign = not await parts.belongs()
-        if is_foreign:
-            await self._forget_offset()
-        while not self._stop.requested:
-            parked = await self._catch_up(feed, await parts.journal.head())
-            if parked is not None or self._stop.requested:
-                return parked
-            async with parts.lane:
-                parked = await self._catch_up(feed, await parts.target.offset(parts.name))
-                if parked is not None or self._stop.requested:
-                    return parked
-                if await target.switch(parts.name, rebuilt):
-                    has_forgotten = parts.progress.forgotten < beside.forgotten
-                    if has_forgotten and isinstance(target, Erasable):
-                        await target.erase_deleted()
-                    must_claim = is_foreign or has_forgotten or parts.progress.is_disordered or beside.is_disordered
-                    parts.progress.is_disordered = beside.is_disordered
-                    parts.progress.forgotten = beside.forgotten
-                    if must_claim:
-                        await self._claim()
-                    return None
-        return None
+    async def _attempt(self, *, up_to_head: bool) -> Exception | None:
+        """Rebuild the view, and return the error that prevents it: the old view still works, so the run continues."""
+        if self._stop.requested:  # then this process may not have the turn
+            return None
+        outages, is_unable = self._parts.outages, True
+        try:
+            async with self._rebuilding() as rebuilt:
+                is_unable = False  # errors before this line cannot quote an event
+                parked = await self._fill(rebuilt, up_to_head=up_to_head)
+        except (*RESTARTS, JournalClosedError):
+            raise
+        except Exception as error:
+            if outages.is_outage(error):
+                raise
+            return (
+                error if is_unable or isinstance(error, ProjectionError | EventsRemovedError) else outages.hide(error)
+            )
+        return None if parked is None else parked.cause
+
+    async def _fill(
+        self, rebuilt: Target[View], *, up_to_head: bool = True, may_take_back: bool = False
+    ) -> Parked | None:
+        parts, view = self._parts, self._view
+        if not await view.belongs():
+            await view.disown()
+        goal = parts.journal.head if up_to_head else partial(view.target.offset, view.name)
+        beside = StoredView(view.name, view.version, rebuilt, parts.selection)
+        feed = await parts.feed(beside, self._stop, in_order_until=await goal())
+        parked: Parked | None = None
+
+        async def finish(offset: int) -> bool:
+            nonlocal parked
+            await view.check_current(may_take_back=may_take_back)
+            parked = await self._catch_up(feed, offset)
+            return parked is None and not self._stop.requested
+
+        while parked is None and not self._stop.requested:
+            # Twice: what arrives during the first pass must not be handled while the old view stands still.
+            parked = await self._catch_up(feed, await goal()) or await self._catch_up(feed, await goal())
+            if parked is None and not self._stop.requested:
+                async with view.lane:
+                    if await self._switch(rebuilt, finish):
+                        await view.take_over(beside)
+                        return None
+        return parked and replace(parked, is_rebuild=True)
+
+    async def _switch(self, rebuilt: Target[View], finish: Callable[[int], Awaitable[bool]]) -> bool:
+        name, target = self._view.name, self._view.target
+        if isinstance(target, Claimable):
+            return await target.switch_after(name, rebuilt, finish)
+        return await finish(await target.offset(name)) and await cast(Rebuildable[View], target).switch(name, rebuilt)
 
     async def _catch_up(self, feed: Feed[View], until: int) -> Parked | None:
         return await self._stop.unless_requested(
             partial(self._parts.outages.through, partial(feed.catch_up, until)),
         )
 
-    async def _forget_offset(self) -> None:
-        """Mark the view as one that must be rebuilt, so that this is not forgotten if the rebuild is killed."""
-        name, target = self._parts.name, self._parts.target
-        async with self._parts.lane, target.transaction(name, await target.offset(name)) as transaction:
-            transaction.reached, transaction.lineage = 0, STALE
-
-    async def _claim(self) -> None:
-        """Save in the rebuilt view that it belongs to this journal, and whether it has the common order."""
-        name, target = self._parts.name, self._parts.target
-        if isinstance(target, Traceable):
-            offset = await target.offset(name)
-            lineage = await lineage_at(self._parts.journal, offset)
-            with suppress(OffsetMovedError):  # another process runs the projection, and saves this with its next events
-                async with target.transaction(name, offset) as transaction:
-                    transaction.lineage, transaction.is_disordered = lineage, self._parts.progress.is_disordered
-                    transaction.forgotten = self._parts.progress.forgotten
-
     async def _instruction(self) -> str:
-        parts = self._parts
+        offset, head = await self._view.target.offset(self._view.name), await self._parts.journal.head()
         return (
-            f"has handled events up to position {await parts.target.offset(parts.name)}, but not of this journal, which"
-            f" ends at {await parts.journal.head()}: the journal was deleted, restored from a backup, or replaced."
+            f"has handled events up to position {offset}, but not of this journal, which"
+            f" ends at {head}: the journal was deleted, restored from a backup, or replaced."
             " Open the journal to which the view belongs; or give the projection a new name and an empty view, and"
             " after=… to start after the events that must not be handled again"
         )

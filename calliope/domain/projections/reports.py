@@ -52,14 +52,14 @@ class Reports:
     async def run(self) -> None:
         """Report progress until cancelled."""
         while True:
-            await self._parts.progress.wait_for_change(self._reported)
+            await self._parts.view.progress.wait_for_change(self._reported)
             await self.write()
             await anyio.sleep(INTERVAL_SECONDS)
 
     async def write(self) -> None:
         """Report the position if it has changed."""
         parts, selection = self._parts, self._parts.selection
-        position = parts.progress.seen
+        position = parts.view.progress.seen
         if position in (0, self._reported):  # 0 also means that the offset is not known yet
             return
         report = Report(position, selection.prefix, sorted(selection.type_names), sorted(selection.tags))

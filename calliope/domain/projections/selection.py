@@ -1,14 +1,17 @@
 """`ProjectionSelection`: the events that a projection reads: those with handlers, of its streams and tags."""
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import Any, Union
 
 from calliope.domain.aggregates.repository import Repository
 from calliope.domain.projections.handlers import Handlers
+from calliope.errors import CorruptRecordError
 from calliope.events.codec import UntypedEvent, event_classes, stored_names
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Sink, Source
 from calliope.journal import Journal
+from calliope.personal.forgetting import Erasures
 from calliope.personal.payloads import has_marks
 
 Record = RecordedEvent[Any]
@@ -26,6 +29,7 @@ class ProjectionSelection:
         prefix: only streams whose ids start with this are read.
         repositories: all their events are read too, because they affect which of them count.
         skip_removed: whether removed events are skipped.
+        keeps_personal_data: whether the view may keep the personal data of these events.
     """
 
     def __init__(
@@ -37,9 +41,11 @@ class ProjectionSelection:
         repositories: Repositories = (),
         *,
         skip_removed: bool = False,
+        keeps_personal_data: bool = True,
     ) -> None:
+        self._keeps_personal_data = keeps_personal_data
         self._skip_removed = skip_removed
-        self._journal = journal
+        self.journal = journal
         self._handlers = handlers
         self.tags = {tags} if isinstance(tags, str) else set(tags)
         self.prefix = prefix
@@ -47,7 +53,7 @@ class ProjectionSelection:
 
     def stored(self, after: int, until: int) -> Source[Record]:
         """Return a source of the stored records between two positions."""
-        return self._journal.records(after, until=until, **self._conditions())
+        return self.journal.records(min(after, until), until=until, **self._conditions())
 
     def of_these(self, records: Sequence[RecordedEvent[UntypedEvent]]) -> list[RecordedEvent[UntypedEvent]]:
         """Return those of the given records that the projection reads, according to their types and tags."""
@@ -56,7 +62,7 @@ class ProjectionSelection:
 
     def live(self, after: int) -> Source[Record]:
         """Return a source of the records after a position, including new ones."""
-        return self._journal.live_records(after, **self._conditions())
+        return self.journal.live_records(after, **self._conditions())
 
     async def last_position(self, after: int, until: int) -> int:
         """Return the highest position of a record between two positions, or `after` if there is none."""
@@ -66,6 +72,22 @@ class ProjectionSelection:
     async def has_any(self, after: int, until: int) -> bool:
         """Return whether there is a record between two positions."""
         return await self._untyped(after, until).map(lambda record: True).run_first(False)
+
+    async def wait_for_any(self, after: int) -> None:
+        """Return when there is a record after a position, even a damaged one."""
+        with suppress(CorruptRecordError):  # the feed meets it too, and parks it
+            await self.journal.live_records(after, **{**self._conditions(), "event_type": UntypedEvent}).run_first()
+
+    @property
+    def erasures(self) -> Erasures | None:
+        """The erasures of the journal; None if they cannot concern the view."""
+        erasures = self.journal.erasures
+        return erasures if erasures is not None and self.may_keep_personal_data else None
+
+    @property
+    def may_keep_personal_data(self) -> bool:
+        """Whether the view can contain personal data."""
+        return self._keeps_personal_data and self.has_personal_data
 
     @property
     def has_personal_data(self) -> bool:
@@ -96,7 +118,7 @@ class ProjectionSelection:
 
     def _untyped(self, after: int, until: int) -> Source[Record]:
         """Return the records of `stored` as plain data, which needs no keys of personal data."""
-        return self._journal.records(after, until=until, **{**self._conditions(), "event_type": UntypedEvent})
+        return self.journal.records(after, until=until, **{**self._conditions(), "event_type": UntypedEvent})
 
     def _conditions(self) -> dict[str, Any]:
         if not self._handlers.classes:

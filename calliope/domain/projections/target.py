@@ -5,21 +5,20 @@ counts exactly once. `AtLeastOnce` first calls the handlers and then saves the o
 them.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 import anyio
 
 from calliope.domain.projections.errors import OffsetMovedError
-from calliope.domain.projections.lineage import STALE, lineage_of, with_marks
+from calliope.domain.projections.lineage import Lineage, anchor_of
 from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queueing
 from calliope.domain.reacting.leader_election import Turn
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
 
 View = TypeVar("View")
-View_co = TypeVar("View_co", covariant=True)
 
 
 class Transaction(Generic[View]):
@@ -29,29 +28,28 @@ class Transaction(Generic[View]):
         view: the object that handlers get.
         reached: the position of the last handled event, which becomes the new offset.
         last: that event, if there was one.
-        is_disordered: whether the view has handled concurrent events of a replicated stream in the order of arrival.
-        forgotten: how often people had been forgotten when the view was begun.
+        reflected: what the view reflects, apart from `last`. The projection sets it.
+        saved: the lineage that the target has read in this transaction, if it does so.
+        is_replaced: whether the view was rebuilt with other definitions than the target has.
     """
 
     def __init__(self, view: View, reached: int) -> None:
         self.view = view
         self.reached = reached
         self.last: RecordedEvent[Any] | None = None
-        self.is_disordered = False
-        self.forgotten = 0
-        self._lineage: str | None = None
+        self.reflected = Lineage()
+        self.saved: str | None = None
+        self.is_replaced = False
 
     @property
     def lineage(self) -> str | None:
         """What to save together with the offset, see `Traceable`; None: keep the saved value."""
-        lineage = self._lineage if self.last is None else lineage_of(self.last)
-        if lineage is None or lineage == STALE:
-            return lineage
-        return with_marks(lineage, self.forgotten, is_disordered=self.is_disordered)
+        reflected = self.reflected if self.last is None else self.reflected.including(anchor_of(self.last))
+        return str(reflected) if reflected.anchor else None
 
     @lineage.setter
     def lineage(self, lineage: str) -> None:
-        self._lineage = lineage
+        self.reflected = Lineage.parse(lineage)
 
 
 @runtime_checkable
@@ -76,7 +74,7 @@ class Target(Protocol[View]):
 
 @runtime_checkable
 class Traceable(Protocol):
-    """A target that saves, in the same transaction as the offset, to which journal the offset belongs."""
+    """A target that saves what its view reflects, in the same transaction as the offset: see `lineage.py`."""
 
     async def lineage(self, name: str) -> str | None:
         """Return the last saved value of `Transaction.lineage`, or None."""
@@ -114,6 +112,43 @@ class Erasable(Protocol):
         ...
 
 
+@runtime_checkable
+class Claimable(Protocol):
+    """A target in a database that several workers and projections share. Its transactions set `saved`."""
+
+    async def claim(self, name: str) -> None:
+        """Record that a projection fills the view.
+
+        Raises:
+            ProjectionError: another projection owns a part of the view.
+        """
+        ...
+
+    async def is_replaced(self, name: str) -> bool:
+        """Return whether the view was rebuilt with definitions that came after those of this target."""
+        ...
+
+    async def switch_after(self, name: str, rebuilt: Target[Any], finish: Callable[[int], Awaitable[bool]]) -> bool:
+        """Keep all workers from changing the view, call `finish` with its offset, and switch if that returns True.
+
+        Without the lock, a worker that handles a steady flow of events would always be ahead of the rebuilt view.
+        """
+        ...
+
+    async def purge(self, name: str) -> None:
+        """Erase deleted rows and the remains of a killed rebuild from the files. No rebuild may be running.
+
+        Raises:
+            ProjectionError: a reader still uses the deleted rows.
+        """
+        ...
+
+
+def can_rebuild(target: object) -> bool:
+    """Return whether a target can be rebuilt. For a `SqlView` that depends on the database."""
+    return isinstance(target, Rebuildable) and getattr(target, "can_rebuild", True)
+
+
 class InMemory(Generic[View]):
     """A view that exists as long as the process. Each run of the program builds it from the first event.
 
@@ -135,7 +170,7 @@ class InMemory(Generic[View]):
         return self._offset
 
     async def lineage(self, name: str) -> str | None:
-        """Return to which journal the offset belongs."""
+        """Return what the view reflects."""
         return self._lineage
 
     @asynccontextmanager

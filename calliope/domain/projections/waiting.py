@@ -29,14 +29,14 @@ class Waiting(Generic[View]):
 
     async def wait_for(self, position: int) -> None:
         """Return when the view includes a position; see `Projection.wait_for`."""
-        if self._run.is_running and self._parts.progress.seen >= position:
+        if self._run.is_running and self._parts.view.progress.seen >= position:
             return
         head = await self._parts.journal.head()
         if position > head:
             raise ValueError(f"the journal has no position {position} yet; its last is {head}")
         pause_seconds, longest_seconds = LOOK_SECONDS
         while True:
-            with anyio.move_on_after(None if self._run.is_leading else pause_seconds):
+            with anyio.move_on_after(None if self._run.is_leading else pause_seconds), self._run.while_leading():
                 await self._wait_here(position)
                 return
             if not self._run.is_leading and await self._has_seen_elsewhere(position):
@@ -44,22 +44,22 @@ class Waiting(Generic[View]):
             pause_seconds = min(2 * pause_seconds, longest_seconds)
 
     async def _wait_here(self, position: int) -> None:
-        progress = self._parts.progress
+        progress = self._parts.view.progress
         await progress.wait_until_live(position)
         await progress.wait_for(await self._last_taken(progress.seen, position))
 
     async def _has_seen_elsewhere(self, position: int) -> bool:
         """Check the view, which another process may fill."""
         parts = self._parts
-        if not await parts.belongs():
+        if not await parts.view.is_usable():
             return False
         if not self._run.is_running:
-            await self._run.load()
+            await parts.view.load()
         if await self._run.has_seen(position):
             return True
         await parts.log.load()
         for parked in parts.log.parked.values():
-            if parts.progress.seen < parked.position <= position and not parked.is_retried:
+            if parts.view.progress.seen < parked.position <= position and not parked.is_retried:
                 raise ProjectionParkedError.at(parts.name, parked)
         return False
 

@@ -155,6 +155,8 @@ class FollowerLog:
         event = event_class(
             position, parked.event_type, parked.stream_id, parked.error, parked.attempts, traceback_of(parked.cause)
         )
+        if isinstance(event, ProjectionParked):
+            event = replace(event, is_rebuild=parked.is_rebuild)
         await self._record(event, position, "parked", self._decisions.get(position, ""))
 
     async def recover(self, position: int) -> None:
@@ -194,6 +196,10 @@ class FollowerLog:
         await self.load()
         while position in self.parked and not self.parked[position].is_retried:
             await self._wait(self._seen)
+
+    def next_change(self) -> Callable[[], Awaitable[None]]:
+        """Return a function that waits until the log has a record that was not read yet at the time of this call."""
+        return partial(self._wait, self._seen)
 
     async def run_decisions(
         self,
@@ -252,8 +258,16 @@ class FollowerLog:
                     self.parked.clear()  # a projection stops at a parked event, so it has handled all earlier ones
                 self.known.add(position)
                 if position not in self.skipped:
+                    is_rebuild = isinstance(record.data, ProjectionParked) and record.data.is_rebuild
                     self.parked[position] = Parked(
-                        position, event_type, stream_id, error, attempts, self.follower, traceback=traceback
+                        position,
+                        event_type,
+                        stream_id,
+                        error,
+                        attempts,
+                        self.follower,
+                        traceback=traceback,
+                        is_rebuild=is_rebuild,
                     )
             case EventRetried(position):
                 self._decisions[position] = record.id

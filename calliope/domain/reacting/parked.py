@@ -29,6 +29,7 @@ class Parked:
         is_retried: whether a retry was requested and has not finished.
         cause: the error itself, in the process where it was raised.
         traceback: where the error was raised, as text.
+        is_rebuild: whether a rebuild of a projection failed at the event, which the current view may include.
     """
 
     position: int
@@ -40,6 +41,7 @@ class Parked:
     is_retried: bool = False
     cause: Exception | None = field(default=None, repr=False, compare=False)
     traceback: str = field(default="", repr=False, compare=False)
+    is_rebuild: bool = field(default=False, repr=False, compare=False)
 
 
 def in_words(error: BaseException) -> str:

@@ -49,7 +49,13 @@ class EventSkipped:
 @event("calliope.projection-parked")
 @dataclass(frozen=True)
 class ProjectionParked(EventParked):
-    """A projection could not handle an event, and has stopped there."""
+    """A projection could not handle an event, and has stopped there.
+
+    Attributes:
+        is_rebuild: whether it was a rebuild that stopped.
+    """
+
+    is_rebuild: bool = field(default=False, compare=False, repr=False)
 
 
 @event("calliope.projection-skipped")

@@ -9,7 +9,7 @@ from types import MappingProxyType
 from typing import Any
 
 import anyio
-from sqlalchemy import URL, event
+from sqlalchemy import URL, CursorResult, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
 BUSY_SECONDS = 10
@@ -63,11 +63,11 @@ async def _switch_to_log(connection: Any) -> None:
 
 
 @asynccontextmanager
-async def transaction(engine: AsyncEngine) -> AsyncIterator[AsyncConnection]:
+async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> AsyncIterator[AsyncConnection]:
     """Provide a connection with an open transaction. Commit it when the block ends, or roll it back after an error.
 
     Cancellation inside the block rolls back; once the block has ended, the commit is completed. In both cases the
-    connection is released before this returns.
+    connection is released before this returns. With `autocommit`, PostgreSQL commits each statement on its own.
     """
     with anyio.CancelScope(shield=True):
         connection = await engine.connect()
@@ -75,7 +75,7 @@ async def transaction(engine: AsyncEngine) -> AsyncIterator[AsyncConnection]:
         if engine.dialect.name == "postgresql":
             # Rows and offset must change together, which AUTOCOMMIT would prevent. A stricter level than this would
             # reject the second of two processes that run the same projection, but it should only wait.
-            await connection.execution_options(isolation_level="READ COMMITTED")
+            await connection.execution_options(isolation_level="AUTOCOMMIT" if autocommit else "READ COMMITTED")
         await connection.begin()
         yield connection
         with anyio.CancelScope(shield=True):
@@ -83,3 +83,13 @@ async def transaction(engine: AsyncEngine) -> AsyncIterator[AsyncConnection]:
     finally:
         with anyio.CancelScope(shield=True):
             await connection.close()
+
+
+async def run_sql(connection: AsyncConnection, statement: str) -> CursorResult[Any]:
+    """Run a statement without parameters, so that neither `%` nor `:` in a name is taken for one."""
+    return await connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
+
+
+def quoted(name: str) -> str:
+    """Return a name as an identifier of SQL."""
+    return '"' + name.replace('"', '""') + '"'

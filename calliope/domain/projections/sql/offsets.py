@@ -1,6 +1,10 @@
-"""The table with the offsets of projections. It is in the database of the views, so one transaction changes both."""
+"""The table with a row for each projection. It is in the database of the views, so one transaction changes both."""
 
-from sqlalchemy import BigInteger, Column, MetaData, String, Table, insert, inspect, select, text, update
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from sqlalchemy import BigInteger, Column, MetaData, Row, String, Table, Text, insert, inspect, select, text, update
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
@@ -11,40 +15,76 @@ OFFSETS = Table(
     METADATA,
     Column("name", String(200), primary_key=True),
     Column("position", BigInteger, nullable=False),
-    Column("lineage", String(200)),  # null in what a former version stored
+    Column("lineage", String(200)),
+    Column("owned", Text),
+    Column("shapes", Text),
 )
-"""For each projection, the position up to which its tables include the journal, and the lineage of that journal."""
+"""The rows of `Entry`. The columns that may be null are missing in what earlier releases stored."""
+
+
+@dataclass(frozen=True)
+class Entry:
+    """What the database knows of a projection.
+
+    Attributes:
+        position: its tables include the journal up to this position.
+        lineage: what else they reflect; see `lineage.py`.
+        owned: the names of its tables; None if it has not claimed them yet.
+        shapes: the fingerprints of the definitions that its workers have had, in the order in which they first came.
+            Those that a rebuild has replaced start with "-".
+    """
+
+    position: int = 0
+    lineage: str | None = None
+    owned: frozenset[str] | None = None
+    shapes: tuple[str, ...] = ()
 
 
 async def upgrade(connection: AsyncConnection) -> None:
-    """Add the column that an earlier version did not have. Programs of that version can still use the table."""
+    """Add the columns that earlier releases did not have. Their programs can still use the table."""
     columns = await connection.run_sync(lambda synchronous: inspect(synchronous).get_columns(OFFSETS.name))
-    if all(column["name"] != "lineage" for column in columns):
-        await connection.execute(text(f"ALTER TABLE {OFFSETS.name} ADD COLUMN lineage VARCHAR(200)"))
+    present = {column["name"] for column in columns}
+    for column in OFFSETS.columns:
+        if column.name not in present:
+            kind = column.type.compile(connection.dialect)
+            await connection.execute(text(f"ALTER TABLE {OFFSETS.name} ADD COLUMN {column.name} {kind}"))
 
 
-async def offset_of(connection: AsyncConnection, name: str, *, locked: bool = False) -> int:
-    """Return a projection's offset. `locked` locks its row until the transaction ends, if there are row locks."""
-    query = select(OFFSETS.c.position).where(OFFSETS.c.name == name)
-    if not locked:
-        return (await connection.execute(query)).scalar_one_or_none() or 0
-    position = (await connection.execute(query.with_for_update())).scalar_one_or_none()
-    if position is None and connection.dialect.name == "postgresql":
+async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = False) -> Entry:
+    """Return a projection's entry. `locked` locks its row until the transaction ends, if there are row locks."""
+    query = select(OFFSETS).where(OFFSETS.c.name == name)
+    row = (await connection.execute(query.with_for_update() if locked else query)).first()
+    if row is None and locked and connection.dialect.name == "postgresql":
         # There was no row to lock, so another process may be in the first transaction of this projection too.
         await connection.execute(postgresql.insert(OFFSETS).values(name=name, position=0).on_conflict_do_nothing())
-        position = (await connection.execute(query.with_for_update())).scalar_one_or_none()
-    return position or 0
+        row = (await connection.execute(query.with_for_update())).first()
+    return Entry() if row is None else _entry(row)
 
 
-async def kept_lineage(connection: AsyncConnection, name: str) -> str | None:
-    """Return the last saved lineage of a projection, or None."""
-    found = await connection.execute(select(OFFSETS.c.lineage).where(OFFSETS.c.name == name))
-    return found.scalar_one_or_none()
+async def other_entries(connection: AsyncConnection, name: str) -> dict[str, Entry]:
+    """Return the entries of all other projections, by their names."""
+    rows = await connection.execute(select(OFFSETS).where(OFFSETS.c.name != name).order_by(OFFSETS.c.name))
+    return {row.name: _entry(row) for row in rows}
 
 
 async def keep_offset(connection: AsyncConnection, name: str, position: int, lineage: str | None = None) -> None:
     """Save a projection's offset and its lineage; None keeps the saved lineage."""
-    values = {"position": position} if lineage is None else {"position": position, "lineage": lineage}
+    await _keep(connection, name, position=position, **({} if lineage is None else {"lineage": lineage}))
+
+
+async def keep_entry(connection: AsyncConnection, name: str, entry: Entry) -> None:
+    """Save a projection's whole entry. Its row must be locked."""
+    owned = None if entry.owned is None else json.dumps(sorted(entry.owned))
+    shapes = " ".join(entry.shapes)
+    await _keep(connection, name, position=entry.position, lineage=entry.lineage, owned=owned, shapes=shapes)
+
+
+async def _keep(connection: AsyncConnection, name: str, **values: Any) -> None:
     changed = await connection.execute(update(OFFSETS).where(OFFSETS.c.name == name).values(**values))
     if changed.rowcount == 0:
         await connection.execute(insert(OFFSETS).values(name=name, **values))
+
+
+def _entry(row: Row[Any]) -> Entry:
+    owned = None if row.owned is None else frozenset(json.loads(row.owned))
+    return Entry(row.position, row.lineage, owned, tuple((row.shapes or "").split()))

@@ -17,7 +17,7 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.projections.errors import ProjectionError
-from calliope.domain.projections.sql.engine import transaction
+from calliope.domain.projections.sql.engine import run_sql, transaction
 
 T = TypeVar("T")
 
@@ -58,6 +58,7 @@ async def lock_definitions(connection: AsyncConnection) -> None:
     If several sessions run `CREATE TABLE IF NOT EXISTS` at the same moment, it fails in all but one.
     """
     await connection.execute(_LOCK_DEFINITIONS)
+    await run_sql(connection, "SELECT FROM pg_class LIMIT 0")  # makes the session see what was defined while it waited
 
 
 def schema_beside(serving: str, name: str) -> str:
@@ -84,21 +85,25 @@ async def engine_beside(
     """
     for definition in definitions:
         _check_unqualified(definition)
-    async with engine.connect() as holding:
-        await holding.execution_options(isolation_level="READ COMMITTED")  # AUTOCOMMIT would release the lock at once
+    async with transaction(engine) as holding:
+        await allow_any_time(holding)
         serving, path = (await holding.execute(_SERVING)).one()
         schema = schema_beside(serving, name)
-        await holding.rollback()
-        while not (await holding.execute(_TRY_REBUILD, {"schema": schema})).scalar_one():
-            await holding.rollback()
+        while not (await holding.execute(_TRY_REBUILD, {"schema": schema})).scalar_one():  # noqa: ASYNC110 - a lock
             await anyio.sleep(TRY_SECONDS)
-        await allow_any_time(holding)
         await _make(engine, schema, name)
         try:
             yield _searching(engine, f"{schema}, {path}" if path else schema), schema
         finally:
             with anyio.CancelScope(shield=True):
                 await _run(engine, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
+
+
+async def drop_beside(engine: AsyncEngine, name: str) -> None:
+    """Drop the remains of a killed rebuild of a projection's view."""
+    async with transaction(engine) as connection:
+        schema = schema_beside((await connection.execute(_SERVING)).one()[0], name)
+        await run_sql(connection, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
 
 
 async def allow_any_time(connection: AsyncConnection) -> None:
@@ -138,7 +143,7 @@ def _searching(engine: AsyncEngine, path: str) -> AsyncEngine:
 
     @event.listens_for(searching.sync_engine, "begin")
     def set_path(connection: Connection) -> None:
-        connection.exec_driver_sql(f"SET LOCAL search_path TO {path}")
+        connection.exec_driver_sql(f"SET LOCAL search_path TO {path}", execution_options={"no_parameters": True})
 
     return searching
 
@@ -157,4 +162,4 @@ async def _make(engine: AsyncEngine, schema: str, name: str) -> None:
 async def _run(engine: AsyncEngine, *statements: str) -> None:
     async with transaction(engine) as connection:
         for statement in statements:
-            await connection.exec_driver_sql(statement)
+            await run_sql(connection, statement)

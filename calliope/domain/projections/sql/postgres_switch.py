@@ -1,7 +1,8 @@
 """Replaces the current tables of a view with the rebuilt ones, in one PostgreSQL transaction.
 
 If the definitions are equal, the tables stay and only their rows are replaced. Readers see the old rows until the
-commit and never wait. Grants on the tables, and SQL views that use them, stay too.
+commit and never wait. Grants on the tables, and SQL views that use them, stay too. Rows with data of
+forgotten people are removed with TRUNCATE, because DELETE leaves them in the table's file; then readers wait.
 
 If a definition has changed, the tables themselves are replaced. That must wait for transactions that have read the old
 tables, and while it waits, PostgreSQL blocks all new readers of these tables. So each attempt waits only for a moment,
@@ -15,8 +16,9 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
-from calliope.domain.projections.sql.engine import transaction
-from calliope.domain.projections.sql.offsets import OFFSETS, keep_offset, offset_of
+from calliope.domain.projections.sql.claims import Exchange, Prepare
+from calliope.domain.projections.sql.engine import quoted, run_sql, transaction
+from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres import allow_any_time, sqlstate_of
 from calliope.domain.projections.sql.postgres_shape import are_alike, tables_of
 
@@ -89,27 +91,24 @@ _GRANTS = text(
 )
 
 
-async def switch_schema(engine: AsyncEngine, schema: str, name: str) -> bool:
-    """Replace the tables of a view with those in another schema, and with them the offset of a projection.
+async def switch_schema(engine: AsyncEngine, schema: str, prepare: Prepare) -> bool:
+    """Replace the tables of a view with those in another schema; return False if `prepare` refuses that.
 
     Args:
         engine: the engine of the current view, with its search path.
         schema: the other schema. No other session may write there.
-        name: the projection.
-
-    Returns:
-        False if nothing was changed, because the current tables include more events than the others.
+        prepare: runs first in each attempt, and locks the projection's row.
 
     If this is cancelled while it waits for readers, the old tables stay.
     """
     while True:
         try:
             async with transaction(engine) as connection:
-                offset = await _rebuilt_offset(connection, schema, name)
-                if offset < await offset_of(connection, name, locked=True):
+                await allow_any_time(connection)
+                exchange = await prepare(connection)
+                if exchange is None:
                     return False
-                await _exchange(connection, schema)
-                await keep_offset(connection, name, offset)
+                await _exchange(connection, schema, exchange)
                 return True
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
@@ -117,64 +116,66 @@ async def switch_schema(engine: AsyncEngine, schema: str, name: str) -> bool:
         await anyio.sleep(PAUSE_SECONDS)
 
 
-async def _rebuilt_offset(connection: AsyncConnection, schema: str, name: str) -> int:
-    found = await connection.execute(
-        text(f"SELECT position FROM {schema}.{OFFSETS.name} WHERE name = :name"), {"name": name}
-    )
-    return found.scalar_one_or_none() or 0
-
-
-async def _exchange(connection: AsyncConnection, schema: str) -> None:
-    await allow_any_time(connection)
+async def _exchange(connection: AsyncConnection, schema: str, exchange: Exchange) -> None:
+    if exchange.dropped or exchange.is_erasure:
+        await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
+    if exchange.dropped:  # a SQL view that the new version replaces may still use them
+        await _exchange_tables(connection, schema, [quoted(table) for table in sorted(exchange.dropped)])
+        return
     try:
         tables = await tables_of(connection, schema)
         alike = await are_alike(connection, tables)
     except CycleError:
         alike = False
     if alike:
-        await _exchange_rows(connection, schema, [(rebuilt, serving) for rebuilt, serving in tables if serving])
+        await _exchange_rows(
+            connection, schema, [(new, old) for new, old in tables if old], truncate=exchange.is_erasure
+        )
     else:
-        await _exchange_tables(connection, schema)
+        await _exchange_tables(connection, schema, [])
 
 
-async def _exchange_rows(connection: AsyncConnection, schema: str, tables: list[tuple[str, str]]) -> None:
+async def _exchange_rows(
+    connection: AsyncConnection, schema: str, tables: list[tuple[str, str]], *, truncate: bool
+) -> None:
     enabling = []
     for _, serving in reversed(tables):  # first the tables that refer to others
         for trigger, enabled in (await connection.execute(_TRIGGERS, {"serving": serving})).all():
-            await connection.exec_driver_sql(f"ALTER TABLE {serving} DISABLE TRIGGER {trigger}")
+            await run_sql(connection, f"ALTER TABLE {serving} DISABLE TRIGGER {trigger}")
             enabling.append(f"ALTER TABLE {serving} {_ENABLE[enabled]} TRIGGER {trigger}")
-        await connection.exec_driver_sql(f"DELETE FROM {serving}")
+        if not truncate:
+            await run_sql(connection, f"DELETE FROM {serving}")
+    if truncate and tables:
+        await run_sql(connection, f"TRUNCATE {', '.join(serving for _, serving in tables)}")
     for rebuilt, serving in tables:
         found = (await connection.execute(_COLUMNS, {"rebuilt": rebuilt, "serving": serving})).all()
         names, values = (", ".join(column) for column in zip(*found, strict=True))
-        await connection.exec_driver_sql(
-            f"INSERT INTO {serving} ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rebuilt}"
+        await run_sql(
+            connection, f"INSERT INTO {serving} ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rebuilt}"
         )
     for rebuilt, serving in (await connection.execute(_SEQUENCES, {"schema": schema})).all():
-        advance = text(
-            "SELECT setval(CAST(:serving AS regclass), greatest(old.last_value, new.last_value))"
-            f" FROM {serving} AS old, {rebuilt} AS new WHERE new.is_called"
-        )
-        await connection.execute(advance, {"serving": serving})
+        advance = "SELECT setval(old.tableoid::regclass, greatest(old.last_value, new.last_value))"
+        await run_sql(connection, f"{advance} FROM {serving} AS old, {rebuilt} AS new WHERE new.is_called")
     if enabling:
-        await connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # pending checks would block ALTER TABLE
+        await run_sql(connection, "SET CONSTRAINTS ALL IMMEDIATE")  # pending checks would block ALTER TABLE
     for statement in enabling:
-        await connection.exec_driver_sql(statement)
+        await run_sql(connection, statement)
 
 
-async def _exchange_tables(connection: AsyncConnection, schema: str) -> None:
-    await connection.exec_driver_sql(f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
+async def _exchange_tables(connection: AsyncConnection, schema: str, dropped: list[str]) -> None:
+    await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     of_schema = {"schema": schema, "offsets": OFFSETS.name}
     objects = (await connection.execute(_OBJECTS, of_schema)).all()
     grants = (await connection.execute(_GRANTS, of_schema)).scalars().all()
     for kind in _DROPPED:
         old = [found.serving for found in objects if found.serving and found.serving_kind == kind]
+        old += dropped if kind == "TABLE" else []
         if old:
-            await connection.exec_driver_sql(f"DROP {kind} {', '.join(old)}")
+            await run_sql(connection, f"DROP {kind} IF EXISTS {', '.join(old)}")
     for found in objects:
-        await connection.exec_driver_sql(f"ALTER {found.kind} {found.rebuilt} SET SCHEMA {found.target}")
+        await run_sql(connection, f"ALTER {found.kind} {found.rebuilt} SET SCHEMA {found.target}")
     for grant in grants:
-        await connection.exec_driver_sql(grant)
+        await run_sql(connection, grant)
     # The schema must be empty now: CASCADE would also remove defaults and triggers from the new tables.
-    await connection.exec_driver_sql(f"DROP TABLE {schema}.{OFFSETS.name}")
-    await connection.exec_driver_sql(f"DROP SCHEMA {schema}")
+    await run_sql(connection, f"DROP TABLE {schema}.{OFFSETS.name}")
+    await run_sql(connection, f"DROP SCHEMA {schema}")

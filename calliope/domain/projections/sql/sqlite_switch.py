@@ -10,64 +10,66 @@ In WAL mode, a transaction that writes to two files is not atomic. This one writ
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import anyio
 from sqlalchemy import Row, text
 from sqlalchemy.exc import OperationalError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.engine import sqlite_engine, transaction
-from calliope.domain.projections.sql.offsets import OFFSETS, keep_offset, offset_of
+from calliope.domain.projections.sql.claims import Prepare
+from calliope.domain.projections.sql.engine import quoted, sqlite_engine, transaction
+from calliope.domain.projections.sql.offsets import OFFSETS
 
 _OBJECTS = (
     "SELECT type, name, sql FROM rebuilt.sqlite_schema"
     " WHERE sql IS NOT NULL AND name <> :offsets AND name NOT LIKE 'sqlite~_%' ESCAPE '~'"
 )
 _EXISTS = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND name = :name"
-_OFFSET = f"SELECT position FROM rebuilt.{OFFSETS.name} WHERE name = :name"
+_WITHOUT_INDEX = (
+    "SELECT name FROM main.sqlite_schema AS listed WHERE type = 'table' AND rootpage > 0"
+    " AND name NOT LIKE 'sqlite~_%' ESCAPE '~'"
+    " AND NOT EXISTS (SELECT 1 FROM pragma_index_list(listed.name, 'main'))"
+    " AND NOT EXISTS (SELECT 1 FROM pragma_table_info(listed.name, 'main') WHERE pk)"
+)
 
 
-async def switch_tables(serving: Path, rebuilt: Path, name: str) -> bool:
-    """Replace the tables with those of another file, and with them the offset of a projection.
+async def switch_tables(serving: Path, rebuilt: Path, prepare: Prepare) -> bool:
+    """Replace the tables with those of another file; return False if `prepare` refuses that.
 
     Args:
         serving: the current file.
         rebuilt: the other file. No other process may write to it.
-        name: the projection.
+        prepare: runs while no other connection can write to the current file. It may write to the other one.
 
-    Returns:
-        False if nothing was changed, because the current tables include more events than the others.
-
-    Cancellation waits until the copy is complete, so the new tables are in place.
+    Cancellation during the copy waits until it is complete, so the new tables are in place.
     """
-    with anyio.CancelScope(shield=True):
-        engine = sqlite_engine(serving, begin="IMMEDIATE", attached={"rebuilt": rebuilt})
-        try:
-            async with transaction(engine) as connection:
-                offset = (await connection.execute(text(_OFFSET), {"name": name})).scalar_one_or_none() or 0
-                if offset < await offset_of(connection, name):
-                    return False
+    engine = sqlite_engine(serving, begin="DEFERRED", attached={"rebuilt": rebuilt})  # IMMEDIATE would lock both
+    try:
+        async with transaction(engine) as connection:
+            await connection.exec_driver_sql(f"UPDATE main.{OFFSETS.name} SET position = 0 WHERE 0")  # takes the lock
+            exchange = await prepare(connection)
+            if exchange is None:
+                return False
+            with anyio.CancelScope(shield=True):
+                for table in sorted(exchange.dropped):
+                    await connection.exec_driver_sql(f"DROP TABLE IF EXISTS main.{quoted(table)}")
                 await _copy(connection)
-                await keep_offset(connection, name, offset)
-        finally:
+                await pin_row_numbers(connection)  # another projection of this file may be about to run VACUUM
+    finally:
+        with anyio.CancelScope(shield=True):
             await engine.dispose()
     return True
 
 
-async def erase_deleted(path: Path) -> None:
-    """Leave no byte of deleted rows in a file or its log: SQLite only marks their pages as free.
+async def pin_row_numbers(connection: AsyncConnection) -> None:
+    """Give an empty index to each table that has neither an index nor a primary key.
 
-    A reader that is in the middle of a query keeps the log as it is; then the next checkpoint does the rest.
+    VACUUM renumbers the rows of such tables, and a full-text index would then lead to the wrong rows.
     """
-    with anyio.CancelScope(shield=True):
-        engine = sqlite_engine(path, begin="IMMEDIATE")
-        try:
-            async with engine.connect() as connection:
-                driver: Any = (await connection.get_raw_connection()).driver_connection
-                for statement in ("VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):  # neither works in a transaction
-                    await (await driver.execute(statement)).close()
-        finally:
-            await engine.dispose()
+    for (table,) in (await connection.exec_driver_sql(_WITHOUT_INDEX)).all():
+        index = quoted(f"calliope_rowid_{uuid4().hex[:12]}")
+        await connection.exec_driver_sql(f"CREATE INDEX main.{index} ON {quoted(table)} (0 + 0) WHERE 0")
 
 
 async def _copy(connection: AsyncConnection) -> None:
@@ -80,7 +82,7 @@ async def _copy(connection: AsyncConnection) -> None:
     objects = (await connection.execute(text(_OBJECTS), {"offsets": OFFSETS.name})).fetchall()
     tables = sorted([found for found in objects if found.type == "table"], key=lambda found: not _is_virtual(found))
     for found in (*tables, *[found for found in objects if found.type == "view"]):
-        await connection.exec_driver_sql(f"DROP {found.type} IF EXISTS main.{_quoted(found.name)}")
+        await connection.exec_driver_sql(f"DROP {found.type} IF EXISTS main.{quoted(found.name)}")
     for found in tables:
         if (await connection.execute(text(_EXISTS), {"name": found.name})).first() is None:
             await connection.exec_driver_sql(found.sql)
@@ -95,10 +97,10 @@ def _is_virtual(table: Row[Any]) -> bool:
 
 
 async def _copy_rows(connection: AsyncConnection, table: str) -> None:
-    described = await connection.exec_driver_sql(f"PRAGMA rebuilt.table_info({_quoted(table)})")
-    columns = [_quoted(column.name) for column in described]  # this excludes generated columns
+    described = await connection.exec_driver_sql(f"PRAGMA rebuilt.table_info({quoted(table)})")
+    columns = [quoted(column.name) for column in described]  # this excludes generated columns
     columns += await _row_number(connection, table, columns)
-    copied, name = ", ".join(columns), _quoted(table)
+    copied, name = ", ".join(columns), quoted(table)
     await connection.exec_driver_sql(f"DELETE FROM main.{name}")
     await connection.exec_driver_sql(f"INSERT INTO main.{name} ({copied}) SELECT {copied} FROM rebuilt.{name}")
 
@@ -107,9 +109,9 @@ async def _row_number(connection: AsyncConnection, table: str, columns: Sequence
     """Return the name of a table's hidden row number, if it has one. A full-text index of the table refers to it."""
     taken = {column.lower() for column in columns}
     for name in ("rowid", "oid", "_rowid_"):
-        if _quoted(name) not in taken:
+        if quoted(name) not in taken:
             try:
-                await connection.exec_driver_sql(f"SELECT {name} FROM rebuilt.{_quoted(table)} LIMIT 0")
+                await connection.exec_driver_sql(f"SELECT {name} FROM rebuilt.{quoted(table)} LIMIT 0")
             except OperationalError:  # a table "WITHOUT ROWID"
                 return []
             return [name]
@@ -120,10 +122,6 @@ def _after_tables(objects: Sequence[Row[Any]]) -> list[Row[Any]]:
     """Return indexes, views and triggers, in this order. Triggers are last: they must not fire during the copy."""
     kinds = ("index", "view", "trigger")
     return sorted([found for found in objects if found.type in kinds], key=lambda found: kinds.index(found.type))
-
-
-def _quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
 
 
 def remove_file(path: Path) -> None:

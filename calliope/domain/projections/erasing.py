@@ -1,0 +1,185 @@
+"""`Erasing`: removes forgotten people from a view and from its files, and reports how far that has come.
+
+Three stored numbers say what is left to do: the erasures of the journal, those in the view's lineage, and those in the
+projection's report. If the lineage is behind the journal, the feed calls the handler of erasures, or the view is
+rebuilt. If the report is behind the lineage, deleted rows may still be in the view's files. So any worker can continue
+after a kill at any point.
+"""
+
+import logging
+from functools import partial
+from typing import Generic, TypeVar
+
+import anyio
+
+from calliope.domain.projections.erasure_reports import ErasureReport, erasure_report, save_erasure_report
+from calliope.domain.projections.errors import RESTARTS, ProjectionError
+from calliope.domain.projections.parts import ProjectionParts
+from calliope.domain.projections.progress import first_of
+from calliope.domain.projections.rebuild import Rebuild
+from calliope.domain.projections.target import Claimable, Erasable, can_rebuild
+from calliope.domain.reacting.parked import in_words
+from calliope.domain.reacting.stop import Stop
+from calliope.errors import JournalClosedError, JournalError
+from calliope.personal.forgetting import Erasure, Erasures
+
+View = TypeVar("View")
+
+QUIET_SECONDS = 0.1
+"""Work on an erasure starts when no further one has come for this long, so that they share the work."""
+
+GATHER_SECONDS_MAX = 2.0
+"""Work starts after this long even if erasures keep coming."""
+
+RETRY_SECONDS = (0.5, 10.0)
+"""The pauses before a failed erasure is tried again: the first one, and the longest after doubling."""
+
+_logger = logging.getLogger(__name__)
+
+
+class Erasing(Generic[View]):
+    """Keeps the view of one projection free of forgotten people.
+
+    Args:
+        parts: the projection.
+        stop: ends a rebuild early.
+    """
+
+    def __init__(self, parts: ProjectionParts[View], stop: Stop) -> None:
+        self._parts = parts
+        self._view = parts.view
+        self._stop = stop
+        self._logged = ""
+
+    async def announce(self) -> None:
+        """Make sure that the report claims no more than the view reflects. Call this before any event is handled."""
+        parts = self._parts
+        if parts.selection.erasures is None:
+            await self._announce_no_data()
+            return
+        report = await erasure_report(parts.journal, parts.name) or ErasureReport(0)
+        reflected = (await self._view.read())[1].erasures
+        gone = min(reflected, report.erasures) if self._has_files else reflected
+        await self._report(ErasureReport(gone, report.error if gone == report.erasures else ""))
+
+    async def keep(self, erasures: Erasures) -> None:
+        """Wait for the next reason to erase, after one attempt to do all that is left. Repeat that while it fails."""
+        clock, (pause, longest) = self._parts.clock, RETRY_SECONDS
+        while True:
+            changed, count = self._view.progress.needs.next(), await erasures.count()
+            began = clock.now()
+            if await self.settle():
+                await first_of(partial(erasures.wait, count), changed.wait)
+                await self._gather(erasures, count)
+                return
+            # An attempt may take as long as a whole rebuild, so failures get at most half of the time.
+            await first_of(partial(erasures.wait, count), partial(clock.sleep, pause + clock.now() - began))
+            pause = min(2 * pause, longest)
+
+    async def settle(self) -> bool:
+        """Do what is left to do, except for what the feed will do, and report it. Return False if that failed."""
+        parts, erasures = self._parts, self._parts.selection.erasures
+        if erasures is None or not await self._view.is_usable():
+            return True
+        await self._view.check_current()
+        failure = await self._erase_rows(erasures)
+        reflected = (await self._view.read())[1].erasures
+        gone = min(reflected, (await erasure_report(parts.journal, parts.name) or ErasureReport(0)).erasures)
+        remains = await self._erase_files() if gone < reflected and self._has_files else None
+        if self._stop.requested and self._has_files:  # the files may have been left alone
+            return True
+        failure = failure or remains
+        error = "" if failure is None else in_words(failure)
+        if error and error != self._logged:
+            _logger.warning("%s still has data of forgotten people: %s", parts.log.title, error)
+        self._logged = error
+        await self._report(ErasureReport(reflected if remains is None else gone, error))
+        return failure is None
+
+    async def confirm(self) -> None:
+        """Report that the view reflects all erasures so far."""
+        parts = self._parts
+        if parts.selection.erasures is not None:
+            await save_erasure_report(parts.journal, parts.name, ErasureReport(await parts.selection.erasures.count()))
+
+    async def _announce_no_data(self) -> None:
+        parts = self._parts
+        if parts.selection.may_keep_personal_data:  # the journal was opened without keys, so other workers know better
+            return
+        try:
+            report = await erasure_report(parts.journal, parts.name)
+            is_clean = report is None or not report.has_personal_data
+            if not is_clean and await self._view.is_usable():  # earlier code has stored some
+                is_clean = not self._has_files or await self._erase_files() is None
+            if is_clean and not self._stop.requested:
+                await self._report(ErasureReport(0, has_personal_data=False))
+        except JournalError as error:  # without the report, tools only say that they do not know this view
+            _logger.debug("%s cannot report that it has no personal data: %s", parts.log.title, error)
+
+    @property
+    def _has_files(self) -> bool:
+        return isinstance(self._view.target, Claimable | Erasable)
+
+    async def _erase_rows(self, erasures: Erasures) -> Exception | None:
+        erasure = await self._unhandled(erasures)
+        if erasure is None:
+            return None
+        if not can_rebuild(self._view.target):
+            return ProjectionError(self._view.name, f"cannot rebuild its view, and {self._obstacle(erasure)}")
+
+        async def is_needed() -> bool:
+            return await self._unhandled(erasures) is not None
+
+        # The new view needs no more events than the old one has, so a parked event does not hold up an erasure.
+        failure = await Rebuild(self._parts, self._stop).run_if(is_needed, up_to_head=False)
+        await self._view.load()
+        return failure
+
+    async def _unhandled(self, erasures: Erasures) -> Erasure | None:
+        """Return the first erasure that the view does not reflect, and that the feed will not pass to a handler."""
+        offset, lineage = await self._view.read()
+        is_fed = self._parts.handlers.forgotten is not None and self._view.progress.is_fed
+        may_be_late = not can_rebuild(self._view.target)
+        for erasure in await erasures.after(lineage.erasures):
+            is_skipped = erasure.position in self._parts.log.skipped
+            if not is_fed or is_skipped or erasure.subjects is None or (erasure.position < offset and not may_be_late):
+                return erasure
+        return None
+
+    def _obstacle(self, erasure: Erasure) -> str:
+        parked = self._view.progress.parked
+        if self._parts.handlers.forgotten is None:
+            return "has no handler for erasures: use `@projection.on_forgotten`, or pass keeps_personal_data=False"
+        if erasure.subjects is None or erasure.position in self._parts.log.skipped:
+            return (
+                f"erasure {erasure.number} was skipped or does not name its people: delete their data from the target,"
+                " then call confirm_erasures()"
+            )
+        return "is not handling events" if parked is None else f"is parked at position {parked.position}"
+
+    async def _erase_files(self) -> Exception | None:
+        target = self._view.target
+        try:
+            async with Rebuild(self._parts, self._stop).turn():  # a rebuild that began earlier has the data too
+                if self._stop.requested:
+                    return None
+                if isinstance(target, Claimable):
+                    await target.purge(self._view.name)
+                elif isinstance(target, Erasable):
+                    await target.erase_deleted()
+        except (*RESTARTS, JournalClosedError):
+            raise
+        except Exception as error:
+            return error if isinstance(error, ProjectionError) else self._parts.outages.hide(error)
+        return None
+
+    async def _gather(self, erasures: Erasures, seen: int) -> None:
+        with anyio.move_on_after(GATHER_SECONDS_MAX):
+            while (count := await erasures.count()) > seen:
+                seen = count
+                await anyio.sleep(QUIET_SECONDS)
+
+    async def _report(self, report: ErasureReport) -> None:
+        journal, name = self._parts.journal, self._parts.name
+        if report != await erasure_report(journal, name):
+            await save_erasure_report(journal, name, report)

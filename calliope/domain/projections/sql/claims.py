@@ -1,0 +1,118 @@
+"""`Claim`: which projection owns which tables of a database, and which definitions of them are outdated.
+
+A rebuild replaces whole tables, so a table belongs to one projection. A new projection is refused if it declares a
+table of another one. Earlier releases let projections share tables; those continue to run, but are not rebuilt.
+
+Workers of one version can have different definitions during a deployment. When one of them rebuilds the view, the
+definitions that came before its own are replaced, and their workers stand back.
+"""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+
+from sqlalchemy import literal, select, table
+from sqlalchemy.ext.asyncio import AsyncConnection
+
+from calliope.domain.projections.errors import ProjectionError
+from calliope.domain.projections.lineage import Lineage
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, other_entries
+from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
+
+SHAPES_MAX = 32
+"""How many fingerprints of definitions an entry keeps."""
+
+
+@dataclass(frozen=True)
+class Exchange:
+    """What a switch does beside replacing the tables.
+
+    Attributes:
+        dropped: the tables that only the former version of the projection had.
+        is_erasure: whether the old rows have data of forgotten people.
+    """
+
+    dropped: frozenset[str]
+    is_erasure: bool
+
+
+Prepare = Callable[[AsyncConnection], Awaitable[Exchange | None]]
+"""Runs first in the transaction of a switch, and saves the new entry. None: do not switch."""
+
+
+@dataclass(frozen=True)
+class Claim:
+    """The claim of a projection to the tables of a view.
+
+    Attributes:
+        name: the projection.
+        tables: the names of the tables.
+        shape: the fingerprint of their definitions.
+    """
+
+    name: str
+    tables: frozenset[str]
+    shape: str
+
+    def is_replaced_in(self, entry: Entry) -> bool:
+        """Return whether the view was rebuilt with later definitions."""
+        return f"-{self.shape}" in entry.shapes
+
+    def is_recorded_in(self, entry: Entry) -> bool:
+        """Return whether recording the claim would change nothing."""
+        return self.is_replaced_in(entry) or (self.shape in entry.shapes and entry.owned == self.tables)
+
+    async def record(self, connection: AsyncConnection) -> None:
+        """Record the claim.
+
+        Raises:
+            ProjectionError: the projection is new, and another one owns one of the tables.
+        """
+        if is_postgres(connection):  # two new projections have no common row to lock
+            await lock_definitions(connection)
+        entry = await entry_of(connection, self.name, locked=True)
+        if entry.position == 0:
+            await self.check_sole(connection, "cannot use its view")
+        if not self.is_recorded_in(entry):
+            shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
+            await keep_entry(connection, self.name, replace(entry, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
+
+    async def check_sole(self, connection: AsyncConnection, refusal: str) -> None:
+        """Raise `ProjectionError` if another projection owns one of the tables."""
+        for other, entry in (await other_entries(connection, self.name)).items():
+            if shared := sorted(self.tables & (entry.owned or frozenset())):
+                raise ProjectionError(
+                    self.name,
+                    f"{refusal}: projection {other!r} owns {', '.join(map(repr, shared))}; nothing was changed. Give"
+                    f" each projection a SqlView with only its own tables, and run {other!r} with it first. {_RETIRE}",
+                )
+
+    async def check_unclaimed(self, serving: AsyncConnection, rebuilt: AsyncConnection) -> None:
+        """Raise `ProjectionError` if a switch would empty a table that a projection without a claim may have filled."""
+        entries = await other_entries(serving, self.name)
+        unclaimed = [other for other, entry in entries.items() if entry.owned is None and entry.position]
+        for name in sorted(self.tables) if unclaimed else ():
+            query = select(literal(1)).select_from(table(name)).limit(1)
+            if (await serving.execute(query)).first() and not (await rebuilt.execute(query)).first():
+                raise ProjectionError(
+                    self.name,
+                    f"would empty {name!r}, which projection {unclaimed[0]!r} may have filled; nothing was changed."
+                    f" Run {unclaimed[0]!r} once, so that it claims its tables. {_RETIRE}",
+                )
+
+    async def switch(self, connection: AsyncConnection, old: Entry, new: Entry) -> Exchange:
+        """Replace the locked entry of the current view with that of a rebuilt one."""
+        await self.check_sole(connection, "cannot be rebuilt")
+        shapes = old.shapes
+        if self.shape not in shapes:
+            shapes = (*[shape for shape in shapes if shape != f"-{self.shape}"], self.shape)
+        own = shapes.index(self.shape)
+        shapes = (*[f"-{shape.lstrip('-')}" for shape in shapes[:own]], *shapes[own:])
+        await keep_entry(connection, self.name, replace(new, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
+        before, after = Lineage.parse(old.lineage or ""), Lineage.parse(new.lineage or "")
+        dropped = (old.owned or frozenset()) - self.tables if after.version > before.version else frozenset()
+        for entry in (await other_entries(connection, self.name)).values():
+            dropped = frozenset() if entry.owned is None else dropped - entry.owned
+        return Exchange(dropped, after.erasures > before.erasures)
+
+
+_RETIRE = f"If that projection no longer exists, delete its row from the table {OFFSETS.name}"

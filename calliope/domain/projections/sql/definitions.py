@@ -1,0 +1,90 @@
+"""The definitions of a view: creates what they define, and tells which tables they name."""
+
+import re
+from collections.abc import Sequence
+from contextlib import nullcontext
+from hashlib import blake2s
+
+from sqlalchemy import Executable, Table, select, text
+from sqlalchemy.exc import DBAPIError
+from sqlalchemy.ext.asyncio import AsyncConnection
+from sqlalchemy.schema import CreateIndex, CreateTable
+
+from calliope.domain.projections.sql.offsets import OFFSETS, upgrade
+from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions, sqlstate_of
+
+Definition = Table | str
+"""A SQLAlchemy table, or SQL that creates a table or an index if it does not exist."""
+
+_UNESCAPED_COLON = re.compile(r"(?<![:\w\\]):(?=\w)")
+"""Matches what SQLAlchemy would treat as a parameter. Definitions have none, but may contain text such as ' :night'."""
+
+_NAME = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|'[^']+'|[\w$]+)"""
+_GAP = r"(?:\s|--[^\n]*\n|/\*.*?\*/)"
+_TABLE = re.compile(
+    rf"(?:^|;){_GAP}*CREATE\s+(?:UNLOGGED\s+|VIRTUAL\s+)?TABLE{_GAP}*(?:IF\s+NOT\s+EXISTS{_GAP}*)?"
+    rf"(?:({_NAME})\s*\.\s*)?({_NAME})",
+    re.IGNORECASE | re.DOTALL,
+)
+
+_OTHER_COLUMNS = ("42703", "42P16")
+"""PostgreSQL's codes for a column that does not exist, and for a SQL view whose columns would change."""
+
+
+async def define(connection: AsyncConnection, definitions: Sequence[Definition], *, may_differ: bool) -> bool:
+    """Create what does not exist yet. Return False if a definition does not fit the existing tables.
+
+    Args:
+        connection: a connection with an open transaction.
+        definitions: the definitions.
+        may_differ: whether the tables may be those of another version, so that an index or a SQL view names a column
+            that they lack. Otherwise that is an error.
+    """
+    if is_postgres(connection):
+        await lock_definitions(connection)
+    await connection.execute(CreateTable(OFFSETS, if_not_exists=True))
+    await upgrade(connection)
+    may_differ = may_differ and (await connection.execute(select(OFFSETS.c.name).limit(1))).first() is not None
+    is_complete = True
+    for statement in [statement for definition in definitions for statement in _statements(definition)]:
+        try:
+            async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
+                await connection.execute(statement)
+        except DBAPIError as error:
+            if not may_differ or not (sqlstate_of(error) in _OTHER_COLUMNS or "no such column" in str(error.orig)):
+                raise
+            is_complete = False
+    return is_complete
+
+
+def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> frozenset[str]:
+    """Return the names of the tables, as "name" or "schema.name". `keeps_case`: whether quotes keep upper case."""
+    names: set[str] = set()
+    for definition in definitions:
+        if isinstance(definition, Table):
+            names.add(definition.fullname)
+        else:
+            names |= {".".join(_unquoted(part) for part in found if part) for found in _TABLE.findall(definition)}
+    return frozenset(names if keeps_case else {name.lower() for name in names})
+
+
+def shape_of(definitions: Sequence[Definition]) -> str:
+    """Return a fingerprint of definitions. It depends neither on their order nor on white space."""
+    texts = [
+        "".join(each.split())
+        if isinstance(each, str)
+        else repr((each.fullname, [(column.name, type(column.type).__name__) for column in each.columns]))
+        for each in definitions
+    ]
+    return blake2s("\n".join(sorted(texts)).encode(), digest_size=6).hexdigest()
+
+
+def _statements(definition: Definition) -> list[Executable]:
+    if isinstance(definition, str):
+        return [text(_UNESCAPED_COLON.sub(r"\\:", definition))]
+    indexes = [CreateIndex(index, if_not_exists=True) for index in definition.indexes]
+    return [CreateTable(definition, if_not_exists=True), *indexes]
+
+
+def _unquoted(name: str) -> str:
+    return name[1:-1].replace('""', '"') if name[0] in "\"`['" else name.lower()

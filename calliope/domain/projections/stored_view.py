@@ -1,0 +1,173 @@
+"""`StoredView`: a target as one projection sees it: an offset and a lineage, which change in one transaction.
+
+Whether a view needs work follows from its lineage. Each transaction derives the next lineage from the saved one, so no
+worker overwrites it with what it remembers.
+
+Invariant: a view that reflects an erasure gets no record that was read before that erasure.
+Invariant: a worker writes only to a view that its own version has built.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Generic, TypeVar
+
+import anyio
+
+from calliope.domain.projections.erasure_reports import erasure_report
+from calliope.domain.projections.errors import OffsetMovedError, ProjectionOutdatedError
+from calliope.domain.projections.lineage import STALE, Lineage, anchor_at, belongs
+from calliope.domain.projections.progress import Progress
+from calliope.domain.projections.selection import ProjectionSelection
+from calliope.domain.projections.target import Claimable, Exclusive, Target, Traceable, Transaction, can_rebuild
+
+View = TypeVar("View")
+
+
+class StoredView(Generic[View]):
+    """Reads and changes the offset and the lineage of one view.
+
+    A target may be unable to save a lineage. Then this object keeps it, and starts from the projection's report.
+
+    Attributes:
+        name: the projection.
+        version: the version of the projection in this process.
+        target: the view.
+        progress: how far the view has come.
+        lane: is locked while the view changes.
+        last: the lineage as this object has last read or saved it.
+    """
+
+    def __init__(self, name: str, version: int, target: Target[View], selection: ProjectionSelection) -> None:
+        self.name = name
+        self.version = version
+        self.target = target
+        self.progress = Progress(name)
+        self.lane = anyio.Lock()
+        self._selection = selection
+        self._journal = selection.journal
+        self.last: Lineage | None = None
+        self._can_rebuild = can_rebuild(target)
+        # A `Claimable` reads its lineage in each transaction, and only one worker changes that of an `Exclusive`.
+        self._rereads = isinstance(target, Traceable) and not isinstance(target, Claimable | Exclusive)
+
+    async def read(self) -> tuple[int, Lineage]:
+        """Return the offset and the lineage. If the view changes meanwhile, the lineage is the newer of the two."""
+        offset, saved = await self.target.offset(self.name), await self._saved()
+        unsaved = self.last or Lineage(version=1 if offset else self.version)
+        lineage = replace(unsaved, anchor="") if saved is None else Lineage.parse(saved)
+        if self._selection.erasures and (not self._can_rebuild or (saved is None and self.last is None)):
+            report = await erasure_report(self._journal, self.name)
+            if report is not None and report.erasures > lineage.erasures:
+                lineage = replace(lineage, erasures=report.erasures)
+        return offset, lineage
+
+    async def belongs(self) -> bool:
+        """Return whether the view belongs to this journal and includes nothing that the journal does not contain."""
+        offset, lineage = await self.read()
+        erasures = self._selection.erasures
+        if erasures and offset and lineage.erasures > await erasures.count():
+            return False
+        return await belongs(self._journal, offset, lineage.anchor)
+
+    async def is_usable(self) -> bool:
+        """Return whether the view belongs to this journal, and no older version of the projection has built it."""
+        return (await self.read())[1].version >= self.version and await self.belongs()
+
+    async def check_current(self, *, may_take_back: bool = False) -> None:
+        """Raise `ProjectionOutdatedError` if newer code has built the view.
+
+        Args:
+            may_take_back: accept a view of the same version whose definitions have replaced those of this process.
+        """
+        version = (await self.read())[1].version
+        is_replaced = isinstance(self.target, Claimable) and await self.target.is_replaced(self.name)
+        self._check_version(version, is_replaced=is_replaced and not may_take_back)
+
+    async def load(self) -> None:
+        """Set the progress to the offset. A view that is not usable includes nothing of this journal."""
+        is_usable = await self.is_usable()
+        async with self.lane:  # otherwise the target could advance meanwhile, and the position would go back
+            self.progress.start_at(await self.target.offset(self.name) if is_usable else 0)
+
+    async def open(self) -> tuple[int, int]:
+        """Prepare a usable view for events. Return its offset, and the erasures that records read from now on heed.
+
+        An empty view reflects all erasures so far. A view without a lineage is accepted, and gets one.
+        """
+        if isinstance(self.target, Claimable):
+            await self.target.claim(self.name)
+        async with self.lane:
+            offset, lineage = await self.read()
+            erasures = self._selection.erasures
+            count = await erasures.count() if erasures else 0
+            heeded = max(count, lineage.erasures)
+            self._remember(lineage)
+            if offset == 0:
+                latest = (await erasures.after(count - 1))[0].position if erasures and count else 0
+                lineage = Lineage(await anchor_at(self._journal, latest), count, version=self.version)
+            elif not lineage.anchor:
+                lineage = lineage.including(await anchor_at(self._journal, offset))
+            if isinstance(self.target, Traceable) and str(lineage) != await self._saved():
+                async with self.transaction(offset, heeded) as transaction:
+                    transaction.reflected = lineage
+            self._remember(lineage)
+            self.progress.start_at(offset)
+        return offset, heeded
+
+    async def refresh(self) -> None:
+        """Read the lineage from which the next transaction starts. The caller has locked the lane."""
+        self._remember((await self.read())[1])
+
+    @asynccontextmanager
+    async def transaction(self, offset: int, heeded: int) -> AsyncIterator[Transaction[View]]:
+        """Open a transaction whose `reflected` is the saved lineage. The caller has locked the lane.
+
+        Args:
+            offset: the expected offset.
+            heeded: the caller has read its records after this many erasures.
+
+        Raises:
+            OffsetMovedError: the view has changed. Open it again, and read the records again.
+            ProjectionOutdatedError: newer code has built the view.
+        """
+        if self._rereads:
+            await self.refresh()
+        async with self.target.transaction(self.name, offset) as transaction:
+            lineage = self.last or Lineage(version=self.version)
+            if transaction.saved is not None:
+                saved = Lineage.parse(transaction.saved)
+                lineage = saved if self._can_rebuild else replace(saved, erasures=max(saved.erasures, lineage.erasures))
+            self._check_version(lineage.version, is_replaced=transaction.is_replaced)
+            if lineage.erasures > heeded or lineage.version < self.version or lineage.anchor == STALE:
+                raise OffsetMovedError(self.name, offset, offset)
+            transaction.reflected = lineage
+            yield transaction
+        self._remember(Lineage.parse(transaction.lineage or str(transaction.reflected)))
+
+    async def disown(self) -> None:
+        """Mark the view as one that must be rebuilt, so that this is not forgotten if the rebuild is killed."""
+        async with self.lane:
+            offset, lineage = await self.read()
+            async with self.target.transaction(self.name, offset) as transaction:
+                transaction.reached, transaction.reflected = 0, Lineage(STALE, version=lineage.version)
+
+    async def take_over(self, rebuilt: "StoredView[View]") -> None:
+        """Take the lineage of a rebuilt view, and save it if the switch has not. The caller has locked the lane."""
+        lineage = rebuilt.last or Lineage()
+        if self._rereads and await self._saved() != str(lineage):
+            async with self.target.transaction(self.name, await self.target.offset(self.name)) as transaction:
+                transaction.reflected = lineage
+        self._remember(lineage)
+
+    async def _saved(self) -> str | None:
+        return await self.target.lineage(self.name) if isinstance(self.target, Traceable) else None
+
+    def _check_version(self, version: int, *, is_replaced: bool) -> None:
+        if version > self.version or (version == self.version and is_replaced):
+            raise ProjectionOutdatedError(self.name, self.version, version)
+
+    def _remember(self, lineage: Lineage) -> None:
+        before, self.last = self.last, lineage
+        if before is None or (before.erasures, before.is_disordered) != (lineage.erasures, lineage.is_disordered):
+            self.progress.needs.announce()

@@ -1,0 +1,152 @@
+"""`Upkeep`: what a running projection does beside handling events.
+
+It erases forgotten people, restores the common order, answers requests for a rebuild, and clears parked events that
+another worker has handled. Each task reads from the view and the journal what is left to do; changes only wake it.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Generic, TypeVar
+
+import anyio
+
+from calliope.domain.projections.erasing import Erasing
+from calliope.domain.projections.errors import OffsetMovedError, ProjectionOutdatedError
+from calliope.domain.projections.parts import ProjectionParts
+from calliope.domain.projections.progress import first_of
+from calliope.domain.projections.rebuild import Rebuild
+from calliope.domain.projections.rebuild_requests import RebuildRequests
+from calliope.domain.projections.reports import WAIT_SECONDS_MAX
+from calliope.domain.projections.target import InMemory, can_rebuild
+from calliope.domain.reacting.leader_election import TurnLostError
+from calliope.domain.reacting.outages import Outages
+from calliope.domain.reacting.stop import Stop
+from calliope.errors import JournalClosedError, JournalError
+
+View = TypeVar("View")
+
+REST_FACTOR = 10
+"""After restoring the common order, wait this many times as long as that took before doing it again."""
+
+_logger = logging.getLogger(__name__)
+
+
+class Upkeep(Generic[View]):
+    """The background tasks of one run.
+
+    Args:
+        parts: the projection.
+        stop: ends a rebuild early.
+        use_rebuilt: is called after a requested rebuild.
+    """
+
+    def __init__(self, parts: ProjectionParts[View], stop: Stop, use_rebuilt: Callable[[], Awaitable[None]]) -> None:
+        self._parts = parts
+        self._view = parts.view
+        self._stop = stop
+        self._use_rebuilt = use_rebuilt
+        self._erasing = Erasing(parts, stop)
+        self._has_caught_up = False
+        self._answered: int | None = None
+
+    async def run(self) -> None:
+        """Run all tasks until cancelled."""
+        parts = self._parts
+        async with anyio.create_task_group() as tasks:
+            answer = partial(self._answer_request, RebuildRequests(parts.journal, parts.name))
+            tasks.start_soon(self._repeat, "requests to rebuild its view", answer)
+            if parts.selection.erasures is not None:
+                tasks.start_soon(self._repeat, "erasures", self._keep_erased)
+            if can_rebuild(self._view.target):
+                tasks.start_soon(self._repeat, "concurrent events", self._keep_order)
+            if not isinstance(self._view.target, InMemory):  # another worker has a view of its own
+                tasks.start_soon(self._repeat, "parked events", self._keep_recovering)
+
+    async def leave(self) -> None:
+        """Clear a parked event that this worker has handled just before its stop, unless the journal is away."""
+        if self._parts.log.parked:
+            with anyio.move_on_after(WAIT_SECONDS_MAX):
+                await self._parts.outages.through(self.recover)
+
+    async def note_caught_up(self) -> None:
+        """Clear the parked events that the view includes. A new start also ends the failure of an earlier rebuild."""
+        await self.recover(also_of_rebuilds=not self._has_caught_up)
+        self._has_caught_up = True
+
+    async def recover(self, *, also_of_rebuilds: bool = False) -> None:
+        """Record that the parked events which the view includes were handled."""
+        log = self._parts.log
+        await log.load()
+        positions = [each.position for each in log.parked.values() if also_of_rebuilds or not each.is_rebuild]
+        if positions and await self._view.belongs():
+            offset = await self._view.target.offset(self._view.name)
+            for position in positions:
+                if position <= offset:
+                    await log.recover(position)
+
+    async def restore_order(self) -> bool:
+        """Rebuild a view that has handled concurrent events in the order of arrival; return False if that fails."""
+        if not can_rebuild(self._view.target) or not await self._is_disordered():
+            return True
+        reason = await Rebuild(self._parts, self._stop).run_if(self._is_disordered, up_to_head=True)
+        await self._view.load()
+        if reason is not None:
+            message = "%s: the view keeps events out of order, because rebuild() fails"
+            _logger.warning(message, self._parts.log.title, exc_info=reason)
+        return reason is None
+
+    async def _repeat(self, subject: str, step: Callable[[], Awaitable[None]]) -> None:
+        parts = self._parts
+        name = f"the watch of {parts.log.title} for {subject}"
+        outages = Outages(name, is_outage=parts.outages.is_outage, hide=parts.outages.hide)
+        while not self._stop.requested:
+            changed = self._view.progress.needs.next()
+            try:
+                await outages.through(step)
+            except (OffsetMovedError, TurnLostError) as error:  # another process was faster, so look again
+                _logger.info("%s", error)
+            except ProjectionOutdatedError:  # the work is that of the newer code
+                await changed.wait()
+            except JournalClosedError:
+                return  # the run itself raises this error, once
+            except JournalError as error:
+                _logger.warning("%s no longer attends to %s: %s", parts.log.title, subject, error)
+                return
+
+    async def _answer_request(self, requests: RebuildRequests) -> None:
+        if self._answered is None:
+            await requests.load()
+            self._answered = requests.answered
+        request = await requests.wait_for_request(self._answered)
+        await Rebuild(self._parts, self._stop).run_if_requested(requests, request)
+        await self._use_rebuilt()
+        self._answered = request
+
+    async def _keep_erased(self) -> None:
+        progress, erasures = self._view.progress, self._parts.selection.erasures
+        if erasures is not None and (progress.is_fed or progress.parked is not None):
+            await self._erasing.keep(erasures)
+        else:  # the view is not open yet, or another process has the turn
+            await progress.needs.next().wait()
+
+    async def _keep_order(self) -> None:
+        """Restore the common order when it is lost, but spend only a small part of the time on it."""
+        clock, changed = self._parts.clock, self._view.progress.needs.next()
+        if not self._view.progress.is_fed or not await self._is_disordered():
+            await changed.wait()
+            return
+        began = clock.now()
+        if not await self.restore_order():
+            await anyio.sleep_forever()
+        await clock.sleep(REST_FACTOR * (clock.now() - began))
+
+    async def _keep_recovering(self) -> None:
+        log, progress = self._parts.log, self._view.progress
+        await log.load()
+        logged, moved = log.next_change(), partial(progress.wait_for_change, progress.seen)
+        await self.recover()
+        await (first_of(logged, moved) if any(not each.is_rebuild for each in log.parked.values()) else logged())
+
+    async def _is_disordered(self) -> bool:
+        return (await self._view.read())[1].is_disordered

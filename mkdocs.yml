@@ -61,6 +61,7 @@ nav:
       - domain/aggregates.md
       - domain/projections.md
       - domain/rebuilding-a-projection.md
+      - domain/erasing-from-views.md
       - domain/process-managers.md
       - domain/jobs-and-timers.md
       - domain/parked-events.md

@@ -21,7 +21,7 @@ import anyio
 from sqlalchemy import Executable, Row, Table, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
-from calliope.domain.projections.errors import OffsetMovedError
+from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
@@ -194,15 +194,34 @@ class SqlView:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
         return await switch_tables(self.path, rebuilt.path, prepare)
 
+    async def erase_deleted(self) -> None:
+        """Erase deleted rows: write a SQLite file again, or vacuum the tables in PostgreSQL. Do nothing elsewhere.
+
+        Raises:
+            TimeoutError: a long transaction can still read the rows.
+            PermissionError: on PostgreSQL, the role does not own a table.
+        """
+        if is_postgres(_opened(self._writing)):
+            await purge_tables(_opened(self._writing), self._tables)
+        elif (path := self._file()) is not None:
+            await purge_file(path, self._tables)
+
     async def purge(self, name: str) -> None:
-        """Erase deleted rows in SQLite and PostgreSQL, and the remains of a killed rebuild; see `Claimable`."""
-        engine = _opened(self._writing)
-        if is_postgres(engine):
-            await drop_beside(engine, name)
-            await purge_tables(engine, name, self._tables)
-        elif engine.dialect.name == "sqlite" and (path := Path(engine.url.database or "")).is_file():
+        """Remove the remains of a killed rebuild, and erase deleted rows; see `Claimable`."""
+        if is_postgres(_opened(self._writing)):
+            await drop_beside(_opened(self._writing), name)
+        elif (path := self._file()) is not None:
             remove_file(_path_beside(path, name))
-            await purge_file(path, name, self._tables)
+        try:
+            await self.erase_deleted()
+        except (TimeoutError, PermissionError) as error:
+            raise ProjectionError(name, str(error)) from None
+
+    def _file(self) -> Path | None:
+        """Return the SQLite file, even if the view was given an engine."""
+        engine = _opened(self._writing)
+        path = Path(engine.url.database or "")
+        return path if engine.dialect.name == "sqlite" and path.is_file() else None
 
     def _claim(self, name: str) -> Claim:
         return Claim(name, self._tables, self._shape)

@@ -9,7 +9,6 @@ import anyio
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
-from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.sql.engine import quoted, run_sql, sqlite_engine, transaction
 from calliope.domain.projections.sql.postgres_switch import WAIT_MILLISECONDS
 from calliope.domain.projections.sql.sqlite_switch import pin_row_numbers
@@ -40,11 +39,11 @@ _SAMPLED = text(
 )
 
 
-async def purge_file(path: Path, name: str, tables: Collection[str]) -> None:
+async def purge_file(path: Path, tables: Collection[str]) -> None:
     """Write a SQLite file again and empty its log. `secure_delete` would leave copies of rows that were moved.
 
     Raises:
-        ProjectionError: a reader keeps the log from being emptied.
+        TimeoutError: a reader keeps the log from being emptied.
     """
     with anyio.CancelScope(shield=True):
         engine = sqlite_engine(path, begin="IMMEDIATE")
@@ -55,27 +54,28 @@ async def purge_file(path: Path, name: str, tables: Collection[str]) -> None:
             async with engine.connect() as connection:
                 driver: Any = (await connection.get_raw_connection()).driver_connection  # no transaction may be open
                 # First find out whether a reader is in the way: each VACUUM would add the whole file to the log.
-                await _empty_log(driver, name)
+                await _empty_log(driver)
                 await driver.execute_fetchall("VACUUM")
-                await _empty_log(driver, name)
+                await _empty_log(driver)
         finally:
             await engine.dispose()
 
 
-async def purge_tables(engine: AsyncEngine, name: str, tables: Collection[str]) -> None:
+async def purge_tables(engine: AsyncEngine, tables: Collection[str]) -> None:
     """Remove the deleted rows of PostgreSQL tables, and the samples of them in the planner's statistics.
 
     Raises:
-        ProjectionError: a transaction can still read the rows, or the role does not own a table.
+        TimeoutError: a transaction can still read the rows.
+        PermissionError: the role does not own a table.
     """
     async with transaction(engine, autocommit=True) as connection:
-        await _wait_for_readers(connection, name)
+        await _wait_for_readers(connection)
         owned: list[str] = []
         for table in sorted(tables):
             qualified = ".".join(map(quoted, table.split(".", 1)))
             for found in await connection.execute(_OWNED, {"name": table, "qualified": qualified}):
                 if not found.is_owner:  # VACUUM would only warn
-                    raise ProjectionError(name, f"cannot vacuum {found.name}, because its role does not own it")
+                    raise PermissionError(f"cannot vacuum {found.name}, because its role does not own it")
                 owned.append(found.name)
         for table in owned:
             await run_sql(connection, f"VACUUM (ANALYZE, INDEX_CLEANUP ON) {table}")
@@ -94,7 +94,7 @@ async def _forget_words(connection: AsyncConnection, tables: Collection[str]) ->
             await run_sql(connection, "DELETE FROM sqlite_stat4")
 
 
-async def _empty_log(driver: Any, name: str) -> None:
+async def _empty_log(driver: Any) -> None:
     """Empty the log. While SQLite waits for readers it blocks writers, so each attempt waits only for a moment."""
     (usual,), deadline = (
         (await driver.execute_fetchall("PRAGMA busy_timeout"))[0],
@@ -103,16 +103,16 @@ async def _empty_log(driver: Any, name: str) -> None:
     await driver.execute_fetchall("PRAGMA busy_timeout = 50")
     while (await driver.execute_fetchall("PRAGMA wal_checkpoint(TRUNCATE)"))[0][0]:  # "busy" is a row, not an error
         if anyio.current_time() > deadline:
-            raise ProjectionError(name, "cannot erase deleted rows from its file while a long transaction uses it")
+            raise TimeoutError("cannot erase deleted rows from its file while a long transaction uses it")
         await anyio.sleep(_LOOK_SECONDS)
     await driver.execute_fetchall(f"PRAGMA busy_timeout = {usual}")
 
 
-async def _wait_for_readers(connection: AsyncConnection, name: str) -> None:
+async def _wait_for_readers(connection: AsyncConnection) -> None:
     following, deadline = (await connection.execute(_NEXT_TRANSACTION)).scalar(), anyio.current_time() + READERS_SECONDS
     while (await connection.execute(_OLDER, {"next": following})).first() is not None:
         if anyio.current_time() > deadline:
-            raise ProjectionError(name, "cannot vacuum deleted rows while a long transaction can still read them")
+            raise TimeoutError("cannot vacuum deleted rows while a long transaction can still read them")
         await anyio.sleep(_LOOK_SECONDS)
 
 

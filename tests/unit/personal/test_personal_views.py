@@ -1,9 +1,12 @@
 """Views are built anew without the people who were forgotten, wherever the projection runs, now or later."""
 
+from contextlib import asynccontextmanager
+
 import pytest
 
 from calliope import Journal
-from calliope.domain import InMemory, Projection
+from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection, ProjectionOutdatedError, Transaction
+from calliope.domain.projections.erasure_reports import ErasureReport, erasure_reports
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened
@@ -78,3 +81,106 @@ async def test_a_running_projection_builds_its_tables_anew_at_once(tmp_path):
             while await view.fetch("SELECT email FROM person") != [("",)]:
                 await projection.wait_for(reply.position)
         assert await view.lineage("addresses") is not None
+
+
+class Index:
+    """A target of a program that can be rebuilt, and saves no lineage."""
+
+    def __init__(self) -> None:
+        self.emails: list[str] = []
+        self.position = 0
+
+    async def offset(self, name):
+        return self.position
+
+    @asynccontextmanager
+    async def transaction(self, name, offset):
+        transaction = Transaction(self.emails, offset)
+        yield transaction
+        self.position = transaction.reached
+
+    @asynccontextmanager
+    async def rebuilding(self, name):
+        yield type(self)()
+
+    async def switch(self, name, rebuilt):
+        self.emails, self.position = rebuilt.emails, rebuilt.position
+        return True
+
+
+class TracedIndex(Index):
+    """The same with a lineage, which its switch leaves alone."""
+
+    saved = None
+
+    async def lineage(self, name):
+        return self.saved
+
+    @asynccontextmanager
+    async def transaction(self, name, offset):
+        async with super().transaction(name, offset) as transaction:
+            yield transaction
+        self.saved = transaction.lineage or self.saved
+
+
+def listing(journal, target, **settings):
+    projection = Projection("addresses", journal, target, **settings)
+    projection.on(Registered)(lambda record, view: view.append(record.data.email))
+    return projection
+
+
+@pytest.mark.parametrize("make", [Index, TracedIndex])
+async def test_a_target_of_the_program_is_rebuilt_once_also_after_a_restart(tmp_path, make):
+    async with opened(tmp_path) as journal:
+        index = make()
+        await journal.event_stream("people", Registered).persist([Registered("ada", ADA), Registered("grace", GRACE)])
+        await listing(journal, index).catch_up()
+        await journal.forget("ada")
+        await listing(journal, index).catch_up()
+        rebuilt = index.emails
+        await listing(journal, index).catch_up()
+        assert index.emails is rebuilt
+        assert (rebuilt, await erasure_reports(journal)) == (["", GRACE], {"addresses": ErasureReport(1)})
+
+
+async def test_a_target_of_the_program_can_have_versions_if_it_saves_a_lineage(tmp_path):
+    async with opened(tmp_path) as journal:
+        index = TracedIndex()
+        await journal.event_stream("people", Registered).persist(Registered("ada", ADA))
+        await listing(journal, index).catch_up()
+        index.emails.append("wrong")
+        await listing(journal, index, version=2).catch_up()
+        assert index.emails == [ADA]
+        with pytest.raises(ProjectionOutdatedError):
+            await listing(journal, index).catch_up()
+        with pytest.raises(TypeError, match="version=2 needs a target"):
+            listing(journal, Index(), version=2)
+
+
+async def test_a_target_that_cannot_be_rebuilt_reports_a_failure_until_it_has_a_handler(tmp_path):
+    async with opened(tmp_path) as journal:
+        seen = []
+        await journal.event_stream("people", Registered).persist(Registered("ada", ADA))
+        await listing(journal, AtLeastOnce(seen, JournalOffsets(journal))).catch_up()
+        await journal.forget("ada")
+        await journal.event_stream("people", Registered).persist(Registered("grace", GRACE))
+        await listing(journal, AtLeastOnce(seen, JournalOffsets(journal))).catch_up()
+        assert "on_forgotten" in (await erasure_reports(journal))["addresses"].error
+        for _ in range(2):
+            projection = listing(journal, AtLeastOnce(seen, JournalOffsets(journal)))
+            projection.on_forgotten(lambda subject, view: view.append(f"forget {subject}"))
+            await projection.catch_up()
+        assert (seen, await erasure_reports(journal)) == ([ADA, GRACE, "forget ada"], {"addresses": ErasureReport(1)})
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+async def test_a_program_can_say_that_its_target_has_no_forgotten_data(tmp_path, is_confirmed):
+    async with opened(tmp_path) as journal:
+        projection = listing(journal, AtLeastOnce([], JournalOffsets(journal)), keeps_personal_data=is_confirmed)
+        await journal.event_stream("people", Registered).persist(Registered("ada", ADA))
+        await projection.catch_up()
+        await journal.forget("ada")
+        await projection.confirm_erasures()
+        await projection.catch_up()
+        report = (await erasure_reports(journal))["addresses"]
+        assert (report.reflects(1), report.reflects(2), report.error) == (True, not is_confirmed, "")

@@ -7,6 +7,7 @@ after a kill at any point.
 """
 
 import logging
+from dataclasses import replace
 from functools import partial
 from typing import Generic, TypeVar
 
@@ -79,7 +80,12 @@ class Erasing(Generic[View]):
     async def settle(self) -> bool:
         """Do what is left to do, except for what the feed will do, and report it. Return False if that failed."""
         parts, erasures = self._parts, self._parts.selection.erasures
-        if erasures is None or not await self._view.is_usable():
+        if erasures is None:
+            return True
+        if not await self._view.is_usable():  # the rebuild that it needs will erase, unless that is parked
+            report, parked = await erasure_report(parts.journal, parts.name), self._view.progress.parked
+            if parked is not None and report is not None and report.erasures < await erasures.count():
+                await self._report(replace(report, error=f"the rebuild is parked at position {parked.position}"))
             return True
         await self._view.check_current()
         failure = await self._erase_rows(erasures)

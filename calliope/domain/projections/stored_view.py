@@ -113,7 +113,7 @@ class StoredView(Generic[View]):
                     transaction.reflected = lineage
             self._remember(lineage)
             self.progress.start_at(offset)
-        return offset, heeded
+        return offset, max(count, lineage.erasures)
 
     async def refresh(self) -> None:
         """Read the lineage from which the next transaction starts. The caller has locked the lane."""

@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 import anyio
 
-from calliope.domain.projections.erasing import Erasing
+from calliope.domain.projections.erasing import RETRY_SECONDS, Erasing
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionOutdatedError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.progress import first_of
@@ -100,6 +100,7 @@ class Upkeep(Generic[View]):
         parts = self._parts
         name = f"the watch of {parts.log.title} for {subject}"
         outages = Outages(name, is_outage=parts.outages.is_outage, hide=parts.outages.hide)
+        has_failed = False
         while not self._stop.requested:
             changed = self._view.progress.needs.next()
             try:
@@ -111,8 +112,10 @@ class Upkeep(Generic[View]):
             except JournalClosedError:
                 return  # the run itself raises this error, once
             except JournalError as error:
-                _logger.warning("%s no longer attends to %s: %s", parts.log.title, subject, error)
-                return
+                if not has_failed:
+                    _logger.warning("%s fails, and is tried again: %s", name, error)
+                has_failed = True
+                await anyio.sleep(RETRY_SECONDS[-1])
 
     async def _answer_request(self, requests: RebuildRequests) -> None:
         if self._answered is None:

@@ -115,6 +115,30 @@ async def test_a_new_version_drops_the_tables_that_only_the_old_one_had(club):
             await view.fetch("SELECT * FROM sales")
 
 
+async def test_opening_a_view_adds_no_trigger_to_the_tables_of_another_version(club, server):
+    def marking(release):
+        update = f"UPDATE member SET email = email || '{release}' WHERE id = new.id;"
+        if not server:
+            return (f"CREATE TRIGGER IF NOT EXISTS mark{release} AFTER INSERT ON member BEGIN {update} END",)
+        return (
+            f"CREATE OR REPLACE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {update} RETURN new; END$$",
+            "CREATE OR REPLACE TRIGGER mark AFTER INSERT ON member FOR EACH ROW EXECUTE FUNCTION mark()",
+        )
+
+    await club.join("a")
+    async with club.view(MEMBERS, *marking(1)) as old_view:
+        await club.members(old_view).catch_up()
+        async with club.view(MEMBERS, *marking(2)) as view:
+            await club.join("b")
+            await club.members(old_view).catch_up()
+            assert await emails(view) == {name: f"{name}@example.org1" for name in "ab"}
+            await club.members(view, version=2).catch_up()
+            async with club.view(MEMBERS, *marking(1)):
+                await club.join("c")
+                await club.members(view, version=2).catch_up()
+            assert await emails(view) == {name: f"{name}@example.org2" for name in "abc"}
+
+
 async def test_a_definition_that_fits_no_version_is_an_error(club):
     await club.join("a")
     async with club.view() as view:

@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from hashlib import blake2s
 
-from sqlalchemy import Executable, Table, select, text
+from sqlalchemy import Executable, Table, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-from calliope.domain.projections.sql.offsets import OFFSETS, upgrade
+from calliope.domain.projections.sql.offsets import OFFSETS, other_entries, upgrade
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions, sqlstate_of
 
 Definition = Table | str
@@ -27,31 +27,39 @@ _TABLE = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 
-_OTHER_COLUMNS = ("42703", "42P16")
-"""PostgreSQL's codes for a column that does not exist, and for a SQL view whose columns would change."""
+_CHANGES_BEHAVIOUR = re.compile(rf"{_GAP}*CREATE\s+(?:OR\s+REPLACE|(?:\w+\s+)?TRIGGER)\b", re.IGNORECASE | re.DOTALL)
+
+_OF_ANOTHER_VERSION = ("42703", "42883", "42P01", "42P16")
+"""PostgreSQL's codes for a missing column, function or table, and for a SQL view whose columns would change."""
 
 
 async def define(connection: AsyncConnection, definitions: Sequence[Definition], *, may_differ: bool) -> bool:
-    """Create what does not exist yet. Return False if a definition does not fit the existing tables.
+    """Create what does not exist yet. Return False if some of it was left out because of `may_differ`.
 
     Args:
         connection: a connection with an open transaction.
         definitions: the definitions.
-        may_differ: whether the tables may be those of another version, so that an index or a SQL view names a column
-            that they lack. Otherwise that is an error.
+        may_differ: whether the tables may be those of another version. Then leave out what would change how they
+            behave, and what names a column that they lack.
     """
     if is_postgres(connection):
         await lock_definitions(connection)
     await connection.execute(CreateTable(OFFSETS, if_not_exists=True))
     await upgrade(connection)
-    may_differ = may_differ and (await connection.execute(select(OFFSETS.c.name).limit(1))).first() is not None
-    is_complete = True
-    for statement in [statement for definition in definitions for statement in _statements(definition)]:
+    entries = list((await other_entries(connection, "")).values()) if may_differ else []
+    shape, tables = shape_of(definitions), table_names(definitions, keeps_case=is_postgres(connection))
+    if any(f"-{shape}" in entry.shapes for entry in entries):
+        return False
+    may_differ, fitting = bool(entries), definitions
+    if any(tables & (entry.owned or frozenset()) and shape not in entry.shapes for entry in entries):
+        fitting = [each for each in definitions if not (isinstance(each, str) and _CHANGES_BEHAVIOUR.match(each))]
+    is_complete = len(fitting) == len(definitions)
+    for statement in [statement for definition in fitting for statement in _statements(definition)]:
         try:
             async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
                 await connection.execute(statement)
         except DBAPIError as error:
-            if not may_differ or not (sqlstate_of(error) in _OTHER_COLUMNS or "no such column" in str(error.orig)):
+            if not may_differ or not (sqlstate_of(error) in _OF_ANOTHER_VERSION or "no such column" in str(error.orig)):
                 raise
             is_complete = False
     return is_complete

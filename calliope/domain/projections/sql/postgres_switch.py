@@ -9,6 +9,7 @@ tables, and while it waits, PostgreSQL blocks all new readers of these tables. S
 and is repeated later.
 """
 
+import logging
 from graphlib import CycleError
 
 import anyio
@@ -28,7 +29,12 @@ WAIT_MILLISECONDS = 200
 PAUSE_SECONDS = 0.5
 """The pause between two attempts, in which readers are not blocked."""
 
+QUIET_ATTEMPTS = 5
+"""After this many attempts, the log says what the switch waits for."""
+
 _LOCK_NOT_AVAILABLE = "55P03"
+
+_logger = logging.getLogger(__name__)
 
 _COLUMNS = text(
     "SELECT quote_ident(new.attname), quote_ident(new.attname) || CASE WHEN new.atttypid = old.atttypid THEN ''"
@@ -101,6 +107,7 @@ async def switch_schema(engine: AsyncEngine, schema: str, prepare: Prepare) -> b
 
     If this is cancelled while it waits for readers, the old tables stay.
     """
+    attempts = 0
     while True:
         try:
             async with transaction(engine) as connection:
@@ -113,6 +120,9 @@ async def switch_schema(engine: AsyncEngine, schema: str, prepare: Prepare) -> b
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
                 raise
+        attempts += 1
+        if attempts == QUIET_ATTEMPTS:
+            _logger.warning("the view in schema %s is rebuilt, and waits for a long transaction on the old one", schema)
         await anyio.sleep(PAUSE_SECONDS)
 
 

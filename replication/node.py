@@ -19,8 +19,10 @@ from random import SystemRandom
 from time import monotonic
 from types import TracebackType
 from typing import Any, Self, cast
+from uuid import UUID
 
 from calliope import Journal, JournalClosedError
+from calliope.inspection import Remains, wait_until_forgotten
 from calliope.limits import checked_text
 from calliope.personal import KeyStore
 from calliope.runtime.background_tasks import OwnedTasks
@@ -42,6 +44,7 @@ from replication.engine.old_previews import end_old_preview
 from replication.keys.arguments import checked_timeout
 from replication.keys.replicator import Replicator
 from replication.node_lock import file_of, held, held_by_server, place_of
+from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
 from replication.restarts.choice import begin_log
 from replication.restarts.mark import Mark, opened_mark
@@ -103,6 +106,7 @@ class Node:
         self._engine: Engine
         self._links: Links
         self._key_exchange: KeyExchange | None = None
+        self._confirming: Confirming | None = None
         self._stack = AsyncExitStack()
         self._entered = False
 
@@ -271,6 +275,8 @@ class Node:
             self._key_exchange = exchange
             await exchange.step(for_others=False)  # every peer that hears of this replica can then send it keys
             tasks.start_soon(exchange.run)
+            self._confirming = Confirming(self.journal, self.journal.shared_keys, self.replica_id)
+            tasks.start_soon(self._confirming.run)
         if self._listens or self._peers:
             await self.replicator.read_notices()
         await tasks.start(links.run)
@@ -319,6 +325,26 @@ class Node:
             await self._key_exchange.step(for_others=True)
         for log_id, number in self._to_confirm(store.vector).items():
             await self._engine.agreement.acknowledged(log_id, number, replicas, max(0.0, end - monotonic()))
+
+    async def wait_until_forgotten(self, *subjects: str | int | UUID, timeout: float = 60.0) -> Remains:
+        """Wait until no replica has keys, snapshots or views with data of these people. Call `journal.forget` first.
+
+        Unlike `calliope.inspection.wait_until_forgotten`, this also waits for peers that have never answered.
+
+        Raises:
+            ErasureTimeoutError: something still remains; the error says what.
+            QuorumTimeoutError: nothing is known to remain, but a replica did not answer.
+        """
+        end = monotonic() + checked_timeout(timeout)
+        await wait_until_forgotten(self.journal, *subjects, timeout=timeout)
+        # A replica that this one has not heard of may have keys. Asking takes a moment, even if the time is over.
+        await self._engine.agreement.caught_up("all", max(1.0, end - monotonic()))
+        return await wait_until_forgotten(self.journal, *subjects, timeout=max(0.0, end - monotonic()))
+
+    @property
+    def erasure_error(self) -> str:
+        """Why this node cannot destroy keys or confirm that it has; empty if it can."""
+        return "" if self._confirming is None else self._confirming.error
 
     def _to_confirm(self, vector: VersionVector) -> dict[str, int]:
         """Return the last entry of each log. Of many logs that all members hold, one stands for all."""

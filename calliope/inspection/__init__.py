@@ -1,4 +1,21 @@
-"""What tools show of a journal without the program that writes it: events, followers, jobs and processes.
+"""What tools show of a journal without the program that writes it: events, followers, jobs, processes and erasures.
 
 The web page and the commands use it. Start with `newest.py`, which reads events from the newest one backwards.
+Programs use it to ask what remains of a person: `remains.py`.
 """
+
+from calliope.inspection.erasures import UnfinishedView, give_up_view, unfinished_views
+from calliope.inspection.lost_keys import give_up_keys, lost_keys
+from calliope.inspection.remains import ErasureTimeoutError, Remains, remains_of, wait_until_forgotten
+
+__all__ = [
+    "ErasureTimeoutError",
+    "Remains",
+    "UnfinishedView",
+    "give_up_keys",
+    "give_up_view",
+    "lost_keys",
+    "remains_of",
+    "unfinished_views",
+    "wait_until_forgotten",
+]

@@ -76,13 +76,20 @@ async def followers_of(journal: Journal) -> list[Follower]:
     return sorted(found.values(), key=lambda each: (KINDS.index(each.kind), each.name))
 
 
+async def projection_names(journal: Journal) -> set[str]:
+    """Return the names of the projections that have saved a place or written an event of their own."""
+    names = {each.name async for each in _with_places(journal) if each.kind == "projection"}
+    titles = [log.follower.partition(":") for log in await FollowerLog.all(journal)]
+    return names | {name for kind, _, name in titles if kind == "projection"}
+
+
 async def request_rebuild(journal: Journal, name: str) -> int:
     """Ask the program that runs a projection, now or next, to rebuild its view; return the number of the request.
 
     Raises:
         LookupError: no projection of this name has used the journal; nothing was written.
     """
-    names = [each.name for each in await followers_of(journal) if each.kind == "projection"]
+    names = sorted(await projection_names(journal))
     if name not in names:
         raise LookupError(
             f"there is no projection {name!r:.200}; this journal has {', '.join(map(repr, names)) or 'none'}"

@@ -98,12 +98,10 @@ class Erasures:
     Attributes:
         keyring: the keys of the journal.
         recorded: the ids of all keys that must not exist, as of the last `heed`.
-        is_incomplete: whether the last `count` found destroyed keys that a read-only journal cannot adopt.
     """
 
     def __init__(self, keyring: Keyring, stream: ForgottenStream) -> None:
         self.keyring = keyring
-        self.is_incomplete = False
         self._stream = stream
         self._heeding, self._adopting = anyio.Lock(), anyio.Lock()
         self._begin()
@@ -119,22 +117,16 @@ class Erasures:
         async with self._adopting:
             await self.heed()
             destroyed_count = await self.keyring.destroyed_count()
-            if destroyed_count != self._compared_at:
-                self.is_incomplete = await self._adopt()
-                self._compared_at = None if self.is_incomplete else destroyed_count
+            if destroyed_count != self._compared_at and not self.keyring.read_only:
+                await self._adopt()
+                self._compared_at = destroyed_count
             return self._heeded
 
     async def after(self, number: int) -> list[Erasure]:
         """Return the erasures after a number, in order. Their keys are destroyed by then."""
         count = await self.count()
         return [
-            Erasure(
-                record.sequence_number,
-                f"{record.timestamp:x}-{''.join(event.keys[:1])}",
-                record.position,
-                _EPOCH + timedelta(microseconds=record.timestamp),
-                self._subjects_in(event),
-            )
+            erasure_of(record, event, self._subjects_in(event))
             async for record, event in self._stream.records(number)
             if record.sequence_number <= count
         ]
@@ -186,20 +178,15 @@ class Erasures:
             self._surplus = [self._surplus, *[event.surplus for event in events if event.surplus is not None]][-1]
             self._heeded += len(events)
 
-    async def _adopt(self) -> bool:
-        """Record the destroyed keys that the record lacks; return True if the journal is read-only and lacks some."""
+    async def _adopt(self) -> None:
+        """Record the destroyed keys that the record lacks."""
         destroyed = await self.keyring.destroyed_ids()
         await self.heed()  # second, because this journal's own keys are recorded before they are destroyed
         if destroyed is not None:
-            others = set(destroyed) - self.recorded
-            if others and not self.keyring.read_only:
-                await self.destroy(sorted(others), None)
-            return bool(others) and self.keyring.read_only
-        surplus = await self.keyring.destroyed_count() - len(self.recorded)
-        if surplus != self._surplus and not self.keyring.read_only:
+            await self.destroy(sorted(set(destroyed) - self.recorded), None)
+        elif (surplus := await self.keyring.destroyed_count() - len(self.recorded)) != self._surplus:
             await self._stream.persist(KeysDestroyed((), surplus=surplus))
             await self.heed()
-        return surplus != self._surplus
 
     async def _box(self, subjects: Collection[str] | None) -> str | None:
         if not subjects or self.keyring.read_only:  # a read-only journal refuses the event
@@ -217,6 +204,12 @@ class Erasures:
         except ValueError:  # not base64
             return None
         return None if content is None else frozenset(decode_plain(content))
+
+
+def erasure_of(record: StoredRecord, event: KeysDestroyed, subjects: frozenset[str] | None = None) -> Erasure:
+    """Return the erasure of a record and its event."""
+    erasure_id, timestamp = f"{record.timestamp:x}-{''.join(event.keys[:1])}", timedelta(microseconds=record.timestamp)
+    return Erasure(record.sequence_number, erasure_id, record.position, _EPOCH + timestamp, subjects)
 
 
 def checked_subjects(subjects: Collection[str | int | UUID]) -> set[str]:

@@ -121,6 +121,14 @@ class KeyFile:
                 self._connection.execute("INSERT INTO erasing VALUES (1)")
             self._write_again()
 
+    def overwrite_destroyed(self) -> None:
+        """Remove destroyed keys from the file and its log, if an interrupted `destroy` left them there."""
+        with self._translated(), self._lock:
+            if self._connection.execute("SELECT 1 FROM erasing").get:
+                self._write_again()
+            else:
+                self._empty_log()
+
     def destroyed_count(self) -> int:
         """Return how many keys were destroyed."""
         with self._translated(), self._lock:
@@ -159,10 +167,7 @@ class KeyFile:
         version = connection.pragma("user_version")
         if version > FORMAT_VERSION:
             raise KeyStoreError(f"{self._shown} has format {version}; this release knows up to {FORMAT_VERSION}")
-        if connection.execute("SELECT 1 FROM erasing").get:
-            self._write_again()
-        else:
-            self._empty_log()
+        self.overwrite_destroyed()
 
     def _create(self) -> None:
         connection = self._connection

@@ -238,6 +238,16 @@ class Keyring:
                 self.clear()
                 self._checked_at = _NEVER
 
+    async def overwrite_destroyed(self) -> None:
+        """Finish what a `destroy` of any process could not: no destroyed key stays in a file of keys.
+
+        Raises:
+            JournalBusyError: another process is in the way.
+        """
+        store = self._store
+        if isinstance(store, KeyFile):
+            await run_sync(store.overwrite_destroyed)
+
     def hide(self, key_ids: Collection[bytes]) -> None:
         """Treat keys as destroyed in this process, and change nothing in the store."""
         self._destroyed_here |= set(key_ids)

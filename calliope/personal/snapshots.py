@@ -7,6 +7,10 @@ too, and the state is computed from the events. It begins with 0xC1, which msgpa
 A snapshot whose id is not that of a stream can come from anywhere, and so can one whose events were removed. It is
 encrypted with a key that is destroyed whenever any person is forgotten, and begins with two bytes 0xC1.
 
+The events before a plain snapshot may be deleted, also at this moment. After a `forget`, the state can then be computed
+only from that snapshot. So the plain snapshots of a stream stay when encrypted ones follow. A store can delete only the
+oldest snapshots, so the encrypted ones in between are *dropped*: replaced by three bytes 0xC1.
+
 Invariant: no state that was in memory when a person was forgotten is saved. A program that runs at that time saves no
 further snapshots of the streams concerned until it opens the journal again.
 """
@@ -14,10 +18,12 @@ further snapshots of the streams concerned until it opens the journal again.
 from msgspec import structs
 
 from calliope.errors import EventsRemovedError
+from calliope.limits import RESERVED
 from calliope.personal.boxes import KEYS_MAX, keys_in
 from calliope.personal.keyring import FORGOTTEN, Keyring
 from calliope.personal.payloads import NO_KEYS, key_ids_in
 from calliope.stores.protocol import EventStore, StoredSnapshot
+from calliope.stores.record import StoredType
 
 ANYBODY = ""
 """The subject whose key is destroyed whenever any person is forgotten."""
@@ -25,6 +31,11 @@ ANYBODY = ""
 _ENCRYPTED = b"\xc1"
 
 _FOR_ANYBODY = b"\xc1\xc1"
+
+DROPPED = StoredType("calliope.snapshot.dropped", 1)
+"""The type of a dropped snapshot."""
+
+_NOTHING = b"\xc1\xc1\xc1"
 
 _NUMBERS = {"int", "float", "bool", "NoneType"}
 
@@ -61,6 +72,31 @@ async def _protected(snapshot: StoredSnapshot, payload: bytes, store: EventStore
     return box if box is None or not left else _ENCRYPTED + box
 
 
+async def delete_older(saved: StoredSnapshot, keep: int, store: EventStore) -> None:
+    """Keep the newest snapshots of an id, and the plain ones that its stream may need after a `forget`."""
+    snapshot_id, is_plain = saved.snapshot_id, not is_encrypted(saved.payload or b"")
+    if not (is_plain and snapshot_id.startswith(RESERVED)):  # most of these are places of readers, and are saved often
+        numbers = [each.sequence_number for each in await store.list_snapshots(snapshot_id) if each.type != DROPPED]
+        if not (is_plain and numbers[:1] == [saved.sequence_number]):
+            loaded = [await store.load_snapshot(snapshot_id, through=number) for number in numbers[keep:]]
+            older = [each for each in loaded if each is not None and each.payload is not None]
+            encrypted = [each for each in older if is_encrypted(each.payload or b"")]
+            if len(encrypted) < len(older) and await store.stream(snapshot_id) is not None:
+                for each in encrypted:
+                    await store.save_snapshot(structs.replace(each, type=DROPPED, payload=_NOTHING))
+                return
+    await store.delete_snapshots(snapshot_id, keep=keep)
+
+
+def keys_of_snapshot(payload: bytes) -> list[bytes]:
+    """Return the ids of the keys that a snapshot needs.
+
+    Raises:
+        ValueError: it is damaged.
+    """
+    return keys_in(payload.lstrip(_ENCRYPTED)) if is_encrypted(payload) and payload != _NOTHING else []
+
+
 def is_encrypted(payload: bytes) -> bool:
     """Return whether forgetting a person can make a snapshot unreadable."""
     return payload.startswith(_ENCRYPTED)
@@ -75,6 +111,8 @@ def readable_snapshot(payload: bytes, keyring: Keyring | None) -> bytes | None:
     """
     if not payload.startswith(_ENCRYPTED):
         return payload
+    if payload == _NOTHING:
+        return None
     if keyring is None:
         raise ValueError(f"it is encrypted: {NO_KEYS}")
     content = keyring.decrypted(payload.lstrip(_ENCRYPTED))

@@ -78,8 +78,8 @@ class Choice:
         """Return whether a record may go. Earlier releases wrote the library's events to streams of any id."""
         return self.selection.matches(record) and not record.type.name.startswith("calliope.")
 
-    async def cut_of(self, store: EventStore, stream: StreamSummary, *, is_archived: bool) -> Cut | None:
-        """Return how far a stream may be cut, or None."""
+    async def cut_of(self, store: EventStore, stream: StreamSummary, *, is_archived: bool, is_read: bool) -> Cut | None:
+        """Return how far a stream may be cut, or None. `is_read`: the journal reads from the archive of the events."""
         stream_id = stream.stream_id
         if stream_id.startswith(RESERVED):
             return None
@@ -88,7 +88,9 @@ class Choice:
         first = await records_left(store, stream_id, 0, 1, stream.kind)
         if not first or first[0].sequence_number >= stream.sequence_number or not self.includes(first[0]):
             return None
-        through = await before_snapshots(store, stream, is_archived=is_archived)
+        through = await before_snapshots(
+            store, stream, is_archived=is_archived, only_plain=self.needs_snapshot and not is_read
+        )
         covered = None
         if stream.kind == "replicated":
             covered = await covered_by_kept(store, stream, even_abandoned=self.needs_snapshot)
@@ -114,11 +116,14 @@ class Choice:
         return Cut(stream_id, last.sequence_number, last.position)
 
 
-async def before_snapshots(store: EventStore, stream: StreamSummary, *, is_archived: bool) -> int | None:
+async def before_snapshots(
+    store: EventStore, stream: StreamSummary, *, is_archived: bool, only_plain: bool = False
+) -> int | None:
     """Return the number of the last event that a stream's snapshots make unnecessary; None if it has no snapshot.
 
     Loading reads the last event of a snapshot too. Deleted events cannot replace a lost snapshot, so deleting keeps the
-    two newest snapshots usable, and does not rely on one that forgetting a person would destroy.
+    two newest snapshots usable, and does not rely on one that forgetting a person would destroy. With
+    `only_plain`, archiving does not rely on such a snapshot either.
     """
     if not await store.list_snapshots(stream.stream_id):
         return None
@@ -128,7 +133,7 @@ async def before_snapshots(store: EventStore, stream: StreamSummary, *, is_archi
         if snapshot is None:
             break
         through = max(snapshot.sequence_number - 1, 0)
-        if snapshot.payload is not None and (is_archived or not is_encrypted(snapshot.payload)):
+        if snapshot.payload is not None and ((is_archived and not only_plain) or not is_encrypted(snapshot.payload)):
             usable.append(through)
     return min(usable, default=0)
 

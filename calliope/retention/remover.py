@@ -104,9 +104,11 @@ class Remover:
 
     async def remove(self, choice: Choice) -> Removed:
         """Remove the chosen events of a program's streams."""
-        cut_of = partial(choice.cut_of, self._store, is_archived=self._target is not None)
         if self._target is not None:
             await self._target.check(None)  # finds out its id
+        own, target = self._reader.archive, self._target
+        is_read = own is not None and target is not None and own.id == target.id
+        cut_of = partial(choice.cut_of, self._store, is_archived=target is not None, is_read=is_read)
         self._obstacle = obstacle(self._store, self._reader.log_mover, self._target, whole_streams=choice.whole_streams)
         if choice.selection.stream_id is None:
             return await self.sweep(choice.selection.prefix, cut_of, choice.includes)

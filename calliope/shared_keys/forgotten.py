@@ -47,6 +47,11 @@ class Forgotten:
         """Store an event durably."""
         await self._stream_of(await self._stream_id()).persist(event)
 
+    async def version(self) -> int:
+        """Return the sequence number of the last event, or 0."""
+        summary = await self._store.stream(await self._stream_id(), kind="plain")
+        return 0 if summary is None else summary.sequence_number
+
     async def records(self, after: int, /) -> AsyncIterator[tuple[StoredRecord, KeysDestroyed]]:
         """Yield one record and its event for each sequence number after `after`."""
         selection = Selection(stream_id=await self._stream_id(), kind="plain")

@@ -70,7 +70,6 @@ class Ledger:
         """Include the next event."""
         match event:
             case KeysMade():
-                self._include(event.replica_id)
                 for key in event.keys:
                     self._made(key, intern(event.replica_id))
             case KeysWanted():
@@ -100,7 +99,7 @@ class Ledger:
 
     @property
     def undone(self) -> dict[str, set[bytes]]:
-        """For each replica that has had a store of keys, removed ones too, the notices that it has not confirmed."""
+        """For each replica that has announced a receiver, removed ones too, the notices that it has not confirmed."""
         return self._undone
 
     @property
@@ -122,10 +121,6 @@ class Ledger:
         unsent = self._unsent.get(receiver.replica_id, ()) if self.is_newest(receiver) else ()
         return receiver.asked.union(unsent)
 
-    def _include(self, replica_id: str) -> None:
-        if replica_id not in self._undone:
-            self._undone[replica_id] = set(self._notices)
-
     def _made(self, key: NewKey, maker: str) -> None:
         if key.id in self.keys or key.id in self._ended:
             return
@@ -141,7 +136,8 @@ class Ledger:
 
     def _wanted(self, event: KeysWanted) -> None:
         replica_id = self._replica_of[event.receiver] = intern(event.replica_id)
-        self._include(replica_id)
+        if replica_id not in self._undone:
+            self._undone[replica_id] = set(self._notices)
         if event.receiver in self._ended or replica_id in self.removed:
             return
         if replica_id not in self._unsent:

@@ -33,6 +33,7 @@ class SharedKeys:
 
     Attributes:
         keyring: the keys of the journal.
+        erasures: its record of destroyed keys.
         stream: the stream `calliope:keys`.
         ledger: the fold of the stream, as of the last `catch_up`.
         through: the sequence number of the last event in the ledger.
@@ -41,7 +42,7 @@ class SharedKeys:
     def __init__(self, erasures: Erasures, stream: KeyStream) -> None:
         self.keyring = erasures.keyring
         self.stream = stream
-        self._erasures = erasures
+        self.erasures = erasures
         self._envelopes = with_extra("calliope.shared_keys.envelopes", "personal")
         self._lock = anyio.Lock()
         self._begin()
@@ -61,7 +62,7 @@ class SharedKeys:
                     self.ledger.apply(event)
                 self.through = through
             await self._receive()  # first, because a receiver that must go may have envelopes of other people
-            await carry_out(self.ledger, self._erasures, self.stream)
+            await carry_out(self.ledger, self.erasures, self.stream)
 
     def is_pending(self, key_id: bytes) -> bool:
         """Return whether a replica made this key, and it has not arrived here."""
@@ -89,8 +90,8 @@ class SharedKeys:
         count = len(known) + len(await self.keyring.ids_of([people[person] for person in people.keys() - known]))
         if not self.through and not store.log_id:
             copied = await self.keyring.left_of([*imported, *receivers]) if imported else []
-            await self._erasures.destroy(copied, {people[person] for person in imported.values()})
-            await self._erasures.forget(subjects)
+            await self.erasures.destroy(copied, {people[person] for person in imported.values()})
+            await self.erasures.forget(subjects)
         elif people:  # also people who are unknown here: another replica may know them
             notices = [self._notice({person: people[person] for person in some}, held) for some in in_portions(people)]
             await self.stream.write(notices, replica_id_of(store) or store.journal_id)

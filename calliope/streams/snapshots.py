@@ -20,7 +20,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import EVOLVE_VERSION_MAX, POSITION_MAX, STREAM_ID_BYTES_MAX, checked_number, checked_text
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import Hidden, without_values
-from calliope.personal.snapshots import is_encrypted, protected_snapshot, readable_snapshot
+from calliope.personal.snapshots import DROPPED, delete_older, is_encrypted, protected_snapshot, readable_snapshot
 from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.streams.saved_state import STATE_TYPES_REMEMBERED_MAX as STATE_TYPES_REMEMBERED_MAX  # public import path
 from calliope.streams.saved_state import OutdatedStateError, decoded_state, encoded_state
@@ -115,7 +115,8 @@ class SnapshotStore:
             state: an object of any class that events can have, or plain data.
             sequence_number: the number of the last event in the state. This replaces an existing snapshot with the
                 same number.
-            keep: if given, keep only this number of newest snapshots of the id, and delete the others.
+            keep: if given, keep only this number of newest snapshots of the id, and delete the others. A stream also
+                keeps its last snapshots without personal data: it may need them after a `forget`.
             evolve_version: the version of the code that folds events into the state. Raise it when the same events
                 lead to a different state than before. A snapshot is loaded only by the version that saved it.
             state_type: the type to load the state as, for a state whose class does not declare its fields, such as a
@@ -146,7 +147,9 @@ class SnapshotStore:
                 return
             snapshot = protected
         await self._store.save_snapshot(snapshot)
-        if keep is not None:
+        if keep is not None and self._keyring is not None:
+            await delete_older(snapshot, keep, self._store)
+        elif keep is not None:
             await self._store.delete_snapshots(snapshot_id, keep=keep)
 
     async def load_snapshot(
@@ -174,7 +177,7 @@ class SnapshotStore:
     async def list_snapshots(self, snapshot_id: str) -> list[SnapshotSummary]:
         """Return all snapshots of an id, the newest first."""
         checked_text("snapshot_id", snapshot_id, STREAM_ID_BYTES_MAX)
-        found = await self._store.list_snapshots(snapshot_id)
+        found = [each for each in await self._store.list_snapshots(snapshot_id) if each.type != DROPPED]
         return [SnapshotSummary(snapshot_id, s.sequence_number, s.type.name, _time_of(s)) for s in found]
 
     async def delete_snapshots(self, snapshot_id: str, *, keep: int = 0) -> int:

@@ -26,6 +26,7 @@ _PLACES = {
     "retry": "parked.retry",
     "skip": "parked.skip",
     "rebuild": "rebuild.rebuild",
+    "forget": "forget.forget",
     "lag": "lag.show_lag",
     "jobs": "jobs.show_jobs",
     "verify": "verify.verify",

@@ -51,7 +51,7 @@ def chosen(argument: str | None, option: str | None) -> str:
     return journal
 
 
-def existing(url: str, *, read_only: bool = False, archive: str | None = None) -> Journal:
+def existing(url: str, *, read_only: bool = False, archive: str | None = None, keys: str | None = None) -> Journal:
     """Return a journal that must exist already.
 
     Args:
@@ -59,13 +59,14 @@ def existing(url: str, *, read_only: bool = False, archive: str | None = None) -
         read_only: whether the command only reads. Then it creates no files beside a journal that belongs to another
             user.
         archive: the path or URL of its archive, which must exist too.
+        keys: the path or URL of its keys of personal data.
 
     Raises:
         JournalFormatError: the journal does not exist.
         StorageError: its server does not answer.
     """
     with checked_arguments():
-        journal = Journal.open(url, read_only=read_only, archive=archive)
+        journal = Journal.open(url, read_only=read_only, archive=archive, keys=keys)
         found = anyio.run(is_there, url)
     if not found:
         raise JournalFormatError(f"there is no journal {without_password(url) if is_on_server(url) else url}")

@@ -6,6 +6,7 @@ import anyio
 import click
 import msgspec
 
+from calliope.inspection import UnfinishedView, unfinished_views
 from calliope.inspection.followers import Follower, followers_of
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
@@ -21,7 +22,7 @@ def show_lag(named: str | None, journal: str | None, form: str) -> None:
     """Show what reacts to the events of JOURNAL, and how far each has come.
 
     Each line shows the kind and name, the position up to which it has handled events, the last position of the journal,
-    and how many events are parked. A projection also shows a requested rebuild that waits or has failed.
+    and how many events are parked. A projection also shows a requested rebuild or an erasure that waits or has failed.
 
     Places are saved now and then, and when a program stops, so a running program can be further.
     """
@@ -31,19 +32,22 @@ def show_lag(named: str | None, journal: str | None, form: str) -> None:
 async def _show(opened: Journal, form: str) -> None:
     async with opened as journal:
         head = await journal.head()
+        views = {("projection", view.name): view for view in await unfinished_views(journal)}
         for follower in await followers_of(journal):
-            echo(_as_text(follower, head) if form == "text" else _as_json(follower, head))
+            view = views.get((follower.kind, follower.name), UnfinishedView(follower.name))
+            echo(_as_text(follower, head, view) if form == "text" else _as_json(follower, head, view))
 
 
-def _as_text(follower: Follower, head: int) -> str:
+def _as_text(follower: Follower, head: int, view: UnfinishedView) -> str:
     place = "-" if follower.position is None else str(follower.position)
     parked = f"  {len(follower.parked)} parked" if follower.parked else ""
     failed = f"  rebuild failed: {printable(follower.rebuild_error)}" if follower.rebuild_error else ""
     rebuild = "  rebuild requested" if follower.is_rebuild_requested else failed
-    return f"{follower.kind}:{printable(follower.name)}  {place} of {head}{parked}{rebuild}"
+    erasure = f"  erasure failed: {printable(view.error)}" if view.error else "  erasure not done" * bool(view.erasures)
+    return f"{follower.kind}:{printable(follower.name)}  {place} of {head}{parked}{rebuild}{erasure}"
 
 
-def _as_json(follower: Follower, head: int) -> str:
+def _as_json(follower: Follower, head: int, view: UnfinishedView) -> str:
     shown: dict[str, Any] = {
         "follower": f"{follower.kind}:{follower.name}",
         "position": follower.position,
@@ -52,6 +56,8 @@ def _as_json(follower: Follower, head: int) -> str:
         "waiting_since": follower.waiting_since,
         "is_rebuild_requested": follower.is_rebuild_requested,
         "rebuild_error": follower.rebuild_error,
+        "erasures": view.erasures,
+        "erasure_error": view.error,
         "parked": [parked.position for parked in follower.parked],
     }
     return msgspec.json.encode(shown).decode()

@@ -52,7 +52,7 @@ KEYS_MAX = 1_000
 )
 @click.option("--json", "form", flag_value="jsonl", hidden=True, help="The former name of --format jsonl.")
 def show_status(url: str, token_file: str | None, key_count: int, prefix: str, form: str) -> None:
-    """Show the members of a node's cluster, the lag of each member, and the node's keys.
+    """Show the members of a node's cluster, the lag of each member, unfinished erasures, and the node's keys.
 
     URL is where the node serves its HTTP API: http://host:port, host:port or host. The default is
     http://127.0.0.1:7400. Lag is the number of log entries that the node has stored and the member has not confirmed.
@@ -110,6 +110,9 @@ async def _ask(url: str, headers: dict[str, str], key_count: int, prefix: str) -
 async def _status(session: aiohttp.ClientSession, url: str, key_count: int, prefix: str) -> dict[str, Any]:
     health = await _answer(session, f"{url}/health")
     members = await _answer(session, f"{url}/members")
+    erasures: dict[str, Any] | None = None
+    with suppress(_NotThereError):  # a node of an earlier release
+        erasures = await _answer(session, f"{url}/erasures")
     page: dict[str, Any] = {"keys": [], "next": None}
     if key_count:
         page = await _answer(session, f"{url}/keys", prefix=prefix, limit=str(key_count))
@@ -117,7 +120,8 @@ async def _status(session: aiohttp.ClientSession, url: str, key_count: int, pref
     for key in page["keys"]:
         with suppress(_NotThereError):  # the key was deleted meanwhile
             keys.append(await _key(session, url, key))
-    return {**health, "members": members["members"], "keys": keys, "more_keys": page["next"] is not None}
+    more_keys = page["next"] is not None
+    return {**health, "members": members["members"], "erasures": erasures, "keys": keys, "more_keys": more_keys}
 
 
 async def _key(session: aiohttp.ClientSession, url: str, key: str) -> dict[str, Any]:
@@ -146,6 +150,7 @@ def _lines(status: dict[str, Any]) -> list[str]:
     lines = [f"node {printable(status['replica_id'])} {status['status']} at {status['address'] or '-'}"]
     lines += _snapshot_lines(status)
     lines += ["  ".join(("member", *_member_cells(member))) for member in status["members"]]
+    lines += ["  ".join(("erasure", *cells)) for cells in _erasure_rows(status["erasures"])]
     lines += ["  ".join(("key", *_key_cells(key))) for key in status["keys"]]
     if status["more_keys"]:
         lines.append("key  …")
@@ -161,6 +166,11 @@ def _print_tables(console: Console, status: dict[str, Any]) -> None:
     console.print(members)
     for line in _snapshot_lines(status):
         console.print(Text(line))
+    if rows := _erasure_rows(status["erasures"]):
+        erasures = Table("place", "state", title="unfinished erasures")
+        for cells in rows:
+            erasures.add_row(*map(Text, cells))
+        console.print(erasures)
     if status["keys"]:
         keys = Table("key", "type", "value", caption="there are more" if status["more_keys"] else None)
         for key in status["keys"]:
@@ -181,6 +191,17 @@ def _member_cells(member: dict[str, Any]) -> tuple[str, ...]:
         f"{member['lag']:,} behind",
         f"{member['age_seconds']:.1f} s ago",
     )
+
+
+def _erasure_rows(erasures: dict[str, Any] | None) -> list[tuple[str, str]]:
+    if erasures is None:
+        return []
+    rows = [("keys", f"failed: {erasures['key_error']}")] if erasures["key_error"] else []
+    for view in erasures["views"]:
+        failed = f", failed: {view['error']}" if view["error"] else ""
+        rows.append((f"view {view['name']}", f"{view['erasures']:,} not done{failed}"))
+    rows += [(f"replica {each['replica_id']}", f"{each['erasures']:,} not confirmed") for each in erasures["replicas"]]
+    return [(printable(place), printable(state)) for place, state in rows]
 
 
 def _key_cells(key: dict[str, Any]) -> tuple[str, ...]:

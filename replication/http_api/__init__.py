@@ -6,6 +6,7 @@ GET     /                                the routes of this API
 GET     /openapi.json                    this API in the form of OpenAPI 3.1
 GET     /health                          200 while the journal can be read, 503 otherwise
 GET     /metrics                         in Prometheus' text format
+GET     /erasures                        the views and replicas that may still have data of forgotten people
 GET     /members                         the replicas of the cluster: state, address, lag
 DELETE  /members/{replica}               remove a replica permanently
 POST    /peers                           connect to another node as well                                    ?address=

@@ -1,1 +1,4 @@
-"""A node's part in sharing the keys of personal data: `exchange.py`. `calliope.shared_keys` has the protocol."""
+"""A node's part in personal data: `exchange.py` shares keys, `confirming.py` reports finished erasures.
+
+`calliope.shared_keys` has the protocol.
+"""

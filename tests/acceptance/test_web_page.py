@@ -16,12 +16,14 @@ from calliope.context import caused_by
 from calliope.domain import AtLeastOnce, Decider, Every, JournalOffsets, Projection, Repository, Scheduler, Timers
 from calliope.domain.jobs.events import JobFailed
 from calliope.domain.processes.events import DeadlineSet
+from calliope.domain.projections.erasure_reports import ErasureReport, save_erasure_report
 from calliope.domain.reacting.carried import Carried
 from crdts import PNCounter
 from replication import Node
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import serving
 from tests.acceptance.browser import expect, opened_page
+from tests.unit.personal.people import ADA, Registered
 
 pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
 
@@ -246,3 +248,23 @@ def test_the_page_fits_on_a_phone(program):
             page.get_by_role("link", name=re.compile(f"^{view}")).click()
             expect(page.get_by_role("heading", name=view, exact=True)).to_be_visible()
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), view
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_a_failed_erasure_is_shown_until_it_is_done():
+    def look(url: str) -> None:
+        with opened_page(f"{url}/ui", PATIENCE_SECONDS) as page:
+            page.get_by_role("link", name="An erasure failed").click()
+            expect(page.get_by_role("region", name="Unfinished erasures")).to_contain_text("Failed: <b>disk</b> full")
+            page.get_by_role("link", name="Streams").click()
+            expect(page.get_by_role("link", name="An erasure failed")).to_be_visible()
+            anyio.from_thread.run(save_erasure_report, node.journal, "addresses", ErasureReport(1))
+            expect(page.get_by_role("link", name="An erasure failed")).to_have_count(0)
+
+    async with Node.open("memory://", replica_id="berlin", keys="memory://") as node:
+        await node.journal.event_stream("people", Registered).persist(Registered("ada", ADA))
+        await node.journal.forget("ada")
+        await save_erasure_report(node.journal, "addresses", ErasureReport(0, "<b>disk</b> full"))
+        async with serving(node, "127.0.0.1:0") as url:
+            await anyio.to_thread.run_sync(look, url)

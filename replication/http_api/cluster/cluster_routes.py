@@ -1,14 +1,16 @@
-"""`/`, `/openapi.json`, `/health`, `/metrics`, `/members` and `/peers`: the node and its cluster."""
+"""`/`, `/openapi.json`, `/health`, `/metrics`, `/erasures`, `/members` and `/peers`: the node and its cluster."""
 
 from dataclasses import asdict
 from typing import Any
 
 import anyio
+import msgspec
 from aiohttp import web
 
 from calliope import CalliopeError
 from replication.core.replica import MemberReport
 from replication.http_api.answers import RefusedRequestError, answer, refusing
+from replication.http_api.cluster.erasures import unfinished
 from replication.http_api.cluster.metrics import CONTENT_TYPE, metrics
 from replication.http_api.cluster.openapi import description, path_of, public_routes
 from replication.http_api.feeds import FEEDS
@@ -63,6 +65,14 @@ async def show_metrics(request: web.Request) -> web.Response:
     """Return the metrics of the node in Prometheus' text format."""
     text = await metrics(request.app[NODE], request.app[TRAFFIC], request.app[FEEDS])
     return web.Response(body=text.encode(), headers={"Content-Type": CONTENT_TYPE})
+
+
+@routes.get("/erasures")
+@takes()
+async def list_erasures(request: web.Request) -> web.Response:
+    """List the views and replicas that may still have data of forgotten people."""
+    node = request.app[NODE]
+    return answer(msgspec.to_builtins(await unfinished(node.journal, node)))
 
 
 @routes.get("/members")

@@ -4,14 +4,22 @@ No library writes them, because the format has only two kinds of line and all nu
 """
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Literal
 
+import anyio
+
+from calliope.errors import CalliopeError
 from replication.core.replica import MemberReport
+from replication.http_api.cluster.erasures import Unfinished, unfinished
 from replication.http_api.feeds import Feeds
 from replication.http_api.traffic import Traffic
 from replication.node import Node
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+READ_SECONDS = 2.0
+"""How long the metrics wait for the journal. Those that need no journal matter most while it is away."""
 
 Sample = tuple[Mapping[str, str], float]
 
@@ -21,6 +29,7 @@ async def metrics(node: Node, traffic: Traffic, feeds: Feeds) -> str:
     replicator = node.replicator
     families = [
         *_of_members(await node.members()),
+        *await _of_erasures(node),
         _family("calliope_peers", "gauge", "Replicas that are connected now.", len(node.peers)),
         _family("calliope_sent_bytes", "counter", "Bytes of messages sent to peers.", node.sent_bytes),
         _family(
@@ -65,6 +74,39 @@ def _of_members(members: list[MemberReport]) -> list[str]:
             "gauge",
             "Seconds since the last sign of life of the replica.",
             [({"replica_id": member.replica_id}, member.age_seconds) for member in others],
+        ),
+    ]
+
+
+async def _of_erasures(node: Node) -> list[str]:
+    found = Unfinished([], [], "the journal cannot be read")
+    with anyio.move_on_after(READ_SECONDS), suppress(CalliopeError):  # then `found` counts as a failure
+        found = await unfinished(node.journal, node)
+    now = node.journal.now() / 1_000_000
+    return [
+        _family(
+            "calliope_erasures_failed",
+            "gauge",
+            "Views that failed to erase a person, plus 1 if the node cannot destroy keys or read its journal.",
+            sum(bool(view.error) for view in found.views) + bool(found.key_error),
+        ),
+        _family(
+            "calliope_view_erasures",
+            "gauge",
+            "Erasures that the view has not carried out.",
+            [({"projection": view.name}, view.erasures) for view in found.views],
+        ),
+        _family(
+            "calliope_view_erasure_age_seconds",
+            "gauge",
+            "Seconds since the first erasure that the view has not carried out.",
+            [({"projection": view.name}, max(0.0, now - view.since.timestamp())) for view in found.views if view.since],
+        ),
+        _family(
+            "calliope_member_erasures",
+            "gauge",
+            "Erasures that the replica has not confirmed.",
+            [({"replica_id": replica.replica_id}, replica.erasures) for replica in found.replicas],
         ),
     ]
 

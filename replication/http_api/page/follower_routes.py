@@ -15,6 +15,8 @@ from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
+from replication.http_api.cluster.erasures import unfinished
+from replication.http_api.node_key import NODE
 from replication.http_api.page.settings import JOURNAL, check_changes_allowed
 from replication.http_api.plain_values import as_json
 
@@ -58,7 +60,7 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 @routes.get(f"{PAGE}/data/followers")
 async def show_followers(request: web.Request) -> web.Response:
-    """List what reacts to events, with the events that could not be handled."""
+    """List what reacts to events, with the events that could not be handled and the unfinished erasures."""
     journal = request.app[JOURNAL]
     followers = [
         {
@@ -74,7 +76,8 @@ async def show_followers(request: web.Request) -> web.Response:
         }
         for each in await followers_of(journal)
     ]
-    return answer({"head": await journal.head(), "followers": followers})
+    erasures = msgspec.to_builtins(await unfinished(journal, request.app.get(NODE)))
+    return answer({"head": await journal.head(), "followers": followers, "erasures": erasures})
 
 
 @routes.post(f"{PAGE}/data/parked")

@@ -10,6 +10,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal
 from calliope.domain.sql_view import SqlView
+from calliope.inspection import lost_keys, remains_of
 from replication import Node
 from tests import nats, postgres
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, files_with, opened
@@ -47,6 +48,21 @@ async def test_personal_data_are_in_no_file_of_the_server(served, tmp_path):
             assert (await book(journal).load("book")).state == {"ada": "", "grace": GRACE}
             events = await journal.event_stream("book", Happened).query().run_collect()
             assert events == [Registered("ada", ""), Registered("grace", GRACE), Moved("ada", "GB"), Moved("ada", "FR")]
+
+
+@pytest.mark.parametrize("served", [postgres_journal, nats_journal], ids=["postgres", "nats"])
+async def test_a_second_journal_on_a_server_forgets_and_loads_its_trimmed_aggregate(served, postgres_url, tmp_path):
+    keys = postgres.url_of_schema(postgres_url, postgres.new_schema())
+    with served(tmp_path) as (url, _):
+        async with Journal.open(url, keys=keys) as journal, Journal.open("memory://", keys=keys) as other:
+            for command in [*[Moved("ada", "GB")] * 4, Registered("ada", ADA), *[Moved("ada", "FR")] * 7]:
+                await book(journal).execute("book", command)
+            assert (await journal.delete_events(prefix="book", needs_snapshot=True)).events == 1
+            assert (await remains_of(journal, "ada")).snapshots == ("book",)
+            await other.forget("ada")
+            assert not await remains_of(journal, "ada")
+            assert (await journal.forgotten_count(), await lost_keys(journal)) == (1, [])
+            assert (await book(journal).load("book")).state == {"ada": ""}
 
 
 @pytest.mark.soak

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Annotated
 
 from calliope import Journal
+from calliope.domain import InMemory, Projection
 from calliope.personal import Personal, personal
 
 ADA, GRACE = "ada.lovelace@example.org", "grace.hopper@example.org"
@@ -42,3 +43,11 @@ def files_with(text: str, folder: Path) -> list[str]:
     """Return the names of the files in which a text can be found."""
     forms = [text.encode(), text.encode("utf-16-le"), text.encode().hex().encode()]
     return [path.name for path in folder.rglob("*") if path.is_file() and any(f in path.read_bytes() for f in forms)]
+
+
+def addresses_in(journal: Journal, name: str = "addresses") -> tuple[Projection[dict], InMemory[dict]]:
+    """Return a projection that keeps the email of each customer, and its target."""
+    target = InMemory[dict](dict)
+    projection = Projection(name, journal, target)
+    projection.on(Registered)(lambda record, view: view.update({record.data.customer_id: record.data.email}))
+    return projection, target

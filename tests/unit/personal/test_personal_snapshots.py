@@ -155,3 +155,38 @@ async def test_the_progress_of_a_projection_is_reported_after_forget_and_read_wi
         report = await journal.snapshots.load_snapshot(f"{REPORT_PREFIX}countries", Report)
         assert report.state.position == reply.position
         assert await JournalOffsets(journal).load_lineage("mails") == "another journal"
+
+
+@pytest.mark.parametrize("deleted_after", [4, 6, 12])
+async def test_an_aggregate_without_its_first_events_loads_after_forget(deleted_after, tmp_path):
+    commands = [
+        *[Moved("ada", "GB")] * 4,
+        Registered("ada", ADA),
+        Registered("grace", GRACE),
+        *[Moved("ada", "FR")] * 8,
+    ]
+    async with opened(tmp_path) as journal:
+        for number, command in enumerate(commands, 1):
+            await book(journal).execute("book", command)
+            if number == deleted_after:
+                assert (await journal.delete_events(prefix="book", needs_snapshot=True)).events == 1
+        assert await saved(journal) == [14, 12, 4, 2]
+        await journal.forget("ada")
+        assert (await book(journal).load("book")).state == {"ada": "", "grace": GRACE}
+        await journal.forget("grace")
+    async with opened(tmp_path) as journal:
+        for _ in range(4):
+            await book(journal).execute("book", Moved("ada", "GB"))
+        assert len(await journal.store.list_snapshots("book")) == 2  # plain ones again, so the old ones are gone
+        assert (await book(journal).load("book")).state == {"ada": "", "grace": ""}
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+async def test_an_archived_aggregate_loads_after_forget(is_read, tmp_path):
+    async with opened(tmp_path, archive=tmp_path / "old.db" if is_read else None) as journal:
+        for command in (Registered("ada", ADA), Registered("grace", GRACE), Moved("ada", "GB"), Moved("ada", "FR")):
+            await book(journal).execute("book", command)
+        moved = await journal.archive(None if is_read else tmp_path / "old.db", prefix="book", needs_snapshot=True)
+        assert moved.events == (3 if is_read else 0)
+        await journal.forget("ada")
+        assert (await book(journal).load("book")).state == {"ada": "", "grace": GRACE}

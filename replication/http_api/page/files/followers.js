@@ -21,14 +21,16 @@ function cut(names, limit, text) {
 /** Everything that reacts to events, with what it could not handle. */
 export async function followers(page) {
   const retriedBefore = new Set(retried); // the answer may be older than a retry that is requested while it loads
-  const [{ head, followers: found }, { processes, limit, error }] = await Promise.all([
+  const [{ head, followers: found, erasures }, { processes, limit, error }] = await Promise.all([
     ask("/ui/data/followers"),
     ask("/ui/data/processes").catch((error) => ({ processes: [], error: error.message })), // parked events matter more
   ]);
   const parked = found.flatMap((follower) => follower.parked);
   for (const key of retriedBefore) if (!parked.some((each) => keyOf(each) === key)) retried.delete(key);
   page.parked = found.reduce((sum, follower) => sum + follower.parked_count, 0);
+  noteErasures(page, erasures);
   return html`<h1>Views and processes</h1>
+    ${unfinishedErasures(erasures)}
     ${parked.length ? html`<h2 class="bad">Parked events</h2>
       <p>These events could not be handled. A projection stands still at its event. Correct the cause first, then retry. Skip
         leaves the event out for ever.</p>
@@ -61,6 +63,34 @@ export async function followers(page) {
       { empty: error ? `The processes cannot be listed: ${error}` : "No process waits." },
     )}
     ${cut(processes.map((each) => each.kind), limit, `At most ${limit} processes of each process manager are shown.`)}`;
+}
+
+/** Tell the frame of the page how the erasures stand. */
+export function noteErasures(page, erasures) {
+  page.failedErasures = countFailed(erasures);
+  page.hasErasingViews = erasures.views.length > 0;
+}
+
+const countFailed = (erasures) => erasures.views.filter((view) => view.error).length + (erasures.key_error ? 1 : 0);
+
+function unfinishedErasures(erasures) {
+  const rows = [
+    ...(erasures.key_error ? [{ place: "Store of keys", error: erasures.key_error }] : []),
+    ...erasures.views.map((view) => ({ ...view, place: `View ${view.name}`, state: "Its projection is erasing, or does so when it starts." })),
+    ...erasures.replicas.map((replica) => ({ ...replica, place: `Replica ${replica.replica_id}`, state: "It has not confirmed yet." })),
+  ];
+  if (!rows.length) return nothing;
+  return html`<section aria-label="Unfinished erasures"><h2 class=${countFailed(erasures) ? "bad" : nothing}>Unfinished erasures</h2>
+    <p>These places may still have data of forgotten people.</p>
+    ${table(
+      [
+        ["Place", (row) => row.place],
+        ["Erasures", (row) => row.erasures ?? "–", "number"],
+        ["Since", (row) => time(row.since)],
+        ["State", (row) => (row.error ? html`<span class="bad">Failed: ${row.error}</span>` : row.state)],
+      ],
+      rows,
+    )}</section>`;
 }
 
 function rebuilding(projection, page) {

@@ -4,7 +4,7 @@
 import { html, nothing, render } from "/ui/files/lit-html.js";
 import { TokenNeeded, ask, hasToken, keepToken } from "/ui/files/data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "/ui/files/events.js";
-import { followers, jobs } from "/ui/files/followers.js";
+import { followers, jobs, noteErasures } from "/ui/files/followers.js";
 import { oneKey, replicas } from "/ui/files/replicas.js";
 
 const REFRESH_SECONDS = 2;
@@ -13,7 +13,7 @@ const OUTCOME_SECONDS = 8;
 
 const CHANGE_WITHOUT_EVENTS = ["followers", "replicas", "key"];
 
-const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, act };
+const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false, act };
 
 /** The address and the last position of the journal when the present view was loaded. */
 let loaded = { address: null, head: null };
@@ -47,21 +47,24 @@ function viewOf({ view, argument, parameters }) {
 }
 
 function draw() {
-  const { view } = place();
+  const { view } = place(), problems = page.parked + page.failedErasures;
   const current = { event: "events", stream: "streams", key: "replicas" }[view] ?? view;
   render(
     html`<header><strong>Calliope</strong>
         <nav>${LINKS.filter(([name]) => name !== "replicas" || page.about?.replica_id).map(([name, title]) => html`
-          <a href="#/${name}" aria-current=${name === current ? "page" : nothing}>${title}${name === "followers" && page.parked ? html`<span class="badge">${page.parked}</span>` : nothing}</a>`)}
+          <a href="#/${name}" aria-current=${name === current ? "page" : nothing}>${title}${name === "followers" && problems ? html`<span class="badge">${problems}</span>` : nothing}</a>`)}
         </nav>
         <span class="about">${page.about ? html`${page.about.replica_id ?? "journal"} ${page.about.journal.slice(0, 8)}` : nothing}</span></header>
       <main>${page.problem ? warning(page.problem) : nothing}<div class="outcome" role="status" tabindex="-1">${page.outcome}</div>
-        ${view === "followers" || !page.parked ? nothing : notice()}${page.view}</main>`,
+        ${view === "followers" || !page.parked ? nothing : notice()}
+        ${view === "followers" || !page.failedErasures ? nothing : erasureNotice}${page.view}</main>`,
     document.body,
   );
 }
 
 const warning = (text) => html`<p class="notice" role="alert">${text}</p>`;
+
+const erasureNotice = html`<p class="notice"><a href="#/followers">An erasure failed, so data of a forgotten person remain. See why.</a></p>`;
 
 function notice() {
   const what = page.parked === 1 ? "An event" : `${page.parked} events`;
@@ -87,7 +90,10 @@ async function show({ onlyIfChanged = false } = {}) {
   try {
     page.about = await ask("/ui/data/about");
     const isSame = !isNew && page.about.head === loaded.head && !CHANGE_WITHOUT_EVENTS.includes(here.view);
-    if (onlyIfChanged && isSame) return;
+    if (onlyIfChanged && isSame) {
+      if (page.failedErasures || page.hasErasingViews) await countProblems(); // an erasure fails or ends without an event
+      return;
+    }
     if (isNew || needsToken) page.seen = page.about.head;
     const asked = page.about.head;
     view = await viewOf(here);
@@ -106,7 +112,7 @@ async function show({ onlyIfChanged = false } = {}) {
   if (isNew) page.outcome = nothing;
   draw();
   introduce(isNew && !isFirst);
-  if (!needsToken && here.view !== "followers") await countParked(); // that view counts them itself
+  if (!needsToken && here.view !== "followers") await countProblems(); // that view counts them itself
 }
 
 /** Name the tab after the view. After a link has gone with the previous view, continue at the new heading. */
@@ -138,9 +144,10 @@ async function act(action) {
   await show();
 }
 
-async function countParked() {
+async function countProblems() {
   try {
-    const { followers: found } = await ask("/ui/data/followers");
+    const { followers: found, erasures } = await ask("/ui/data/followers");
+    noteErasures(page, erasures);
     page.parked = found.reduce((sum, follower) => sum + follower.parked_count, 0);
   } catch (error) {
     page.problem ||= error.message;

@@ -1,0 +1,90 @@
+"""`unfinished_views`: the views that may still have data of forgotten people.
+
+It compares the journal's record of erasures with the report of each projection. It needs neither keys nor views.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from calliope.domain.projections.erasure_reports import ErasureReport, erasure_reports, save_erasure_report
+from calliope.errors import KeyStoreError, ReadOnlyJournalError
+from calliope.inspection.followers import projection_names
+from calliope.journal import Journal
+from calliope.personal.forgetting import Erasure, Erasures, KeysDestroyed, erasure_of
+from calliope.personal.payloads import NO_KEYS
+from calliope.shared_keys.forgotten import Forgotten
+
+
+@dataclass(frozen=True)
+class UnfinishedView:
+    """A view that may still have data of a person.
+
+    Attributes:
+        name: its projection.
+        erasures: how many erasures it has not carried out; 0 if the person is not forgotten yet.
+        since: the time of the first of them.
+        error: why the projection could not carry out an erasure; empty if it has not failed.
+    """
+
+    name: str
+    erasures: int = 0
+    since: datetime | None = None
+    error: str = ""
+
+
+async def unfinished_views(journal: Journal) -> list[UnfinishedView]:
+    """Return the views that have not carried out all erasures, in the order of their names."""
+    stream = Forgotten(journal.store, lambda stream_id: journal.event_stream(stream_id, KeysDestroyed))
+    if not await stream.version():
+        return []
+    reports = await personal_views(journal)
+    if not reports:
+        return []
+    records = stream.records(min(report.erasures for report in reports.values()))
+    return views_behind(reports, [erasure_of(record, event) async for record, event in records if event.subjects != ""])
+
+
+async def give_up_view(journal: Journal, name: str) -> None:
+    """Declare that the view of a projection is deleted, so that erasures no longer wait for it.
+
+    This deletes nothing. If the projection runs again, erasures wait for it again.
+
+    Raises:
+        LookupError: no projection of this name has used the journal; nothing was written.
+    """
+    names = sorted({*await projection_names(journal), *await erasure_reports(journal)})
+    if name not in names:
+        raise LookupError(
+            f"there is no projection {name!r:.200}; this journal has {', '.join(map(repr, names)) or 'none'}"
+        )
+    await save_erasure_report(journal, name, ErasureReport(0, has_personal_data=False))
+
+
+async def personal_views(journal: Journal) -> dict[str, ErasureReport]:
+    """Return the reports of the views that may have personal data. A view without a report reflects no erasure."""
+    reports = dict.fromkeys(await projection_names(journal), ErasureReport(0)) | await erasure_reports(journal)
+    return {name: report for name, report in sorted(reports.items()) if report.has_personal_data}
+
+
+def views_behind(reports: dict[str, ErasureReport], erasures: Sequence[Erasure]) -> list[UnfinishedView]:
+    """Return the views that do not reflect all of these erasures."""
+    return [
+        UnfinishedView(name, len(left), left[0].timestamp, report.error)
+        for name, report in reports.items()
+        if (left := [erasure for erasure in erasures if not report.reflects(erasure.number)])
+    ]
+
+
+def checked_erasures(journal: Journal) -> Erasures:
+    """Return the erasures of a journal that can complete them.
+
+    Raises:
+        KeyStoreError: the journal was opened without keys.
+        ReadOnlyJournalError: it cannot record the keys that other journals destroyed.
+    """
+    if journal.erasures is None:
+        raise KeyStoreError(f"the journal has no keys: {NO_KEYS}")
+    if journal.erasures.keyring.read_only:
+        raise ReadOnlyJournalError("a journal must complete its erasures first: open it without read_only=True")
+    return journal.erasures

@@ -1,0 +1,74 @@
+"""Find the keys that events need and the store of keys never had, and give them up so that readers continue."""
+
+import re
+from contextlib import suppress
+
+from calliope.errors import shortened
+from calliope.inspection.erasures import checked_erasures
+from calliope.journal import Journal
+from calliope.personal.key_store import KEY_ID_BYTES
+from calliope.personal.payloads import key_ids_in
+from calliope.personal.snapshots import ANYBODY
+from calliope.stores.record import Selection
+from calliope.streams.reading import PAGE_RECORDS_MAX, Reading
+
+_KEY_ID = re.compile(f"[0-9a-fA-F]{{{2 * KEY_ID_BYTES}}}")
+
+
+async def lost_keys(journal: Journal) -> list[str]:
+    """Return the sorted ids of the keys that events need and the store of keys lacks, in hexadecimal digits.
+
+    This reads the whole journal, and the archive that it was opened with. On a replica, the list includes keys that
+    another replica has not sent yet.
+
+    Raises:
+        KeyStoreError: the journal was opened without keys, or they cannot be used.
+        ReadOnlyJournalError: the journal is open for reading only.
+    """
+    keyring, lost = checked_erasures(journal).keyring, set[bytes]()
+    reading, is_complete = Reading(journal.reader, Selection(skip_removed=True), 0), False
+    while not is_complete:
+        page, needed = await reading.next_page(PAGE_RECORDS_MAX), set[bytes]()
+        for record in page.records:
+            with suppress(ValueError):  # no key can open a damaged value; readers report it
+                needed |= key_ids_in(record.payload)
+        lost |= needed.difference(await keyring.find(needed))
+        is_complete = page.complete
+    if journal.shared_keys is not None:
+        await journal.shared_keys.catch_up()
+    return sorted(key_id.hex() for key_id in lost.difference(await keyring.find(lost)))
+
+
+async def give_up_keys(journal: Journal, *key_ids: str) -> int:
+    """Treat lost keys as destroyed, for ever. Readers then get what they get after `forget`, and views are rebuilt.
+
+    If a key turns up later, the journal destroys it. Other replicas keep their copies.
+
+    Args:
+        journal: the journal, opened with its keys.
+        key_ids: the ids as `lost_keys` and `MissingKeyError` show them. Keys that are already destroyed are ignored.
+
+    Returns:
+        How many keys were given up.
+
+    Raises:
+        TypeError, ValueError: an id is invalid, or its key is not lost; nothing was given up.
+        KeyStoreError, ReadOnlyJournalError: as for `lost_keys`.
+    """
+    erasures = checked_erasures(journal)
+    for key_id in key_ids:
+        if not isinstance(key_id, str):
+            raise TypeError(f"the id of a key is a text, not {shortened(key_id)}; nothing was given up")
+        if not _KEY_ID.fullmatch(key_id):
+            raise ValueError(f"the id of a key has 32 hexadecimal digits, unlike {key_id!r:.100}; nothing was given up")
+    wanted = await erasures.keyring.left_of(sorted(set(map(bytes.fromhex, key_ids))))
+    if not wanted:
+        return 0
+    if others := {key_id.hex() for key_id in wanted}.difference(await lost_keys(journal)):
+        raise ValueError(
+            f"the key {min(others)} is not lost: the store of keys has it, or no event needs it; nothing was given up"
+        )
+    await erasures.destroy([*await erasures.keyring.ids_of([ANYBODY]), *wanted], None)
+    if journal.shared_keys is not None:
+        await journal.shared_keys.catch_up()  # readers no longer wait for these keys
+    return len(wanted)

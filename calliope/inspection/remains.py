@@ -1,0 +1,216 @@
+"""`remains_of` and `wait_until_forgotten`: what is left of a person in one journal, its views and its replicas.
+
+Invariant: an answer may list too much, never too little. So a view or a replica counts until it has reported that it
+is done. The keys are read first: if they are gone, the erasures that are read afterwards include them.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Collection
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, replace
+from uuid import UUID
+
+import anyio
+
+from calliope.errors import CalliopeError, JournalBusyError
+from calliope.inspection.erasures import UnfinishedView, checked_erasures, personal_views, views_behind
+from calliope.inspection.lost_keys import lost_keys
+from calliope.journal import Journal
+from calliope.personal.forgetting import Erasures, checked_subjects
+from calliope.personal.snapshots import ANYBODY, keys_of_snapshot
+from calliope.retention.snapshots.states import keys_of
+from calliope.retention.snapshots.stream import SNAPSHOTS_KEPT, newest_snapshots, snapshots_id
+from calliope.shared_keys.events import person_of
+from calliope.shared_keys.imported import imported_keys
+from calliope.shared_keys.stream import replica_id_of
+
+PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 0.02, 1.0
+"""The pause between two questions of a waiting caller doubles from the first value to the second."""
+
+_IDS_AT_ONCE = 100
+
+Subject = str | int | UUID
+
+
+@dataclass(frozen=True)
+class Remains:
+    """What may still have personal data of some people. It is false if nothing does.
+
+    Attributes:
+        keys: how many of their keys exist. These people were not forgotten, or have returned.
+        key_error: why destroyed keys may still be in the files of the store of keys.
+        snapshots: the ids of the snapshots that may include them and can still be read.
+        views: the views that may still have their data.
+        replicas: the other replicas that have not confirmed that their keys and views are done.
+        lost_keys: how many keys the store of keys lacks. They may belong to these people, and exist elsewhere.
+        removed_replicas: removed replicas that never confirmed. They do not count, because nothing reaches them.
+    """
+
+    keys: int = 0
+    key_error: str = ""
+    snapshots: tuple[str, ...] = ()
+    views: tuple[UnfinishedView, ...] = ()
+    replicas: tuple[str, ...] = ()
+    lost_keys: int = 0
+    removed_replicas: tuple[str, ...] = ()
+
+    def __bool__(self) -> bool:
+        return bool(self.lines())
+
+    def __str__(self) -> str:
+        return "; ".join(self.lines()) or "nothing"
+
+    def lines(self) -> list[str]:
+        """Return one line of text for each thing that remains."""
+        return [
+            *([f"keys: {self.keys} not destroyed"] if self.keys else []),
+            *([f"keys: failed: {self.key_error}"] if self.key_error else []),
+            *([f"snapshots: {len(self.snapshots)} readable"] if self.snapshots else []),
+            *[f"view {each.name}: {f'failed: {each.error}' if each.error else 'not erased'}" for each in self.views],
+            *[f"replica {replica_id}: not confirmed" for replica_id in self.replicas],
+            *([f"lost keys: {self.lost_keys}; restore them, or give them up"] if self.lost_keys else []),
+        ]
+
+
+class ErasureTimeoutError(CalliopeError, TimeoutError):
+    """Data of a person remained after the timeout. The erasure continues.
+
+    Attributes:
+        remains: what remained.
+    """
+
+    def __init__(self, remains: Remains, timeout: float) -> None:
+        self.remains = remains
+        super().__init__(f"personal data remain after {timeout:g} seconds: {remains}")
+
+
+async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
+    """Return what may still have personal data of some people: keys, snapshots, views and replicas of this journal.
+
+    Other journals that share the keys have views of their own: ask each of them. If no erasure of this journal names
+    the people, this reads all events, to rule out that their keys are lost.
+
+    Raises:
+        TypeError, ValueError: there is no subject, or one is neither a text, a number nor a UUID.
+        KeyStoreError: the journal was opened without keys, or they cannot be used.
+        ReadOnlyJournalError: the journal is open for reading only.
+    """
+    erasures, names = checked_erasures(journal), checked_subjects(subjects)
+    if not names:
+        raise ValueError(f"name at least one person, not {subjects!r}")
+    key_ids = await _keys_of(names, journal, erasures)
+    replicas, removed = _replicas(journal, names, has_keys=bool(key_ids))
+    reports = await personal_views(journal)
+    recorded = await erasures.after(0)
+    theirs = [each for each in recorded if each.subjects is None or not names.isdisjoint(each.subjects)]
+    views = {each.name: each for each in views_behind(reports, theirs)}
+    if key_ids:
+        snapshots = await _snapshots_with({*key_ids, *await erasures.keyring.ids_of([ANYBODY])}, journal, erasures)
+        every_view = tuple([views.get(name, UnfinishedView(name)) for name in reports])
+        return Remains(len(key_ids), "", snapshots, every_view, replicas, removed_replicas=removed)
+    remains = Remains(views=tuple(views.values()), replicas=replicas, removed_replicas=removed)
+    if remains:  # the other questions take longer, and only matter at the end
+        return remains
+    try:
+        await erasures.keyring.overwrite_destroyed()
+    except JournalBusyError as error:
+        return replace(remains, key_error=str(error))
+    if names <= {name for each in theirs for name in each.subjects or ()}:
+        return remains
+    lost, shared = await lost_keys(journal), journal.shared_keys
+    # The person of a pending key is known, so `_keys_of` has counted it if it matters.
+    return replace(remains, lost_keys=sum(not (shared and shared.is_pending(bytes.fromhex(each))) for each in lost))
+
+
+async def wait_until_forgotten(journal: Journal, *subjects: Subject, timeout: float = 60.0) -> Remains:
+    """Wait until nothing remains of some people; return that last answer. Call `journal.forget` first.
+
+    The projections must run meanwhile, in any process, and so must the nodes of all replicas.
+
+    Args:
+        journal: the journal, opened with its keys.
+        subjects: the people.
+        timeout: after how many seconds to stop asking; `math.inf` waits for ever.
+
+    Raises:
+        ErasureTimeoutError: something still remains; the error says what.
+        TypeError, ValueError, KeyStoreError, ReadOnlyJournalError: as for `remains_of`.
+
+    Cancellation stops only the wait.
+    """
+    async with aclosing(changing_remains(journal, subjects, timeout)) as answers:
+        remains = [each async for each in answers][-1]
+    if remains:
+        raise ErasureTimeoutError(remains, timeout)
+    return remains
+
+
+async def changing_remains(journal: Journal, subjects: Collection[Subject], timeout: float) -> AsyncGenerator[Remains]:
+    """Yield what remains, and again whenever that changes, until nothing remains or the time is over."""
+    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
+        raise TypeError(f"timeout must be a number of seconds of at least 0, not {timeout!r:.100}")
+    if not timeout >= 0:  # also true for NaN
+        raise ValueError(f"timeout must be a number of seconds of at least 0, not {timeout!r:.100}")
+    end, pause, last = anyio.current_time() + timeout, PAUSE_SECONDS_MIN, None
+    while True:
+        began = anyio.current_time()
+        remains = await remains_of(journal, *subjects)
+        now = anyio.current_time()
+        if remains != last:
+            yield (last := remains)
+        if not remains or now >= end:
+            return
+        await anyio.sleep(min(max(pause, now - began), end - now))  # a slow question takes at most half of the time
+        pause = min(2 * pause, PAUSE_SECONDS_MAX)
+
+
+async def _keys_of(names: set[str], journal: Journal, erasures: Erasures) -> list[bytes]:
+    """Return the ids of the people's keys that are not destroyed, including those that other replicas must send."""
+    await erasures.heed()
+    key_ids, shared = set[bytes](), journal.shared_keys
+    if shared is not None:
+        people = set(map(person_of, names))
+        imported, _ = await imported_keys(shared.stream, people)
+        await shared.catch_up()
+        key_ids.update(*map(shared.ledger.keys_of, people), await shared.held(imported))
+    key_ids.update(await erasures.keyring.ids_of(names))
+    return await erasures.keyring.left_of(key_ids)
+
+
+def _replicas(journal: Journal, names: set[str], *, has_keys: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the other replicas that may have data of the people: the members, and the removed ones."""
+    if journal.shared_keys is None:
+        return (), ()
+    ledger, own = journal.shared_keys.ledger, replica_id_of(journal.shared_keys.stream.store)
+    notices = [ledger.notices_of(person_of(name)) for name in names]
+    is_announced = all(notices) and not has_keys  # without a notice, a replica may have data that never reach this one
+    left = [
+        replica_id
+        for replica_id, undone in sorted(ledger.undone.items())
+        if replica_id != own and not (is_announced and all(map(undone.isdisjoint, notices)))
+    ]
+    return tuple(each for each in left if each not in ledger.removed), tuple(filter(ledger.removed.__contains__, left))
+
+
+async def _snapshots_with(key_ids: set[bytes], journal: Journal, erasures: Erasures) -> tuple[str, ...]:
+    """Return the ids of the snapshots that need one of these keys, and no destroyed one."""
+    found = {
+        snapshot_id
+        async for snapshot_id, needed in _keys_of_snapshots(journal)
+        if not key_ids.isdisjoint(needed) and len(await erasures.keyring.left_of(needed)) == len(needed)
+    }
+    return tuple(sorted(found))
+
+
+async def _keys_of_snapshots(journal: Journal) -> AsyncIterator[tuple[str, Collection[bytes]]]:
+    store, after = journal.store, ""
+    while ids := await store.snapshot_ids(after=after, limit=_IDS_AT_ONCE):
+        for after in ids:
+            for listed in await store.list_snapshots(after):
+                stored = await store.load_snapshot(after, through=listed.sequence_number)
+                with suppress(ValueError):  # no key can open a damaged snapshot
+                    yield after, keys_of_snapshot(b"" if stored is None else stored.payload or b"")
+    prefix = snapshots_id("")
+    async for stream in journal.streams(prefix):
+        stream_id = stream.stream_id.removeprefix(prefix)
+        async for snapshot in newest_snapshots(store, stream_id, SNAPSHOTS_KEPT):
+            yield stream_id, keys_of(snapshot.state)

@@ -408,6 +408,15 @@ class Node:
         return self._engine.sent_bytes
 
     @property
+    def forks(self) -> list[str]:
+        """A report for each member that holds other content for the same entry of a log; empty in a healthy cluster.
+
+        This happens only if a mark was restored or copied. The node exchanges nothing with such a member, and counts it
+        for no quorum. Each report says what to do.
+        """
+        return self._engine.fork_reports()
+
+    @property
     def refusals(self) -> int:
         """How many times this node refused a peer, or closed a connection because of the peer's mistake."""
         return self._engine.complaints.count + self._links.refusals

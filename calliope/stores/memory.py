@@ -119,7 +119,7 @@ class MemoryStore:
         news = unobserved(change, versions, reversed(self._of_kind(request.stream_id, "replicated")))
         records = self._keep_change(change)
         versions.note(change, writing.token)
-        gathering = EntryGathering(self.log_id, self.vector[self.log_id])
+        gathering = self._log.gathering()
         gathering.add("events", [encode_change(change)])
         self._log.add(gathering.entries())
         self.tail.publish(records)
@@ -370,7 +370,7 @@ class MemoryStore:
         """Write all gathered operations in one step."""
         if self._gathering is not None:
             gathering, self._gathering = self._gathering, None
-            self._log.add(gathering.entries(self.log_id, self.vector[self.log_id]))
+            self._log.add(gathering.entries(self._log.gathering()))
 
     def _check(self, request: AppendRequest) -> None:
         """Raise an error if a request must not be written."""
@@ -481,8 +481,7 @@ class _Gathering:
         self.log_id = ""
         self.numbers: list[int] = []
 
-    def entries(self, log_id: str, number: int) -> list[LogEntry]:
-        gathering = EntryGathering(log_id, number)
-        self.log_id = log_id
+    def entries(self, gathering: EntryGathering) -> list[LogEntry]:
+        self.log_id = gathering.log_id
         self.numbers = [gathering.add("operations", changes) for changes in self.requests]
         return gathering.entries()

@@ -8,7 +8,7 @@ from calliope.stores.record import encode_plain
 from calliope.stores.replica.archiving import ARCHIVED_FACT, ArchivedLog
 from calliope.stores.replica.log_state import LogState, new_among
 from calliope.stores.replica_store import LogPage, StoredState
-from calliope.stores.versioned import LogEntry
+from calliope.stores.versioned import EntryGathering, LogEntry
 from crdts import VersionVector
 
 
@@ -41,6 +41,10 @@ class MemoryLog:
             self._positions.setdefault(entry.log_id, []).append(place)
         self._entries += entries
         self.tail.publish(list(enumerate(entries, position + 1)))
+
+    def gathering(self) -> EntryGathering:
+        """Begin the next entries of the journal's own log."""
+        return self.state.gathering(self.state.log_id, self._held)
 
     def new_among(self, entries: Sequence[LogEntry], snapshot: VersionVector) -> list[LogEntry]:
         """Return the entries that the journal does not have, after checking that each is the next one of its log.

@@ -9,6 +9,10 @@ The same bytes that the writer encoded go to every replica and into every journa
     Versioned   [stream id, writer, counter, observed, timestamp, event id, tags, metadata, items]
     Item        [type name, schema version, payload]
 
+The entries of a node's log form a hash chain: the body begins with the byte 0xC1, which msgpack never uses, and the
+checksum of the entry before it (4 bytes, big-endian). So a checksum stands for the whole log up to its entry. A CRC-32
+is enough for this, because it guards against accidents, and replicas trust each other.
+
 A log id is a replica id, "~" and a random incarnation. The writer of operations is the log id; the writer of events is
 the replica id of the handle. Item i of a change has the dot (writer, counter + i) and the version
 `observed` + {writer: counter + i}.
@@ -33,6 +37,13 @@ REPLICA_ID_BYTES_MAX = 255
 
 LOG_ID_BYTES_MAX = REPLICA_ID_BYTES_MAX + 1 + 16
 """A replica id, "~" and an incarnation of at most 16 hexadecimal digits."""
+
+CHECKSUM_BYTES = 4
+
+UNKNOWN = 0
+"""Stands for a checksum that is not known."""
+
+_CHAINED = b"\xc1"
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -77,7 +88,7 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         number: its place in the log: 1, 2, 3 …
         kind: whether its changes are events or operations.
         checksum: the CRC-32 of log id, number, kind and body, computed by the writer.
-        body: the encoded changes.
+        body: the encoded changes; in a node's log, after the checksum of the entry before it.
     """
 
     log_id: str
@@ -92,18 +103,26 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return self.checksum == checksum_of(self.log_id, self.number, self.kind, self.body)
 
     @property
+    def previous_checksum(self) -> int:
+        """The checksum of the entry before it, as the writer had it; or `UNKNOWN`."""
+        return int.from_bytes(self.body[1 : 1 + CHECKSUM_BYTES], "big") if self.body[:1] == _CHAINED else UNKNOWN
+
+    @property
     def changes(self) -> list[Versioned]:
         """The decoded changes.
 
         Raises:
             msgspec.ValidationError, msgspec.DecodeError: the body is malformed.
         """
-        return _decode_changes(self.body)
+        body = self.body
+        return _decode_changes(memoryview(body)[1 + CHECKSUM_BYTES :] if body[:1] == _CHAINED else body)
 
 
-def log_entry(log_id: str, number: int, kind: EntryKind, changes: Sequence[Versioned]) -> LogEntry:
-    """Return an entry that contains the given changes."""
-    body = _body_of(list(map(encode_change, changes)))
+def log_entry(
+    log_id: str, number: int, kind: EntryKind, changes: Sequence[Versioned], previous: int | None = None
+) -> LogEntry:
+    """Return an entry that contains the given changes; see `EntryGathering` for `previous`."""
+    body = _body_of(list(map(encode_change, changes)), previous)
     return LogEntry(log_id, number, kind, checksum_of(log_id, number, kind, body), body)
 
 
@@ -141,13 +160,15 @@ class EntryGathering:
     Args:
         log_id: the log.
         number: the number of its last entry.
+        previous: the checksum of that entry, or `UNKNOWN`; None if the entries of this log form no chain.
 
     Attributes:
         number: the number of the entry that contains the last change.
     """
 
-    def __init__(self, log_id: str, number: int) -> None:
+    def __init__(self, log_id: str, number: int, previous: int | None = None) -> None:
         self.log_id = log_id
+        self._previous = previous
         self.number = number
         self._entries: list[LogEntry] = []
         self._kind: EntryKind = "operations"
@@ -174,14 +195,15 @@ class EntryGathering:
 
     def _finish(self) -> None:
         if self._changes:
-            body = _body_of(self._changes)
+            body = _body_of(self._changes, self._previous)
             checksum = checksum_of(self.log_id, self.number, self._kind, body)
             self._entries.append(LogEntry(self.log_id, self.number, self._kind, checksum, body))
+            self._previous = None if self._previous is None else checksum
             self._changes = []
             self._byte_count = 0
 
 
-def _body_of(changes: Sequence[bytes]) -> bytes:
+def _body_of(changes: Sequence[bytes], previous: int | None) -> bytes:
     """Return the msgpack array (https://github.com/msgpack/msgpack/blob/master/spec.md) of encoded changes."""
     count = len(changes)
     if count < 16:
@@ -190,6 +212,8 @@ def _body_of(changes: Sequence[bytes]) -> bytes:
         head = b"\xdc" + count.to_bytes(2, "big")
     else:
         head = b"\xdd" + count.to_bytes(4, "big")
+    if previous is not None:
+        head = _CHAINED + previous.to_bytes(CHECKSUM_BYTES, "big") + head
     return head + b"".join(changes)
 
 

@@ -167,7 +167,16 @@ class Dial:
     addresses: tuple[str, ...]
 
 
-Announcement = MemberChanged | Agreed | Stable | Dial
+@dataclass(frozen=True, slots=True)
+class Forked:
+    """A peer holds another entry with this number of a log. Nothing is exchanged with it any more."""
+
+    peer: str
+    log_id: str
+    number: int
+
+
+Announcement = Forked | MemberChanged | Agreed | Stable | Dial
 
 
 class Effects(Struct):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from calliope.stores.versioned import LogEntry
+from calliope.stores.versioned import UNKNOWN, LogEntry
 from crdts import VersionVector
 from crdts.causality.large_vector import compact
 from replication.core.fingerprints import fingerprint as fingerprint
@@ -33,6 +33,7 @@ class Holdings:
         self.waiting_bytes = 0
         self.is_whole = True
         self._promised = dict(vector.items())
+        self._last_waiting: dict[str, tuple[int, int]] = {}
         self._report_floor()
 
     def hold(self, entries: Iterable[tuple[int, LogEntry]]) -> list[str]:
@@ -79,7 +80,13 @@ class Holdings:
     def wait(self, entry: LogEntry) -> None:
         """Note that an entry from a peer waits to be stored."""
         self.promise(entry)
+        self._last_waiting[entry.log_id] = entry.number, entry.checksum
         self.waiting_bytes += len(entry.body)
+
+    def waiting_checksum(self, log_id: str, number: int) -> int:
+        """Return the checksum of an entry if it is the last one that peers have sent of its log; else `UNKNOWN`."""
+        last, checksum = self._last_waiting.get(log_id, (0, UNKNOWN))
+        return checksum if last == number else UNKNOWN
 
     def waited(self, entries: Sequence[LogEntry]) -> None:
         """Note that entries from a peer no longer wait to be stored."""
@@ -89,6 +96,7 @@ class Holdings:
     def forget_promises(self) -> None:
         """Count only durable entries again: after a failure, the entries behind the failed one fail too."""
         self._promised = dict(self.vector.items())
+        self._last_waiting = {}
 
     @property
     def fingerprint(self) -> int:

@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from calliope.limits import POSITION_MAX, STREAM_ID_BYTES_MAX, TYPE_NAME_BYTES_MAX, checked_text
 from calliope.stores.replica_store import StoredState
-from calliope.stores.versioned import LogEntry, checked_replica_id
+from calliope.stores.versioned import CHECKSUM_BYTES, LogEntry, checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX
 from replication.identifiers import checked_log_id
 
@@ -38,6 +38,9 @@ NEIGHBOURS_MAX = 4_096
 
 ENTRIES_MAX = 65_536
 """Log entries in one message."""
+
+RUN_ENTRIES_MAX = 1_048_576
+"""Checksums of one log in one snapshot."""
 
 STATES_MAX = 65_536
 """States in one message."""
@@ -76,6 +79,12 @@ def _checked_entries(entries: tuple[LogEntry, ...]) -> tuple[LogEntry, ...]:
     return entries
 
 
+def _checked_checksums(checksums: bytes) -> bytes:
+    if len(checksums) % CHECKSUM_BYTES:
+        raise ValueError(f"checksums must have a multiple of {CHECKSUM_BYTES} bytes, not {len(checksums)}")
+    return checksums
+
+
 def _checked_states(states: tuple[StoredState, ...]) -> tuple[StoredState, ...]:
     for state in states:
         checked_text("key", state.key, STREAM_ID_BYTES_MAX)
@@ -91,5 +100,8 @@ Address = Annotated[str, _checked_address]
 Key = Annotated[str, _checked_key]
 Age = Annotated[float, _checked_age]
 Members = Annotated[bytes, Meta(max_length=MEMBERS_MAX // 8)]
+LastChecksums = Annotated[bytes, Meta(max_length=LOGS_MAX * CHECKSUM_BYTES), _checked_checksums]
+RunChecksums = Annotated[bytes, Meta(max_length=RUN_ENTRIES_MAX * CHECKSUM_BYTES), _checked_checksums]
+Checksum = Annotated[int, Meta(ge=0, le=_CHECKSUM_MAX)]
 LogEntries = Annotated[tuple[LogEntry, ...], Meta(max_length=ENTRIES_MAX), _checked_entries]
 States = Annotated[tuple[StoredState, ...], Meta(max_length=STATES_MAX), _checked_states]

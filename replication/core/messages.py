@@ -9,6 +9,7 @@ Entries          log entries that the receiver lacks, each after its causal past
 SnapshotRequest  the sender is new, or lacks entries that the receiver's log no longer has: send states
 SnapshotChunk    some states, in the order of their keys, or some entries
 LargeChunk       a chunk whose last state follows in pieces (`PieceRequest`, `Piece`)
+Fork             the two replicas hold different entries with one number; the sender exchanges nothing more
 Question/Answer  what does the receiver hold at this moment? (for reads at a quorum)
 """
 
@@ -25,15 +26,19 @@ from replication.core.message_fields import (
     FENCES_MAX,
     HEARD_MAX,
     INTRODUCTIONS_MAX,
+    LOGS_MAX,
     NEIGHBOURS_MAX,
     Address,
     Age,
+    Checksum,
     Key,
+    LastChecksums,
     LogEntries,
     LogId,
     Members,
     Number,
     ReplicaId,
+    RunChecksums,
     States,
     Version,
 )
@@ -123,6 +128,8 @@ class Digest(MessagePart, frozen=True, tag="digest"):
             higher than before, the receiver must begin again at this vector.
         asks: whether the receiver should answer with a digest.
         staged: the reach of the snapshot that the sender has staged. The sender will hold this if it gets the rest.
+        checksums: of the last entry of each log in `own`, 4 bytes each, in the order of the log ids; 0 if unknown.
+        is_first: the sender has not compared the receiver's checksums on this connection yet.
     """
 
     own: Row
@@ -137,6 +144,8 @@ class Digest(MessagePart, frozen=True, tag="digest"):
     beginning: Number = 0
     asks: bool = False
     staged: VersionVector = NOTHING_SEEN
+    checksums: LastChecksums = b""
+    is_first: bool = False
 
 
 class Heartbeat(MessagePart, frozen=True, tag="heartbeat"):
@@ -158,10 +167,19 @@ class Heartbeat(MessagePart, frozen=True, tag="heartbeat"):
 class Acknowledgement(MessagePart, frozen=True, tag="ack"):
     """The logs that have grown durably at the sender, with their new numbers.
 
-    Acknowledgements are cumulative, so a lost one does no harm.
+    Acknowledgements are cumulative, so a lost one does no harm. The checksums are as in a `Digest`.
     """
 
     vector: VersionVector
+    checksums: LastChecksums = b""
+
+
+class Fork(MessagePart, frozen=True, tag="fork"):
+    """An entry of which the sender and the receiver hold different versions, with the checksum of the sender's."""
+
+    log_id: LogId
+    number: Number
+    checksum: Checksum
 
 
 class Entries(MessagePart, frozen=True, tag="entries"):
@@ -204,6 +222,14 @@ class SnapshotRequest(MessagePart, frozen=True, tag="snapshot?"):
     have: VersionVector = NOTHING_SEEN
 
 
+class ChecksumRun(MessagePart, frozen=True):
+    """The checksums of consecutive entries of a log, from the entry `first` on: 4 bytes each; 0 if unknown."""
+
+    log_id: LogId
+    first: Number
+    checksums: RunChecksums
+
+
 class SnapshotChunk(MessagePart, frozen=True, tag="snapshot"):
     """States that contain all operations up to a cut and perhaps later ones, or entries that they do not contain.
 
@@ -214,6 +240,7 @@ class SnapshotChunk(MessagePart, frozen=True, tag="snapshot"):
         entries: in log order: events, and operations after the cut.
         following: where the next chunk begins; None if there were no more entries.
         reach: what the sender held when it read the states. They contain nothing beyond it.
+        checksums: in the first chunk, those that the sender knows up to the cut.
     """
 
     cursor: Cursor
@@ -222,6 +249,7 @@ class SnapshotChunk(MessagePart, frozen=True, tag="snapshot"):
     entries: LogEntries
     following: Cursor | None
     reach: VersionVector = NOTHING_SEEN
+    checksums: Annotated[tuple[ChecksumRun, ...], Meta(max_length=LOGS_MAX)] = ()
 
 
 class LargeChunk(MessagePart, frozen=True, tag="large"):
@@ -280,6 +308,7 @@ Message = (
     | LargeChunk
     | PieceRequest
     | Piece
+    | Fork
     | Question
     | Answer
 )

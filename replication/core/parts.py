@@ -7,6 +7,8 @@ from crdts import VersionVector
 from replication.core.exchange.anti_entropy import AntiEntropy
 from replication.core.exchange.gossip import Gossip
 from replication.core.exchange.intake import Intake
+from replication.core.forks.checksums import Checksums
+from replication.core.forks.forks import Forks
 from replication.core.holdings import Holdings
 from replication.core.identity.farewells import Farewells
 from replication.core.identity.incarnation import Incarnation
@@ -59,21 +61,23 @@ class Parts:
         self.own_log = log = OwnLog(start.log_id, start.fresh_log_id, holdings)
         self.incarnation = said = Incarnation(me, int(facts.get("incarnation", b"0")), start.address, members)
         self.scrutiny = scrutiny = Scrutiny(log, holdings)
-        self.tally = tally = Tally(me, holdings, members, start.expected)
-        self.stability = Stability(holdings, members, tally, facts.get(HELD))
         self.farewells = farewells = Farewells(said, log, holdings, members)
+        self.checksums = checksums = Checksums(facts, start.head)
+        self.forks = forks = Forks(checksums, holdings, members, links, farewells)
+        self.tally = tally = Tally(me, holdings, members, start.expected, forks.uncounted)
+        self.stability = Stability(holdings, members, tally, facts.get(HELD))
         self.membership = Membership(said, holdings, scrutiny, members, links, farewells, tally, settings)
         self.dialling = Dialling(members, links, settings)
         self.anti_entropy = AntiEntropy(me, holdings, members, links, settings)
         self.questions = Questions(
             me, holdings, scrutiny, members, links, self.anti_entropy, tally, settings, start.fresh_log_id
         )
-        self.source = SnapshotSource(holdings, settings)
+        self.source = SnapshotSource(holdings, checksums, settings)
         self.takeover = takeover = Takeover(holdings)
         progress = facts.get("bootstrap")
         self.target = target = SnapshotTarget(
-            progress, start.now, holdings, scrutiny, members, links, takeover, settings
+            progress, start.now, holdings, scrutiny, checksums, members, links, takeover, settings
         )
-        self.gossip = Gossip(said, log, holdings, members, links, target, settings, start.random)
-        self.intake = Intake(holdings, scrutiny, members, links, self.gossip, takeover, settings)
+        self.gossip = Gossip(said, log, holdings, checksums, members, links, target, settings, start.random)
+        self.intake = Intake(holdings, scrutiny, forks, members, links, self.gossip, takeover, settings)
         self.membership.recall(start.now, facts)

@@ -11,6 +11,7 @@ missing entries. The head of each module explains its part:
 * `intake`: stores an entry from a peer if it is the next of its log; `scrutiny` finds what is wrong with it.
 * `gossip`: tells peers what we hold, by digests, heartbeats and acknowledgements.
 * `own_log`, `incarnation`: make sure that an identity is never used twice.
+* `forks`, `checksums`: find peers that hold other content for a number, and stop the exchange with them.
 * `membership`, `members`, `stability`: who belongs to the cluster, and what all members hold. `roster` represents sets
   of members as bits, `matrix` has what each member holds, `silence` when each was heard.
 * `tally`, `quorum`, `questions`: wait until enough replicas hold an entry, or ask replicas what they hold.
@@ -49,7 +50,7 @@ from replication.core.inputs.reception import Reception
 from replication.core.inputs.rounds import Rounds
 from replication.core.members.member import MemberState
 from replication.core.membership import MemberReport as MemberReport
-from replication.core.messages import NEWEST_VERSION, Message, Piece, SnapshotChunk
+from replication.core.messages import NEWEST_VERSION, Fork, Message, Piece, SnapshotChunk
 from replication.core.parts import Parts, Start
 from replication.core.quorums.quorum import required
 from replication.core.settings import Settings
@@ -193,6 +194,16 @@ class ReplicaCore:
         return {removed: fence for removed, fence in self._parts.members.fences.items() if removed != self.replica_id}
 
     @property
+    def forks(self) -> dict[str, Fork]:
+        """The members that hold another branch of a log, each with an entry that differs."""
+        return self._parts.forks.found
+
+    @property
+    def recalled_through(self) -> int:
+        """The log position after which `recall` needs the entries."""
+        return self._parts.checksums.recalled_through
+
+    @property
     def next_tick(self) -> float:
         """The time at which `tick` next has something to do."""
         round_at, parts = self._rounds.next_at, self._parts
@@ -221,6 +232,10 @@ class ReplicaCore:
 
     # What the shell calls -----------------------------------------------------------------------------------------
 
+    def recall(self, entries: Sequence[LogEntry]) -> None:
+        """Take entries of earlier runs whose checksums are not stored yet, in log order, before `start`."""
+        self._parts.checksums.know(entries)
+
     def start(self, now: float) -> Effects:
         """Count this start, and store which log is written."""
         effects = Effects()
@@ -241,6 +256,8 @@ class ReplicaCore:
         if self._parts.membership.is_removed(peer):
             self._parts.farewells.tell(peer, effects)
             return effects  # without a link, so that everything the peer sends is ignored
+        if not self._parts.forks.admits(peer, effects):
+            return effects
         link = self._parts.neighbours.connect(peer, address)
         self._parts.membership.meet(link, now, effects)
         self._parts.gossip.tell(link, now, effects, asks=True)

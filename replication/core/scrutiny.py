@@ -1,15 +1,11 @@
 """Checks what peers send against what is known. A false claim closes the connection and changes nothing here."""
 
-from calliope.runtime.recent import Recent
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from replication.core.effects import Effects, Refuse
 from replication.core.holdings import Holdings
 from replication.core.identity.own_log import OwnLog
 from replication.core.links.link import Link
-
-CHECKSUMS_MAX = 4096
-"""How many checksums of entries are remembered, to notice a number that is repeated with other content."""
 
 
 class Scrutiny:
@@ -23,11 +19,6 @@ class Scrutiny:
     def __init__(self, own_log: OwnLog, holdings: Holdings) -> None:
         self._own_log = own_log
         self._holdings = holdings
-        self._checksums: Recent[tuple[str, int], int] = Recent(CHECKSUMS_MAX)
-
-    def know(self, entry: LogEntry) -> None:
-        """Remember the content of an entry that is durable here."""
-        self._checksums[entry.log_id, entry.number] = entry.checksum
 
     def is_possible(self, vector: VersionVector) -> bool:
         """Return whether any replica may hold a vector: no replica can hold what we have not written yet."""
@@ -46,8 +37,6 @@ class Scrutiny:
         log_id, number = entry.log_id, entry.number
         if not entry.is_whole:
             return f"sent {log_id}:{number} with a wrong checksum"
-        if self._checksums.get((log_id, number), entry.checksum) != entry.checksum:
-            return f"sent {log_id}:{number} with other content than is known"
         if log_id == self._own_log.log_id and number > self._holdings.promised(log_id):
             return f"sent {log_id}:{number}, which was never written here"
         return ""

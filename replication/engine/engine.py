@@ -21,7 +21,7 @@ import anyio
 from anyio import TASK_STATUS_IGNORED
 from anyio.abc import TaskGroup, TaskStatus
 
-from calliope.errors import CalliopeError, JournalClosedError, JournalError
+from calliope.errors import CalliopeError, CorruptRecordError, JournalClosedError, JournalError
 from calliope.retention.replicated.whole_log import WholeLog
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import LogEntry
@@ -33,6 +33,7 @@ from replication.core.effects import (
     Announcement,
     Dial,
     Effects,
+    Forked,
     Read,
     Reading,
     ReadPiece,
@@ -45,6 +46,7 @@ from replication.core.effects import (
 from replication.core.messages import Digest, SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
+from replication.engine.fork_report import fork_report
 from replication.engine.greeting import Greeter
 from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
@@ -134,6 +136,7 @@ class Engine:
         self._replicator = replicator
         self._dialler = dialler
         async with anyio.create_task_group() as self._tasks:
+            await self._recall()
             await self._lane.start(replicator)
             if self._core.is_removed:
                 self._report_removal()
@@ -144,6 +147,13 @@ class Engine:
                 await self._lane.run()
             finally:
                 self._has_stopped = True
+
+    async def _recall(self) -> None:
+        try:
+            async for entries in self._log.earlier(self._core.recalled_through):
+                self._core.recall(entries)
+        except CorruptRecordError as error:
+            logger.warning("the newest entries of the log cannot be compared with those of peers: %s", error)
 
     async def serve(self, connection: Connection) -> None:
         """Exchange messages with a peer until the connection is closed.
@@ -189,6 +199,10 @@ class Engine:
     def members(self) -> list[MemberReport]:
         """Return what is known of every replica, this one first."""
         return self._core.members(self._clock())
+
+    def fork_reports(self) -> list[str]:
+        """Return a report for each member that holds another branch of a log."""
+        return [fork_report(Forked(peer, fork.log_id, fork.number)) for peer, fork in sorted(self._core.forks.items())]
 
     def remove(self, replica_id: str) -> None:
         """Remove a replica for ever; see `ReplicaCore.remove`."""
@@ -250,6 +264,8 @@ class Engine:
             self.agreement.agreed(announcement.token)
         elif isinstance(announcement, Stable):
             self._tasks.start_soon(self._compact)
+        elif isinstance(announcement, Forked):
+            logger.error("%s", fork_report(announcement))
         elif isinstance(announcement, Dial):
             if self._dialler is not None:
                 self._dialler.seek(announcement.addresses)

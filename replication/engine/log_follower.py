@@ -1,6 +1,6 @@
 """`LogFollower`: reports every entry that becomes durable in a journal's log, from any writer, once and in order."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 
 from calliope.stores.replica_store import LogPage, ReplicaStore
 from calliope.stores.versioned import LogEntry
@@ -29,6 +29,13 @@ class LogFollower:
         self.position = store.log_tail.position
         self._store = store
         self._on_entries = on_entries
+
+    async def earlier(self, after: int) -> AsyncIterator[Sequence[LogEntry]]:
+        """Yield the entries from after a log position up to `position`, in pages."""
+        while after < self.position:
+            page = await self._store.read_log(have=NOTHING_SEEN, after=after, bytes_max=FOLLOWED_BYTES_MAX)
+            yield page.entries
+            after = self.position if page.complete else page.through
 
     async def run(self) -> None:
         """Follow the log until cancelled or until the journal is closed."""

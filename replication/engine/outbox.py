@@ -79,4 +79,5 @@ def _size_of(message: Message) -> int:
         size += sum([len(entry.body) + 64 for entry in message.entries])
     if isinstance(message, SnapshotChunk):
         size += sum([len(state.body) + len(state.key) for state in message.states])
+        size += sum([len(run.checksums) + 32 for run in message.checksums])
     return size

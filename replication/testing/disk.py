@@ -234,7 +234,7 @@ class Disk:
 
     def _write(self, kind: EntryKind, changes: Sequence[Versioned]) -> Entries:
         number = self.vector[self.log_id] + 1
-        return self._add([log_entry(self.log_id, number, kind, changes)])
+        return self._add([log_entry(self.log_id, number, kind, changes, self._log.state.checksum)])
 
     def _add(self, entries: Sequence[LogEntry]) -> Entries:
         position = self.head

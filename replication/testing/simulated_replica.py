@@ -8,11 +8,13 @@ from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
+from sys import maxsize
 from typing import NamedTuple
 
 from calliope.errors import ForkedLogError, LogGapError, StorageFullError
 from calliope.stores.versioned import Item, Versioned
 from crdts import MalformedOperationError, VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Replicas
 from replication.core.effect_queue import RETRY_SECONDS, Action, EffectQueue
 from replication.core.effects import (
@@ -153,6 +155,7 @@ class SimulatedReplica:
             settings=around.settings,
             expected=self._expected,
         )
+        core.recall(disk.page(Read("", NOTHING_SEEN, core.recalled_through, maxsize, 0)).entries)
         self._queue = EffectQueue(core, lambda: self.now, self._act)
         self.is_working = False
         self._ticks_at = float("inf")

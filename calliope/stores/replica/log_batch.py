@@ -70,7 +70,7 @@ class LogBatch:
         """Add encoded changes to a log of this journal; return the number of the entry that contains the last one."""
         if self._gathering is None or self._gathering.log_id != log_id:
             self.finish()
-            self._gathering = EntryGathering(log_id, self.state.vector[log_id])
+            self._gathering = self.state.gathering(log_id, self._held)
         return self._gathering.add(kind, changes)
 
     def add_operations(self, changes: Sequence[bytes]) -> tuple[str, int]:

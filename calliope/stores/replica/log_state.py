@@ -2,11 +2,11 @@
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Self
 
 from calliope.errors import ForkedLogError, LogGapError
-from calliope.stores.versioned import LogEntry, replica_of
+from calliope.stores.versioned import UNKNOWN, EntryGathering, LogEntry, replica_of
 from crdts import VersionVector
 from crdts.causality.large_vector import compact
 from crdts.causality.version_vector import NOTHING_SEEN
@@ -27,6 +27,7 @@ class LogState:
         forgotten_through: the log position up to which operations were deleted.
         vector: for each log, the number of the last entry in this journal.
         floor: operations at or below this are included only in states.
+        checksum: that of the last entry of `log_id`, if this process added it. It is not stored, and only saves a read.
     """
 
     log_id: str = ""
@@ -36,6 +37,7 @@ class LogState:
     forgotten_through: int = 0
     vector: VersionVector = NOTHING_SEEN
     floor: VersionVector = NOTHING_SEEN
+    checksum: int = field(default=UNKNOWN, compare=False)
 
     def compacted(self) -> Self:
         """Return an equal state whose vectors are cheap to change, however many logs they name."""
@@ -43,7 +45,7 @@ class LogState:
 
     def using(self, log_id: str) -> Self:
         """Return the state after switching to another log."""
-        return replace(self, log_id=log_id, first_log_id=self.first_log_id or log_id)
+        return replace(self, log_id=log_id, first_log_id=self.first_log_id or log_id, checksum=UNKNOWN)
 
     def forgetting(self, through: int, floor: VersionVector) -> Self:
         """Return the state after deleting the operations up to a log position; `floor` has their last numbers."""
@@ -53,27 +55,44 @@ class LogState:
     def adding(self, entries: Sequence[LogEntry]) -> Self:
         """Return the state after adding entries. Each is the next one of its log, or states include those before it."""
         numbers: dict[str, int] = {}
-        floor = self.floor
+        floor, checksum = self.floor, self.checksum
         for entry in entries:
             jumped_through = entry.number - 1
             if jumped_through > (numbers.get(entry.log_id) or self.vector[entry.log_id]):
                 floor = floor.merge(VersionVector({entry.log_id: jumped_through}))
             numbers[entry.log_id] = entry.number
+            if entry.log_id == self.log_id:
+                checksum = entry.checksum
         position, vector = self.position + len(entries), compact(self.vector.raised(numbers))
         # Every commit comes here, and `replace` is slow.
         return type(self)(
-            self.log_id, self.first_log_id, position, self.checkpoint, self.forgotten_through, vector, floor
+            self.log_id, self.first_log_id, position, self.checkpoint, self.forgotten_through, vector, floor, checksum
         )
 
     def installing(self, vector: VersionVector) -> Self:
         """Return the state after a snapshot was installed: the journal has everything up to `vector`."""
         held = self.vector
         jumped = VersionVector({log_id: number for log_id, number in vector.items() if number > held[log_id]})
-        return replace(self, vector=held.merge(vector), floor=self.floor.merge(jumped)).compacted()
+        return replace(self, vector=held.merge(vector), floor=self.floor.merge(jumped), checksum=UNKNOWN).compacted()
 
     def checkpointing(self, checkpoint: int) -> Self:
         """Return the state after saving states that include all operations up to a log position."""
         return replace(self, checkpoint=max(self.checkpoint, checkpoint))
+
+    def gathering(self, log_id: str, stored: Callable[[str, int], LogEntry | None]) -> EntryGathering:
+        """Begin the next entries of a log. Only those of a node form a chain: earlier releases may read the others.
+
+        Args:
+            log_id: the log.
+            stored: returns an entry of the journal, or None if only states include it.
+        """
+        number = self.vector[log_id]
+        if not is_node_log(log_id):
+            return EntryGathering(log_id, number)
+        previous = self.checksum if log_id == self.log_id else UNKNOWN
+        if previous == UNKNOWN and number and (last := stored(log_id, number)) is not None and last.is_whole:
+            previous = last.checksum
+        return EntryGathering(log_id, number, previous)
 
     def writer(self, replica_id: str, log_id: str) -> str:
         """Return the writer name under which this journal numbers the events of a replica id in a log.

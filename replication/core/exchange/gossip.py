@@ -11,6 +11,7 @@ from random import Random
 
 from crdts import VersionVector
 from replication.core.effects import Effects, Send
+from replication.core.forks.checksums import Checksums
 from replication.core.holdings import Holdings, fingerprint
 from replication.core.identity.incarnation import Incarnation
 from replication.core.identity.own_log import OwnLog
@@ -39,6 +40,7 @@ class Gossip:
         incarnation: makes our own row of each digest.
         own_log: the log that we write.
         holdings: what this journal holds.
+        checksums: those of our entries.
         members: the other replicas.
         neighbours: the links.
         snapshot: knows what is staged of a snapshot.
@@ -51,6 +53,7 @@ class Gossip:
         incarnation: Incarnation,
         own_log: OwnLog,
         holdings: Holdings,
+        checksums: Checksums,
         members: Members,
         neighbours: Neighbours,
         snapshot: SnapshotTarget,
@@ -60,6 +63,7 @@ class Gossip:
         self._incarnation = incarnation
         self._own_log = own_log
         self._holdings = holdings
+        self._checksums = checksums
         self._members = members
         self._neighbours = neighbours
         self._snapshot = snapshot
@@ -123,7 +127,7 @@ class Gossip:
         if self._settings.ordered:
             grown = VersionVector.wrap(grown.beyond(told))
         link.told.acknowledge(self._holdings.vector)
-        effects.send.append(Send(link.peer, Acknowledgement(grown)))
+        effects.send.append(Send(link.peer, Acknowledgement(grown, self._checksums.of_last(grown))))
 
     def hear(self, now: float, link: Link, heartbeat: Heartbeat, effects: Effects) -> None:
         """Handle a heartbeat. If the peer holds something else than we think, ask it for a digest."""
@@ -180,6 +184,8 @@ class Gossip:
             link.wanted,
             asks,
             self._snapshot.reach,
+            self._checksums.of_last(self._holdings.vector),
+            not link.holdings.is_known,
         )
         effects.send.append(Send(link.peer, digest))
 

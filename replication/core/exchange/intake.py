@@ -10,6 +10,7 @@ even if one is the next of its log: its causal past may be among the entries tha
 from calliope.stores.versioned import LogEntry
 from replication.core.effects import Effects, Receive, Refuse
 from replication.core.exchange.gossip import Gossip
+from replication.core.forks.forks import Forks
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
@@ -26,6 +27,7 @@ class Intake:
     Args:
         holdings: what this journal holds.
         scrutiny: finds what is wrong with an entry.
+        forks: finds entries of another branch of a log.
         members: the other replicas, and the fences of removed ones.
         neighbours: the links.
         gossip: tells peers what we hold.
@@ -37,6 +39,7 @@ class Intake:
         self,
         holdings: Holdings,
         scrutiny: Scrutiny,
+        forks: Forks,
         members: Members,
         neighbours: Neighbours,
         gossip: Gossip,
@@ -45,6 +48,7 @@ class Intake:
     ) -> None:
         self._holdings = holdings
         self._scrutiny = scrutiny
+        self._forks = forks
         self._members = members
         self._neighbours = neighbours
         self._gossip = gossip
@@ -66,6 +70,8 @@ class Intake:
             if problem:
                 effects.refuse.append(Refuse(link.peer, problem))
                 break
+            if not self._forks.accepts_entry(link, entry, effects):
+                break
             link.delivery.has(entry.log_id, entry.number)
             following = self._holdings.promised(entry.log_id) + 1
             if entry.number < following:
@@ -80,7 +86,9 @@ class Intake:
             taken.append(entry)
         if taken:
             effects.persist.append(Receive(link.peer, tuple(taken)))
-        elif not self._settings.ordered and not effects.refuse and not link.has_to_ask:
+        elif (
+            not self._settings.ordered and not effects.refuse and link.peer in self._neighbours and not link.has_to_ask
+        ):
             self._gossip.acknowledge(link, effects)  # we have all of them: our acknowledgement was lost
 
     def failed(self) -> None:

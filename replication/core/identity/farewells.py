@@ -1,7 +1,7 @@
-"""`Farewells`: tells a replica that it was removed from the cluster, before its connection is closed.
+"""`Farewells`: tells a peer why nothing is exchanged with it, before its connection is closed.
 
-The replica learns it from a digest that contains its own fence. Then it can report that its new entries will not reach
-the cluster.
+A removed replica learns it from a digest that contains its own fence. Then it can report that its new entries will not
+reach the cluster.
 """
 
 from replication.core.effects import Effects, Refuse, Send
@@ -9,14 +9,14 @@ from replication.core.holdings import Holdings
 from replication.core.identity.incarnation import Incarnation
 from replication.core.identity.own_log import OwnLog
 from replication.core.members.members import Members
-from replication.core.messages import Digest, Fence
+from replication.core.messages import Digest, Fence, Message
 
 ROUNDS = 2
-"""For how many gossip rounds the connection stays open, so that the removed replica can read the digest."""
+"""For how many gossip rounds the connection stays open, so that the peer can read the message."""
 
 
 class Farewells:
-    """Tells removed replicas that they were removed, and refuses them soon afterwards.
+    """Sends peers a last message, and refuses them soon afterwards.
 
     Args:
         incarnation: makes our own row of the digest.
@@ -30,25 +30,30 @@ class Farewells:
         self._own_log = own_log
         self._holdings = holdings
         self._members = members
-        self._rounds_left: dict[str, int] = {}
+        self._rounds_left: dict[str, tuple[int, str]] = {}
 
     def tell(self, peer: str, effects: Effects) -> None:
         """Tell a connected peer that it was removed."""
         vector = self._holdings.vector
         own = self._incarnation.speak(self._own_log.log_id, vector)
         fence = Fence(peer, self._members.fences[peer])
-        effects.send.append(Send(peer, Digest(own, self._holdings.reported_floor, fences=(fence,))))
-        self._rounds_left[peer] = ROUNDS
+        digest = Digest(own, self._holdings.reported_floor, fences=(fence,))
+        self.part(peer, digest, "was removed from the cluster", effects)
+
+    def part(self, peer: str, message: Message, reason: str, effects: Effects) -> None:
+        """Send a last message to a connected peer that has no link, and refuse it later for a reason."""
+        effects.send.append(Send(peer, message))
+        self._rounds_left[peer] = ROUNDS, reason
 
     def tick(self, effects: Effects) -> None:
-        """Refuse the peers that have had time to read the digest."""
+        """Refuse the peers that have had time to read their message."""
         if not self._rounds_left:
             return
-        for peer, rounds in list(self._rounds_left.items()):
-            self._rounds_left[peer] = rounds - 1
+        for peer, (rounds, reason) in list(self._rounds_left.items()):
+            self._rounds_left[peer] = rounds - 1, reason
             if rounds <= 1:
                 del self._rounds_left[peer]
-                effects.refuse.append(Refuse(peer, "was removed from the cluster"))
+                effects.refuse.append(Refuse(peer, reason))
 
     def disconnected(self, peer: str) -> None:
         """Forget a peer whose connection is closed."""

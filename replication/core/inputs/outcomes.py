@@ -27,8 +27,7 @@ class Outcomes:
         parts = self._parts
         before = parts.holdings.head
         logs = parts.holdings.hold(entries)
-        for _, entry in entries:
-            parts.scrutiny.know(entry)
+        parts.checksums.know([entry for _, entry in entries])
         if parts.members.fences:
             parts.membership.raise_fences(logs, effects)
         for link in parts.neighbours.links:

@@ -9,6 +9,7 @@ from replication.core.messages import (
     Answer,
     Digest,
     Entries,
+    Fork,
     Heartbeat,
     LargeChunk,
     Message,
@@ -54,14 +55,16 @@ class Reception:
         match message:
             case Question():
                 parts.questions.answer(now, link, message, effects)
-            case Answer():
+            case Fork():
+                parts.forks.hear(link, message, effects)
+            case Answer() if message.replica_id not in parts.forks.found:
                 parts.questions.measure(now, message)
                 parts.questions.hear(link, message, effects)
             case SnapshotRequest():
                 parts.source.asked(link, message, effects)
-            case SnapshotChunk():
+            case SnapshotChunk() if parts.forks.accepts_chunk(link, message, effects):
                 parts.target.take(now, link, message, effects)
-            case LargeChunk():
+            case LargeChunk() if parts.forks.accepts_chunk(link, message.chunk, effects):
                 parts.target.take_large(now, link, message, effects)
             case PieceRequest():
                 parts.source.pieces.asked(link, message, effects)
@@ -76,8 +79,12 @@ class Reception:
         if not row.vector.descends(digest.floor):
             effects.refuse.append(Refuse(link.peer, "has dropped operations that it never held"))
             return
+        if not parts.forks.accepts_vector(link, row.vector, digest.checksums, effects):
+            return
         if not parts.scrutiny.believes(link, row.vector.merge(digest.staged), effects):
             return
+        # Only the peer can compare the logs in which it is ahead. It answers our digest with a digest or with a `Fork`.
+        link.compare(is_open=digest.is_first and not parts.holdings.vector.descends(row.vector))
         introductions = parts.members.introductions
         link.holdings.speak(row.incarnation, row.log_id)
         parts.membership.name_log(row.replica_id, row.log_id)
@@ -107,7 +114,10 @@ class Reception:
 
     def _take_acknowledgement(self, now: float, link: Link, said: Acknowledgement, effects: Effects) -> None:
         parts = self._parts
+        if not parts.forks.accepts_vector(link, said.vector, said.checksums, effects):
+            return
         if parts.scrutiny.believes(link, said.vector, effects):
+            link.compare(is_open=False)
             parts.members.acknowledge(link.peer, link.holdings.incarnation, said.vector)
             link.hold(now, link.holdings.vector.merge(said.vector), parts.holdings.floor)
             parts.tally.announce(said.vector, effects)

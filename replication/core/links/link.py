@@ -25,6 +25,7 @@ class Link:
         knowledge: what it knows of other members.
         wanted: how often we did not take something that the peer sent. Entries of an earlier beginning are ignored.
         has_to_ask: whether we must still ask the peer to begin again.
+        is_comparing: the peer is ahead of us, and has not shown yet that it holds the same entries as we do.
     """
 
     peer: str
@@ -36,6 +37,7 @@ class Link:
     knowledge: MemberKnowledge = field(default_factory=MemberKnowledge)
     wanted: int = 0
     has_to_ask: bool = False
+    is_comparing: bool = False
 
     def begin(self, epoch: int) -> None:
         """Begin delivery again from what the peer reports to hold. Results of earlier reads are ignored."""
@@ -58,6 +60,10 @@ class Link:
         """Note what other replicas say that the peer holds. If it has not reported that itself, it is told."""
         if self.holdings.is_known and self.holdings.hear_rumour(vector):
             self.knowledge.tell(None)
+
+    def compare(self, *, is_open: bool) -> None:
+        """Note whether the peer has still to compare its longer logs with ours."""
+        self.is_comparing = is_open
 
     def miss(self) -> None:
         """Note that we did not take something. Nothing more is taken until the peer has begun again."""

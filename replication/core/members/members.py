@@ -271,11 +271,12 @@ class Members:
             for replica_id in self._roster.ids_of(members)
         }
 
-    def numbers(self, log_id: str) -> list[int]:
-        """Return the highest entry number of a log that each member is known to hold."""
+    def numbers(self, log_id: str, left_out: Sequence[str] = ()) -> list[int]:
+        """Return the highest entry number of a log that each member is known to hold, except some members."""
         numbers: list[int] = []
+        counted = ~self.bits(left_out) if left_out else -1
         for vector, members in self._matrix.groups():
-            numbers += [vector[log_id]] * members.bit_count()
+            numbers += [vector[log_id]] * (members & counted).bit_count()
         return numbers
 
     def stable(self, ours: VersionVector) -> VersionVector:

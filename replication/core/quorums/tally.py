@@ -1,6 +1,6 @@
 """Counts which replicas hold an entry, and tells the callers that wait for it."""
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Sequence
 
 from replication.core.agreement import Replicas
 from replication.core.effects import Agreed, Effects
@@ -17,9 +17,18 @@ class Tally:
         holdings: what this journal holds.
         members: the other replicas.
         expected: the minimum number of replicas, ourselves included, whether they are known or not.
+        uncounted: returns the members whose entries may differ from ours, although the numbers are equal.
     """
 
-    def __init__(self, replica_id: str, holdings: Holdings, members: Members, expected: int) -> None:
+    def __init__(
+        self,
+        replica_id: str,
+        holdings: Holdings,
+        members: Members,
+        expected: int,
+        uncounted: Callable[[], Sequence[str]] = tuple,
+    ) -> None:
+        self._uncounted = uncounted
         self._replica_id = replica_id
         self._holdings = holdings
         self._members = members
@@ -42,14 +51,14 @@ class Tally:
 
     def holders(self, log_id: str, number: int) -> set[str]:
         """Return the replicas that are known to hold an entry durably."""
-        held = self._members.holders(log_id, number)
+        held = self._members.holders(log_id, number).difference(self._uncounted())
         if self._holdings.vector[log_id] >= number:
             held.add(self._replica_id)
         return held
 
     def _numbers(self, log_id: str) -> list[int]:
         """Return the highest number of a log that each replica is known to hold, in descending order."""
-        return sorted([*self._members.numbers(log_id), self._holdings.vector[log_id]], reverse=True)
+        return sorted([*self._members.numbers(log_id, self._uncounted()), self._holdings.vector[log_id]], reverse=True)
 
     # Waiting --------------------------------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from calliope.stores.replica_store import LogPage, StoredState
 from crdts import VersionVector
 from replication.core.effects import Effects, Read, ReadStates, Send
+from replication.core.forks.checksums import Checksums
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
 from replication.core.messages import Cursor, SnapshotChunk, SnapshotRequest
@@ -21,14 +22,16 @@ class SnapshotSource:
 
     Args:
         holdings: what this journal holds.
+        checksums: those of our entries.
         settings: times and limits.
 
     Attributes:
         pieces: sends large states.
     """
 
-    def __init__(self, holdings: Holdings, settings: Settings) -> None:
+    def __init__(self, holdings: Holdings, checksums: Checksums, settings: Settings) -> None:
         self._holdings = holdings
+        self._checksums = checksums
         self._settings = settings
         self._cuts: dict[str, VersionVector] = {}
         self.pieces = PieceSender(settings.piece_bytes)
@@ -68,7 +71,8 @@ class SnapshotSource:
         if cut is None or not self._can_go_on(cut):
             return
         following = Cursor(None, 0) if complete else Cursor(after_key, 0)
-        chunk = SnapshotChunk(Cursor(read.after_key, 0), cut, tuple(states), (), following, held)
+        checksums = () if read.after_key else self._checksums.through(cut)
+        chunk = SnapshotChunk(Cursor(read.after_key, 0), cut, tuple(states), (), following, held, checksums)
         effects.send.append(Send(link.peer, self.pieces.offer(link, chunk)))
 
     def send_entries(self, link: Link, read: Read, page: LogPage, effects: Effects) -> None:

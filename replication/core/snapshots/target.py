@@ -14,6 +14,7 @@ from math import inf
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import Effects, Refuse, Remember, Send, Stage, Unstage
+from replication.core.forks.checksums import Checksums
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
@@ -37,6 +38,7 @@ class SnapshotTarget:
         now: the time.
         holdings: what this journal holds.
         scrutiny: finds what is wrong with an entry or a claim.
+        checksums: keeps those that come with a snapshot.
         members: the removed replicas, and which of their entries may still be taken.
         neighbours: the links.
         takeover: applies a complete snapshot.
@@ -49,6 +51,7 @@ class SnapshotTarget:
         now: float,
         holdings: Holdings,
         scrutiny: Scrutiny,
+        checksums: Checksums,
         members: Members,
         neighbours: Neighbours,
         takeover: Takeover,
@@ -56,6 +59,7 @@ class SnapshotTarget:
     ) -> None:
         self._holdings = holdings
         self._scrutiny = scrutiny
+        self._checksums = checksums
         self._members = members
         self._neighbours = neighbours
         self._takeover = takeover
@@ -135,6 +139,9 @@ class SnapshotTarget:
             return
         if not bootstrap.is_repeated:
             self._round_trips.measure(now - bootstrap.asked_at)
+        if chunk.checksums:
+            self._checksums.learn(chunk.checksums)
+            self._checksums.save(self._holdings.head, effects)
         lacking = tuple([e for e in chunk.entries if e.number > self._has(e.log_id)])
         chunk = SnapshotChunk(chunk.cursor, chunk.cut, chunk.states, lacking, chunk.following, chunk.reach)
         staged = self._staged or Staged(chunk.cut, chunk.cut)

@@ -45,7 +45,7 @@ async def show_description(request: web.Request) -> web.Response:
 
 @routes.get("/health")
 async def show_health(request: web.Request) -> web.Response:
-    """Check whether the journal can be read: 200, or 503 with the reason. Say how far an awaited snapshot is."""
+    """Check that the journal can be read and no log has forked: 200, or 503. Say how far an awaited snapshot is."""
     node = request.app[NODE]
     try:
         with anyio.fail_after(HEALTHY_SECONDS):
@@ -54,6 +54,8 @@ async def show_health(request: web.Request) -> web.Response:
         raise RefusedRequestError(503, f"the journal could not be read within {HEALTHY_SECONDS:g} seconds") from None
     except CalliopeError as error:
         raise RefusedRequestError(503, str(error)) from None
+    if node.forks:
+        raise RefusedRequestError(503, node.forks[0])
     progress = node.snapshot_progress
     snapshot = {} if progress is None else {"snapshot": asdict(progress)}
     return answer({"status": "ok", **_shown_node(node), **snapshot})

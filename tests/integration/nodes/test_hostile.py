@@ -135,11 +135,11 @@ LIES: dict[str, tuple[Lie, str]] = {
     ),
     "another replica's record, forged": (
         lambda ours, theirs: Entries((altered(theirs, fits=True),)),
-        "with other content than is known",
+        "holds another branch of the forked log",
     ),
     "our record, forged": (
         lambda ours, theirs: Entries((altered(ours, fits=True),)),
-        "with other content than is known",
+        "holds another branch of the forked log",
     ),
     "a record that we never wrote": (
         lambda ours, theirs: Entries((forged(ours.log_id, ours.number + 1),)),

@@ -12,11 +12,13 @@ from replication.core import message_fields
 from replication.core.messages import (
     Acknowledgement,
     Answer,
+    ChecksumRun,
     Claim,
     Cursor,
     Digest,
     Entries,
     Fence,
+    Fork,
     Heard,
     Heartbeat,
     Introduction,
@@ -47,7 +49,12 @@ MESSAGES: dict[str, Message] = {
     ),
     "smallest digest": Digest(ROW, VersionVector()),
     "heartbeat": Heartbeat(2**32 - 1, 2**63 - 1, 0, HEARD),
-    "acknowledgement": Acknowledgement(VECTOR),
+    "acknowledgement": Acknowledgement(VECTOR, b"12345678"),
+    "fork": Fork(BERLIN, 8, 2**32 - 1),
+    "first digest": Digest(ROW, VECTOR, checksums=b"12345678", is_first=True),
+    "chunk with checksums": SnapshotChunk(
+        Cursor(), VECTOR, (), (), None, checksums=(ChecksumRun(BERLIN, 6, b"12345678"),)
+    ),
     "entries": Entries((ENTRY, log_entry(PARIS, 1, "events", [CHANGE])), 4),
     "snapshot request": SnapshotRequest(Cursor("cart", 5), VECTOR),
     "first snapshot request": SnapshotRequest(Cursor()),

@@ -137,6 +137,7 @@ class NatsReplicaWriter:
         self._arrivals = arrivals
         self._say = say
         self._holder = ""
+        self._written = self.head, self.head.commit.state  # our last commit; its state has `LogState.checksum`
         self.is_open = False
         self._in_doubt = False
         self._held: dict[tuple[str, int], LogEntry] = {}
@@ -194,7 +195,8 @@ class NatsReplicaWriter:
         self._in_doubt = False
         self._catch_up(advance, for_reading=all(isinstance(pending.request, Learn) for pending in batch))
         self._streams.prepare([pending.request for pending in batch])
-        staged = Staged(LogBatch(self.head.commit.state, self, self.authorship), self.head.commit.holder)
+        state = self._written[1] if self._written[0] is self.head else self.head.commit.state
+        staged = Staged(LogBatch(state, self, self.authorship), self.head.commit.holder)
         for pending in batch:
             self._stage(pending, staged)
         commit = self._commit_of(staged)
@@ -208,6 +210,7 @@ class NatsReplicaWriter:
                 self._in_doubt = False
                 raise StorageError(f"other writers kept writing to {self._address.shown} first; nothing was written")
             return False
+        self._written = stored, staged.log.state
         try:
             self._finish(batch, stored, advance)
         except (CalliopeError, NoAnswerError) as error:

@@ -26,7 +26,18 @@ from replication.core.effects import (
     UseLog,
 )
 from replication.core.members.silence import as_bytes
-from replication.core.messages import Claim, Digest, Fence, Heard, Introduction, Message, Piece, Row, SnapshotChunk
+from replication.core.messages import (
+    Acknowledgement,
+    Claim,
+    Digest,
+    Fence,
+    Heard,
+    Introduction,
+    Message,
+    Piece,
+    Row,
+    SnapshotChunk,
+)
 from replication.core.replica import ReplicaCore
 from replication.core.settings import Settings
 
@@ -144,6 +155,11 @@ class Replica:
         """The fingerprints of our roster, and of all incarnations in it."""
         members = self.core._parts.members
         return members.fingerprint, members.incarnations
+
+    def acknowledgement(self, held: VersionVector) -> Acknowledgement:
+        """Return the acknowledgement of entries in our log."""
+        entries = [self.log._held(log_id, number) for log_id, number in sorted(held.items())]
+        return Acknowledgement(held, b"".join(entry.checksum.to_bytes(4, "big") for entry in entries))
 
     def bits(self, *replica_ids: str) -> bytes:
         """Return the roster bits of the given replicas."""

@@ -63,13 +63,13 @@ def test_fingerprints_do_not_depend_on_the_sequence_of_logs():
 
 def test_an_acknowledgement_names_only_what_has_grown():
     anna = Replica().write().meet("ben", vector(anna=1)).hear("ben", Entries((entry("ben~1", 1),)))
-    assert anna.messages(Acknowledgement) == [Acknowledgement(vector(ben=1))]
+    assert anna.messages(Acknowledgement) == [anna.acknowledgement(vector(ben=1))]
 
 
 def test_on_a_network_that_loses_messages_an_acknowledgement_contains_the_whole_version():
     anna = Replica(settings=Settings(ordered=False)).write().meet("ben", vector(anna=1))
     anna.hear("ben", Entries((entry("ben~1", 1),)))
-    assert anna.messages(Acknowledgement) == [Acknowledgement(vector(anna=1, ben=1))]
+    assert anna.messages(Acknowledgement) == [anna.acknowledgement(vector(anna=1, ben=1))]
 
 
 def test_nothing_is_acknowledged_before_the_first_digest_of_a_peer():

@@ -18,7 +18,7 @@ def test_entries_are_stored_and_then_acknowledged():
     assert [type(persist) for persist in anna.waiting] == [Receive]
     assert anna.sent == []
     anna.store()
-    assert anna.take_sent() == [("ben", Acknowledgement(vector(ben=3)))]
+    assert anna.take_sent() == [("ben", anna.acknowledgement(vector(ben=3)))]
 
 
 def test_a_duplicate_is_ignored():
@@ -68,7 +68,7 @@ def test_an_acknowledgement_that_may_be_lost_is_repeated():
     anna = Replica(settings=UNORDERED).meet("ben").hear("ben", Entries(entries("ben~1", 1, 2)))
     anna.take_sent()
     anna.hear("ben", Entries(entries("ben~1", 1, 2)))
-    assert anna.messages(Acknowledgement) == [Acknowledgement(vector(ben=2))]
+    assert anna.messages(Acknowledgement) == [anna.acknowledgement(vector(ben=2))]
 
 
 def test_over_an_ordered_transport_acknowledgements_are_not_repeated():

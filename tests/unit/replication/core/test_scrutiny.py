@@ -4,7 +4,6 @@ import pytest
 
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
-from replication.core import scrutiny
 from replication.core.messages import Acknowledgement, Answer, Digest, Entries, Question, SnapshotRequest
 from tests.unit.replication.core.replicas import Replica, Told, digest, entries, entry, vector
 
@@ -96,16 +95,10 @@ def test_an_entry_with_a_wrong_checksum_is_refused(anna, number):
     assert_refused(anna, f"sent ben~1:{number} with a wrong checksum")
 
 
-def test_an_altered_entry_under_a_known_number_is_refused(anna):
-    anna.announced.clear()
-    anna.hear("ben", Entries((entry("ben~1", 2, size=99),)))
-    assert_refused(anna, "sent ben~1:2 with other content than is known")
-
-
 def test_an_altered_copy_of_our_own_entry_is_rejected(anna):
     anna.announced.clear()
     anna.hear("ben", Entries((entry("anna~1", 1, size=99),)))
-    assert_refused(anna, "sent anna~1:1 with other content than is known")
+    assert (anna.core.forks["ben"].log_id, anna.held) == ("anna~1", vector(anna=1, ben=2))
 
 
 def test_entries_before_a_false_one_are_kept(anna):
@@ -113,17 +106,6 @@ def test_entries_before_a_false_one_are_kept(anna):
     anna.hear("ben", Entries((entry("ben~1", 3), LogEntry("ben~1", 4, "operations", 0, lie.body))))
     assert anna.held == vector(anna=1, ben=3)
     assert len(anna.refused) == 1
-
-
-def test_the_number_of_remembered_checksums_is_limited(monkeypatch, request):
-    monkeypatch.setattr(scrutiny, "CHECKSUMS_MAX", 3)
-    anna = request.getfixturevalue("anna")  # made after the limit has changed
-    anna.hear("ben", Entries(entries("ben~1", 3, 9)))
-    anna.hear("ben", Entries((entry("ben~1", 2, size=99),)))
-    assert anna.refused == []  # the entry is already stored, so it is skipped
-    anna.hear("ben", Entries((entry("ben~1", 9, size=99),)))
-    assert len(anna.refused) == 1
-    assert anna.held == vector(anna=1, ben=9)
 
 
 def test_a_claim_about_the_log_of_a_third_replica_is_accepted(anna):

@@ -82,7 +82,7 @@ def test_a_gossip_round_names_only_the_logs_that_have_grown_unless_messages_can_
     assert [type(message) for message in sent] == kinds
     if ordered:
         grown = VersionVector({anna.log.state.log_id: 1})
-        assert sent == [Acknowledgement(grown), Heartbeat(fingerprint(ENDED.merge(grown)))]
+        assert sent == [anna.acknowledgement(grown), Heartbeat(fingerprint(ENDED.merge(grown)))]
 
 
 @pytest.mark.parametrize("changes", [{}, {"a~1": 1, "a~2": 2, "device~1": 5, "device~1'": 1, "zoë~1": 3}])

@@ -1,0 +1,185 @@
+"""`Checksums`: the checksums of the newest entries, and of the last entry of each log. Compaction does not drop them.
+
+The hash chain shows a fork only while the entry after the shorter branch exists. These checksums show it afterwards
+too. They take 4 bytes for each entry, and a snapshot passes them on.
+
+They are stored as a ring of facts, the *segments*. A start reads the ring, and then the log after the newest segment.
+A checksum that is missing is `UNKNOWN`, and is never compared. So a lost segment cannot cause a false report.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import msgspec
+
+from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry
+from crdts import VersionVector
+from replication.core.effects import Effects, Remember
+from replication.core.messages import ChecksumRun
+
+FACT_PREFIX = "checksums/"
+
+SEGMENT_ENTRIES = 2_048
+SEGMENTS_MAX = 128
+"""The ring has twice as many places as a vector has logs, so the last entries of all logs fit."""
+
+RECALLED_MAX = 8_192
+"""How many entries a start reads at most, for example after an upgrade."""
+
+_NONE = bytes(CHECKSUM_BYTES)
+
+
+class _Stored(msgspec.Struct, frozen=True, array_like=True):
+    """A segment as a fact: its number, the log position that it includes, and its checksums."""
+
+    number: int
+    position: int
+    runs: list[ChecksumRun]
+
+
+@dataclass(slots=True)
+class _Segment:
+    """The first and the last entry number of each log in a segment, and how many entries these are."""
+
+    number: int
+    spans: dict[str, tuple[int, int]] = field(default_factory=dict)
+    count: int = 0
+
+    def add(self, log_id: str, first: int, last: int) -> None:
+        self.spans[log_id] = self.spans.get(log_id, (first, last))[0], last
+        self.count += last - first + 1
+
+
+@dataclass(slots=True)
+class _Run:
+    """The checksums of consecutive entries of one log, up to the entry `last`."""
+
+    last: int
+    checksums: bytearray
+
+    @property
+    def first(self) -> int:
+        return self.last - len(self.checksums) // CHECKSUM_BYTES + 1
+
+    def between(self, first: int, last: int) -> bytes:
+        start = self.first
+        return bytes(self.checksums[(first - start) * CHECKSUM_BYTES : (last - start + 1) * CHECKSUM_BYTES])
+
+
+class Checksums:
+    """Knows the checksums of entries, and has them stored.
+
+    Args:
+        facts: the facts that the journal remembers.
+        head: the last log position.
+
+    Attributes:
+        recalled_through: the entries after this log position must be passed to `know` before anything else happens.
+    """
+
+    def __init__(self, facts: Mapping[str, bytes], head: int) -> None:
+        self._runs: dict[str, _Run] = {}
+        self._segments: deque[_Segment] = deque()
+        self._closed: list[Remember] = []
+        self._is_saved = True
+        stored = [_decode(fact) for name, fact in facts.items() if name.startswith(FACT_PREFIX)]
+        self._position = 0
+        for segment in sorted(stored, key=lambda each: each.number) or [_Stored(0, 0, [])]:
+            self._segments.append(_Segment(segment.number))
+            self._position = segment.position
+            for run in segment.runs:
+                self._extend(run.log_id, run.first, run.checksums)
+                last = run.first + len(run.checksums) // CHECKSUM_BYTES - 1
+                self._segments[-1].add(run.log_id, run.first, last)
+        self.recalled_through = min(head, max(self._position, head - RECALLED_MAX))
+
+    def of(self, log_id: str, number: int) -> int:
+        """Return the checksum of an entry, or `UNKNOWN`."""
+        return int.from_bytes(self._bytes_of(log_id, number), "big")
+
+    def of_last(self, vector: VersionVector) -> bytes:
+        """Return the checksums of the entries that a vector names, in the order of their log ids."""
+        return b"".join([self._bytes_of(log_id, number) for log_id, number in sorted(vector.items())])
+
+    def through(self, vector: VersionVector) -> tuple[ChecksumRun, ...]:
+        """Return all known checksums up to a vector."""
+        spans = [(log_id, (run.first, min(run.last, vector[log_id]))) for log_id, run in self._runs.items()]
+        return tuple(self._runs_of(spans))
+
+    def know(self, entries: Iterable[LogEntry]) -> None:
+        """Remember the checksums of entries that are durable here."""
+        for entry in entries:
+            self._add(entry.log_id, entry.number, entry.checksum.to_bytes(CHECKSUM_BYTES, "big"))
+
+    def learn(self, runs: Sequence[ChecksumRun]) -> None:
+        """Remember the checksums that came with a snapshot."""
+        for run in runs:
+            for number, checksum in enumerate(each_checksum(run.checksums), run.first):
+                self._add(run.log_id, number, checksum.to_bytes(CHECKSUM_BYTES, "big"))
+
+    def save(self, head: int, effects: Effects) -> None:
+        """Have new checksums stored. They include the entries up to a log position."""
+        if not self._is_saved:
+            self._position = head
+            effects.persist += [*self._closed, self._fact_of(self._segments[-1])]
+            self._closed, self._is_saved = [], True
+
+    def _bytes_of(self, log_id: str, number: int) -> bytes:
+        run = self._runs.get(log_id)
+        return run.between(number, number) if run is not None and run.first <= number <= run.last else _NONE
+
+    def _add(self, log_id: str, number: int, checksum: bytes) -> None:
+        if self._extend(log_id, number, checksum):
+            self._segments[-1].add(log_id, number, number)
+            self._is_saved = False
+            while self._segments[-1].count >= SEGMENT_ENTRIES:
+                self._begin_segment()
+
+    def _extend(self, log_id: str, first: int, checksums: bytes) -> bool:
+        """Append checksums to those of a log; return False if later ones are known. A long gap drops earlier ones."""
+        run = self._runs.get(log_id)
+        if run is None or first - run.last > SEGMENT_ENTRIES:
+            run = self._runs[log_id] = _Run(first - 1, bytearray())
+        if first <= run.last:
+            return False
+        run.checksums += _NONE * (first - run.last - 1) + checksums
+        run.last = first + len(checksums) // CHECKSUM_BYTES - 1
+        return True
+
+    def _begin_segment(self) -> None:
+        """Begin a segment in place of the oldest one. It takes over the checksums that are the last of their logs."""
+        self._closed = [*self._closed[1 - SEGMENTS_MAX :], self._fact_of(self._segments[-1])]
+        segment = _Segment(self._segments[-1].number + 1)
+        self._segments.append(segment)
+        while self._segments[0].number <= segment.number - SEGMENTS_MAX:
+            for log_id, (_, last) in self._segments.popleft().spans.items():
+                run = self._runs[log_id]
+                if run.last == last:
+                    segment.add(log_id, last, last)
+                del run.checksums[: max(0, min(last + 1, run.last) - run.first) * CHECKSUM_BYTES]
+
+    def _fact_of(self, segment: _Segment) -> Remember:
+        stored = _Stored(segment.number, self._position, list(self._runs_of(segment.spans.items())))
+        return Remember(f"{FACT_PREFIX}{segment.number % SEGMENTS_MAX}", msgspec.msgpack.encode(stored))
+
+    def _runs_of(self, spans: Iterable[tuple[str, tuple[int, int]]]) -> Iterator[ChecksumRun]:
+        for log_id, (first, last) in spans:
+            run = self._runs[log_id]
+            start = max(first, run.first)
+            if start <= last:
+                yield ChecksumRun(log_id, start, run.between(start, last))
+
+
+def each_checksum(checksums: bytes) -> Iterator[int]:
+    """Yield the checksums in a field of a message."""
+    for start in range(0, len(checksums), CHECKSUM_BYTES):
+        yield int.from_bytes(checksums[start : start + CHECKSUM_BYTES], "big")
+
+
+def differ(one: int, other: int) -> bool:
+    """Return whether two checksums prove that entries differ."""
+    return one != other and UNKNOWN not in (one, other)
+
+
+_decode = msgspec.msgpack.Decoder(_Stored).decode

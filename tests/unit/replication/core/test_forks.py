@@ -1,0 +1,143 @@
+"""A fork is never silent, and never reported falsely: what one replica does with the checksums of its peers."""
+
+import pytest
+from msgspec.structs import replace
+
+from calliope.stores.versioned import UNKNOWN, log_entry
+from crdts import VersionVector
+from replication.core.effects import Agreed, Effects, Forked
+from replication.core.forks import checksums
+from replication.core.forks.checksums import Checksums
+from replication.core.messages import Acknowledgement, ChecksumRun, Cursor, Digest, Entries, Fork, SnapshotChunk
+from tests.unit.replication.core.replicas import Replica, change, digest, vector
+
+LOG = "till~1"
+
+
+def branch(length, forks_at=None):
+    """Return the first entries of a chained log. From `forks_at` on, they belong to another branch."""
+    entries, previous = [], UNKNOWN
+    for number in range(1, length + 1):
+        entries.append(log_entry(LOG, number, "operations", [change(99 if number == forks_at else number)], previous))
+        previous = entries[-1].checksum
+    return tuple(entries)
+
+
+def packed(*entries):
+    return b"".join(entry.checksum.to_bytes(4, "big") for entry in entries)
+
+
+def digest_of(entries, **fields):
+    return replace(digest("carla", vector(till=len(entries))), checksums=packed(entries[-1]), **fields)
+
+
+def chunk_of(entries):
+    runs = (ChecksumRun(LOG, 1, packed(*entries)),)
+    return SnapshotChunk(Cursor(), vector(till=len(entries)), (), (), None, checksums=runs)
+
+
+SIGNS = {
+    "a digest of the same length": lambda other: digest_of(other[:5]),
+    "a digest of a shorter branch": lambda other: digest_of(other[:4]),
+    "an acknowledgement": lambda other: Acknowledgement(vector(till=4), packed(other[3])),
+    "an entry that is held": lambda other: Entries(other[3:4]),
+    "the next entry of a longer branch": lambda other: Entries(other[5:]),
+    "a snapshot of a longer branch": chunk_of,
+}
+
+
+@pytest.fixture
+def anna():
+    return Replica().meet("ben").meet("carla").hear("ben", Entries(branch(5)))
+
+
+@pytest.mark.parametrize("sign", SIGNS)
+def test_a_peer_with_another_branch_is_reported_told_and_cut_off(anna, sign):
+    anna.hear("carla", SIGNS[sign](branch(7, forks_at=3)))
+    [forked] = [each for each in anna.announced if isinstance(each, Forked)]
+    assert (forked.peer, forked.log_id, anna.held) == ("carla", LOG, vector(till=5))
+    assert anna.sent[-1] == ("carla", Fork(LOG, forked.number, branch(5)[forked.number - 1].checksum))
+    anna.sent.clear()
+    anna.write().wait(4.0)
+    assert "carla" not in dict(anna.sent)
+    assert ("carla", f"holds another branch of the forked log {LOG}") in anna.refused
+
+
+@pytest.mark.parametrize("sign", SIGNS)
+def test_a_peer_with_the_same_branch_is_not_reported(anna, sign):
+    assert anna.hear("carla", SIGNS[sign](branch(7))).core.forks == {}
+
+
+def test_an_entry_that_is_still_being_stored_is_compared_too():
+    anna = Replica().meet("ben").meet("carla")
+    anna.is_slow = True
+    anna.hear("ben", Entries(branch(5))).hear("carla", Entries(branch(6, forks_at=3)[5:]))
+    assert [*anna.core.forks] == ["carla"]
+
+
+def test_a_forked_peer_stays_cut_off_until_it_is_removed(anna):
+    anna.hear("carla", digest_of(branch(5, forks_at=3)))
+    anna.do(anna.core.disconnected(anna.now, "carla"))
+    anna.sent.clear()
+    anna.do(anna.core.connected(anna.now, "carla"))
+    assert [type(message) for _, message in anna.sent] == [Fork]
+    anna.do(anna.core.remove(anna.now, "carla"))
+    assert anna.core.forks == {}
+
+
+def test_a_forked_peer_counts_for_no_quorum(anna):
+    anna.hear("carla", digest("carla", vector(till=5))).hear("carla", Entries(branch(5, forks_at=5)))
+    anna.do(anna.core.wait_for(anna.now, "wait", LOG, 5, 2))
+    assert anna.core.holders(LOG, 5) == {"anna"}
+    assert Agreed("wait") not in anna.announced
+
+
+def test_a_peer_that_is_ahead_counts_only_after_it_has_compared_our_checksums(anna):
+    anna.do(anna.core.wait_for(anna.now, "wait", LOG, 5, 2))
+    anna.hear("carla", digest_of(branch(7), is_first=True))
+    assert Agreed("wait") not in anna.announced
+    anna.hear("carla", digest_of(branch(7)))
+    assert Agreed("wait") in anna.announced
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_taken"),
+    [(branch(4, forks_at=3)[-1], True), (branch(4)[-1], False), (branch(9)[-1], False)],
+    ids=["another entry", "the same entry", "an entry that is not held"],
+)
+def test_a_report_counts_only_if_it_is_about_this_journal(anna, entry, is_taken):
+    assert bool(anna.hear("carla", Fork(LOG, entry.number, entry.checksum)).core.forks) == is_taken
+
+
+def test_checksums_survive_compaction_and_a_restart(anna):
+    anna.wait(2.0).log.save({}, 5)
+    anna.log.forget_operations(5)
+    anna.start()
+    anna.do(anna.core.connected(anna.now, "carla"))
+    assert anna.messages(Digest)[0].checksums == packed(branch(5)[-1])
+    assert [*anna.hear("carla", digest_of(branch(3, forks_at=3))).core.forks] == ["carla"]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_only_the_newest_checksums_and_the_last_one_of_each_log_are_kept(monkeypatch, restarts):
+    monkeypatch.setattr(checksums, "SEGMENT_ENTRIES", 4)
+    monkeypatch.setattr(checksums, "SEGMENTS_MAX", 3)
+    ended = [log_entry("ended~1", number, "operations", [change(number)]) for number in (1, 2)]
+    known, facts, busy = Checksums({}, 0), {}, branch(100)
+    for position, entry in enumerate([*ended, *busy], 1):
+        known.know([entry])
+        if position % 3 == 0:
+            known.save(position, effects := Effects())
+            facts |= {remember.name: remember.fact for remember in effects.persist}
+            known = Checksums(facts, position) if restarts else known
+    last, newest = sorted(known.through(VersionVector({"ended~1": 2, LOG: 100})), key=lambda run: run.log_id)
+    assert last == ChecksumRun("ended~1", 2, packed(ended[1]))
+    assert newest.checksums == packed(*busy[newest.first - 1 :])
+    assert 7 <= 101 - newest.first <= 12
+    assert len(facts) == 3
+
+
+def test_checksums_that_were_lost_are_unknown():
+    known, entries = Checksums({}, 0), branch(4)
+    known.know([entries[0], entries[3]])
+    assert [known.of(LOG, number) for number in range(6)] == [0, entries[0].checksum, 0, 0, entries[3].checksum, 0]

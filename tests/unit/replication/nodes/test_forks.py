@@ -1,0 +1,154 @@
+"""A disk is cloned with its mark file. Real nodes report the fork, and an operator can end it."""
+
+import shutil
+
+import anyio
+import pytest
+from aiohttp import ClientSession
+
+from crdts import ORSet
+from replication import Node, QuorumTimeoutError
+from replication.core.forks.checksums import Checksums
+from replication.core.settings import Settings
+from replication.http_api.server import serving
+from replication.transports.memory import MemoryNetwork
+
+pytestmark = pytest.mark.anyio
+
+LONG = 60.0
+"""Seconds that only end what hangs."""
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    """Return one event loop; other tests run nodes on the other one."""
+    return "asyncio"
+
+
+@pytest.fixture
+async def opened(tmp_path):
+    """Return a function that opens the node in a folder. The folder has the journal and the mark file."""
+    async with MemoryNetwork() as network:
+
+        def opened(name, *peers, folder=None):
+            place = tmp_path / (folder or name)
+            place.mkdir(exist_ok=True)
+            transport, settings = network.transport(name, address=name), Settings(gossip_interval_seconds=0.02)
+            options = {"transport": transport, "settings": settings, "mark_file": place / "mark"}
+            return Node.open(place / "journal.db", replica_id=name, peers=peers, **options)
+
+        yield opened
+
+
+async def sell(node, *items, replicas=1):
+    for item in items:
+        await node.replicator.update(
+            "sold", ORSet, lambda sold, item=item: sold.add(item), replicas=replicas, timeout=LONG
+        )
+
+
+async def sold(node, replicas=1):
+    return (await node.replicator.get("sold", ORSet, replicas, LONG)).value
+
+
+async def until(is_true):
+    with anyio.fail_after(LONG):
+        while not is_true():  # noqa: ASYNC110 - these states have no event
+            await anyio.sleep(0.01)
+
+
+async def compact(node):
+    """Drop all operations from the log. Like a node, wait for the gossip round that stores their checksums."""
+    store = node.journal.store
+    with anyio.fail_after(LONG):
+        while Checksums(await store.remembered(), head := store.log_tail.position).recalled_through < head:  # noqa: ASYNC110 - a fact has no event
+            await anyio.sleep(0.01)
+    await node.replicator.checkpoint()
+    await store.forget_operations(through=store.checkpoint)
+    assert store.floor == store.vector
+
+
+@pytest.fixture
+def fork(opened, tmp_path):
+    """Return a function that lets the server hold the original's branch, and a clone hold another one."""
+
+    async def fork(original, clone, *, compacts=False):
+        async with opened("server") as server, opened("till", "server") as till:
+            await sell(till, "tea", replicas=2)
+        shutil.copytree(tmp_path / "till", tmp_path / "clone")
+        async with opened("server") as server, opened("till", "server") as till:
+            await sell(till, *original, replicas=2)
+            if compacts:
+                await compact(server)
+        async with opened("till", folder="clone") as till:
+            await sell(till, *clone)
+            if compacts:
+                await compact(till)
+
+    return fork
+
+
+@pytest.mark.parametrize("compacts", [False, True], ids=["log", "compacted"])
+@pytest.mark.parametrize(("original", "clone"), [("a", "x"), ("abc", "x"), ("a", "xyz")])
+async def test_both_sides_report_a_fork_and_exchange_nothing(opened, fork, caplog, original, clone, compacts):
+    await fork(original, clone, compacts=compacts)
+    async with opened("server") as server, opened("till", "server", folder="clone") as till:
+        await until(lambda: server.forks and till.forks)
+        assert [await sold(server), await sold(till)] == [{"tea", *original}, {"tea", *clone}]
+        for node in (server, till):
+            with pytest.raises(QuorumTimeoutError):
+                await node.wait_until_held(2, 0.02)
+            [report] = node.forks
+            assert report.startswith(f"log {next(iter(server.journal.store.vector))} has forked")
+            assert caplog.text.count(report) == 1
+
+
+@pytest.mark.parametrize(("original", "clone"), [("abc", "x"), ("a", "xyz")])
+async def test_a_fork_is_found_between_newcomers_that_got_snapshots(opened, fork, original, clone):
+    await fork(original, clone, compacts=True)
+    async with opened("server"), opened("phone", "server") as phone:
+        await sold(phone, 2)
+    async with opened("till", folder="clone"), opened("tablet", "till") as tablet:
+        await sold(tablet, 2)
+    async with opened("phone") as phone, opened("tablet", "phone") as tablet:
+        await until(lambda: phone.forks and tablet.forks)
+
+
+async def test_a_mark_that_was_rolled_back_is_harmless_if_the_replica_catches_up_before_it_writes(opened, fork):
+    await fork("abc", "")
+    async with opened("server") as server, opened("till", "server", folder="clone") as till:
+        await sold(till, 2)
+        await sell(till, "x", replicas=2)
+        assert await sold(server) == await sold(till) == {"tea", *"abcx"}
+        assert server.forks == till.forks == []
+
+
+async def test_the_health_check_fails_until_the_operator_has_replaced_one_side(opened, fork):
+    await fork("ab", "x")
+    async with opened("server") as server, serving(server, "127.0.0.1:0") as url, ClientSession() as session:
+
+        async def health():
+            async with session.get(f"{url}/health") as response:
+                return response.status, await response.text()
+
+        async with opened("till", "server", folder="clone") as clone:
+            await until(lambda: server.forks)
+            saved = await sold(clone)
+        status, text = await health()
+        assert (status, "has forked" in text) == (503, True)
+        await server.remove("till")
+        async with opened("till-1", "server", folder="till") as original, opened("till-2", "server") as replaced:
+            await sell(replaced, *saved, replicas=3)
+            for node in (server, original, replaced):
+                assert (await sold(node, 3), node.forks) == ({"tea", *"abx"}, [])
+        assert (await health())[0] == 200
+
+
+async def test_the_entries_of_a_node_form_one_chain_over_restarts(opened):
+    for items in ("ab", "c", "de"):
+        async with opened("till") as till:
+            await sell(till, *items)
+            store = till.journal.store
+            entries = (await store.read_log(have=store.floor, after=0, bytes_max=2**20)).entries
+    assert len(entries) >= 5
+    assert [entry.previous_checksum for entry in entries[1:]] == [entry.checksum for entry in entries[:-1]]

@@ -5,9 +5,9 @@ from hashlib import blake2b
 
 from calliope.copying.content import content_of, difference, place_in_words
 from calliope.copying.errors import CopyDiffersError
-from calliope.copying.walking import SideBySide, Walk
+from calliope.copying.walking import Scope, SideBySide, Walk
 from calliope.stores.protocol import EventStore
-from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.record import StoredRecord
 
 DIFFERENCES_MAX = 100
 """The comparison stops after this number of differences."""
@@ -16,7 +16,7 @@ DIFFERENCES_MAX = 100
 async def checked_copy(
     source: EventStore,
     target: EventStore,
-    selection: Selection,
+    scope: Scope,
     *,
     through: int,
     same_positions: bool,
@@ -27,7 +27,7 @@ async def checked_copy(
     Args:
         source: the copied journal.
         target: the copy.
-        selection: the copied records.
+        scope: the copied records.
         through: the last copied position of the source.
         same_positions: whether each record must have the same position as in the source.
         on_progress: called with the position in the source after each stretch of records.
@@ -38,7 +38,7 @@ async def checked_copy(
     differences: list[str] = []
     content, content_there = content_of(source.journal_id), content_of(target.journal_id)
     checksum = blake2b(digest_size=16)
-    both = SideBySide(Walk(source, selection, 0, through), Walk(target, selection, 0))
+    both = SideBySide(Walk(source, scope, 0, through), Walk(target, scope, 0))
     count = 0
     while True:
         records, there = await both.next_stretch()

@@ -9,6 +9,7 @@ from calliope.copying.errors import CopyDiffersError
 from calliope.copying.place import NOTE_ID
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import EventStore, StoredSnapshot
+from calliope.stores.restoring import UNFINISHED_ID
 
 IDS_AT_ONCE = 256
 """The number of ids whose snapshots are saved together."""
@@ -68,7 +69,7 @@ class SnapshotCopier:
 
     async def _wanted(self, snapshot_id: str) -> list[StoredSnapshot]:
         """Return the snapshots of an id, without their states, that the target lacks and may receive."""
-        if snapshot_id == NOTE_ID:
+        if snapshot_id in (NOTE_ID, UNFINISHED_ID):
             return []
         listed = await self._source.list_snapshots(snapshot_id)
         if self._of_streams_only and await self._source.stream(snapshot_id, kind="plain") is None:

@@ -1,26 +1,31 @@
 """`copy_journal`: copy a whole journal into another one."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
 
 from calliope.copying.comparing import checked_copy
 from calliope.copying.copied_snapshots import SnapshotCopier
 from calliope.copying.errors import CopyError, CopyRefusedError
-from calliope.copying.place import Place, found_place, note
-from calliope.copying.removed import RemovedEvents
-from calliope.copying.requests import CopyRequest, requests_of
+from calliope.copying.exact import ExactCopy, can_keep_positions
+from calliope.copying.place import REMOVED_MEANWHILE, Place, event_count, found_place, note
+from calliope.copying.renumbered import RenumberedCopy
+from calliope.copying.requests import requests_of
 from calliope.copying.summary import CopyProgress, CopySummary
 from calliope.copying.walking import Walk
 from calliope.errors import ExpectedVersionError
 from calliope.journal import Journal
+from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.reader import WholeReader
+from calliope.retention.stream_ends import version_of
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import EventStore, head_of
-from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.record import StoredRecord
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.restoring import RestorableStore, position_step
 
-Call = Callable[[], Awaitable[None]]
 Tell = Callable[[CopyProgress], None]
+
+Requests = list[Sequence[StoredRecord]]
 
 
 async def copy_journal(
@@ -28,10 +33,15 @@ async def copy_journal(
     target: Journal,
     *,
     plain_only: bool = False,
+    renumber: bool = False,
     verify: bool = True,
     on_progress: Tell = lambda progress: None,
 ) -> CopySummary:
     """Copy the current contents of a journal into another one; return when the copy is durable and compared.
+
+    The target takes the id and the positions of the source. So offsets, parked and skipped events, views and the
+    archive stay valid. Get handles on the target's streams only afterwards, because a handle keeps the id that it saw.
+    NATS can have only positions that were given on NATS; otherwise the target is a new journal with its own positions.
 
     A repeated copy adds only new events. So to resume an interrupted copy, or to update a copy of a journal that is
     in use, copy again. Only the copy may write to the target.
@@ -43,13 +53,15 @@ async def copy_journal(
         source: the journal to copy; other writers may use it.
         target: an empty journal, or one that holds a beginning of the source and nothing else.
         plain_only: ignore replicated streams and keys in both journals. Replication transfers them: open the target
-            with a `Node` with its own replica id, and it receives them.
+            with a `Node` with its own replica id, and it receives them. The target is a new journal.
+        renumber: make the target a new journal, and leave out what refers to the source's positions. Its followers
+            start again, its skipped events are forgotten, and it cannot use the archive.
         verify: read both journals at the end, and compare them.
         on_progress: called after each batch.
 
     Raises:
-        CopyRefusedError: the target holds other events, or one of the journals belongs to a replica; nothing was
-            written.
+        CopyRefusedError: the target holds other events, one of the journals belongs to a replica, or positions would
+            change although followers or an archive refer to them; nothing was written.
         CopyDiffersError: the comparison found differences.
         CopyError: another writer wrote to the target, or the source removed events meanwhile.
         CalliopeError: one of the journals failed; copy again to continue.
@@ -57,134 +69,147 @@ async def copy_journal(
     After a cancellation, the target holds a beginning of the source, with each request as a whole; copy again to
     continue.
     """
-    copier = _Copier(source.store, source.reader, target.store, plain_only=plain_only, tell=on_progress)
-    await copier.begin()
-    await copier.copy_events()
-    snapshots = await copier.copy_snapshots(verify=verify)
-    await copier.copy_events()  # the events that the copied snapshots may include
-    await copier.copy_ledger()
-    checksum = await copier.compare() if verify else None
-    known, place = copier.known, copier.place
-    return CopySummary(
-        added=place.events - known,
-        known=known,
-        snapshots=snapshots.copied,
-        snapshots_left_out=snapshots.left_out,
-        same_positions=place.same_positions,
-        through=copier.through,
-        checksum=checksum,
-    )
+    _check_pair(source.store, target.store, plain_only=plain_only)
+    way: ExactCopy | RenumberedCopy
+    store = target.store
+    if not (plain_only or renumber) and isinstance(store, RestorableStore) and await _is_exact(source.reader, store):
+        way = ExactCopy(source.reader, store)
+    elif store.journal_id == source.id:
+        raise CopyRefusedError(
+            f"the target has the source's id, {source.id}, so it cannot get other positions: copy into an empty"
+            " journal; nothing was written"
+        )
+    else:
+        way = RenumberedCopy(source.reader, store, plain_only=plain_only, renumber=renumber)
+    try:
+        return await Copier(source.reader, store, way, on_progress).run(verify=verify)
+    finally:
+        target.reader.journal_id = store.journal_id
 
 
-class _Copier:
+class Copier:
     """Copies from one store to another.
 
-    Attributes:
-        place: how far the copy has come.
-        known: the number of events that the target held at the beginning.
-        through: everything up to this position of the source is copied.
+    Args:
+        source: reads the journal to copy.
+        target: the copy.
+        way: writes the records.
+        tell: receives the progress.
     """
 
-    def __init__(
-        self, source: EventStore, reader: WholeReader, target: EventStore, *, plain_only: bool, tell: Tell
-    ) -> None:
-        self.place = Place(source.journal_id)
-        self.known = 0
-        self.through = 0
+    def __init__(self, source: WholeReader, target: EventStore, way: ExactCopy | RenumberedCopy, tell: Tell) -> None:
+        self._place = Place(source.journal_id)
+        self._through = 0
         self._source = source
         self._target = target
-        self._plain_only = plain_only
-        self._selection = Selection(kind="plain" if plain_only else None, skip_removed=True)
-        self._reader = reader
-        self._removed = RemovedEvents(reader, target)
+        self._way = way
         self._tell = tell
 
-    async def begin(self) -> None:
-        """Find out how far the target is, and store this place."""
-        _check_pair(self._source, self._target, plain_only=self._plain_only)
+    async def run(self, *, verify: bool) -> CopySummary:
+        """Do the steps that this package describes; see `copy_journal`."""
         self._tell(CopyProgress("looking", 0, await head_of(self._source)))
-        self.place = await found_place(self._reader, self._target, self._selection)
-        self.known = self.place.events
-        await note(self._target, self.place)
-
-    async def copy_events(self) -> None:
-        """Copy the current events of the source."""
-        self.through = await head_of(self._source)
-        requests = await self._requests_after(self.place.source)
-        while requests:
-            requests = await self._copy(requests)
-            self._tell(CopyProgress("events", self.place.source, self.through))
-        await note(self._target, self.place)
-
-    async def copy_ledger(self) -> None:
-        """Record in the target which events it lacks."""
-        await self._removed.check_unchanged(self.place.removals)
-        await self._removed.note_in_target()
-
-    async def copy_snapshots(self, *, verify: bool) -> SnapshotCopier:
-        """Copy the current snapshots of the source; return the copier with its counts."""
-        of_streams_only = self._plain_only or not self.place.same_positions
-        copier = SnapshotCopier(self._source, self._target, of_streams_only=of_streams_only, verify=verify)
-        await copier.run(lambda count: self._tell(CopyProgress("snapshots", count, 0)))
-        return copier
-
-    async def compare(self) -> str:
-        """Return the checksum of both journals.
-
-        Raises:
-            CopyDiffersError: they differ.
-        """
-        return await checked_copy(
-            self._reader,
-            self._target,
-            self._selection,
-            through=self.through,
-            same_positions=self.place.same_positions,
-            on_progress=lambda position: self._tell(CopyProgress("comparing", position, self.through)),
+        await self._way.prepare()
+        self._place = await found_place(self._source, self._target, self._way.scope)
+        known = self._place.events
+        await self._way.begin(same_positions=self._place.same_positions)
+        await note(self._target, self._place)
+        await self._copy_events()
+        of_streams_only = not (self._way.keeps_all_snapshots and self._place.same_positions)
+        snapshots = SnapshotCopier(self._source, self._target, of_streams_only=of_streams_only, verify=verify)
+        await snapshots.run(lambda count: self._tell(CopyProgress("snapshots", count, 0)))
+        await self._copy_events()  # the events that the copied snapshots may include
+        await self._check_no_removal()
+        await self._way.finish()
+        return CopySummary(
+            added=self._place.events - known,
+            known=known,
+            snapshots=snapshots.copied,
+            snapshots_left_out=snapshots.left_out,
+            same_positions=self._place.same_positions,
+            through=self._through,
+            checksum=await self._compare() if verify else None,
         )
 
-    async def _requests_after(self, position: int) -> list[CopyRequest]:
-        walk = Walk(self._reader, self._selection, position, self.through)
-        return await requests_of(self._source, await walk.next_page())
+    async def _copy_events(self) -> None:
+        self._through = await head_of(self._source)
+        requests = await self._requests_after(self._place.source)
+        while requests:
+            requests = await self._copy(requests)
+            self._tell(CopyProgress("events", self._place.source, self._through))
+        await note(self._target, self._place)
 
-    async def _copy(self, requests: Sequence[CopyRequest]) -> list[CopyRequest]:
+    async def _compare(self) -> str:
+        return await checked_copy(
+            self._source,
+            self._target,
+            self._way.scope,
+            through=self._through,
+            same_positions=self._place.same_positions,
+            on_progress=lambda position: self._tell(CopyProgress("comparing", position, self._through)),
+        )
+
+    async def _check_no_removal(self) -> None:
+        if await version_of(self._source, LEDGER_ID) != self._place.removals:
+            raise CopyError(REMOVED_MEANWHILE)
+
+    async def _requests_after(self, position: int) -> Requests:
+        """Return about a page of requests. For an exact copy on NATS, they end where a message ends."""
+        step = position_step(self._target) if isinstance(self._way, ExactCopy) else 1
+        requests, through = Requests(), self._through
+        while position < through and (page := await Walk(self._source, self._way.scope, position, through).next_page()):
+            requests += await requests_of(self._source.wrapped, page)
+            position = requests[-1][-1].position
+            through = (position // step + 1) * step - 1
+        return requests
+
+    async def _copy(self, requests: Requests) -> Requests:
         """Write requests; meanwhile, store the place before them and read the next requests, which are returned."""
-        await self._removed.check_unchanged(self.place.removals)
-        await self._removed.start_streams(requests)
-        replies: list[list[StoredRecord]] = [[] for _ in requests]
-        following: list[CopyRequest] = []
+        await self._check_no_removal()
+        copies, following = list[StoredRecord](), Requests()
 
-        async def append(number: int) -> None:
-            replies[number] = await self._target.append(requests[number].request)
+        async def write() -> None:
+            copies.extend(await self._way.write(requests))
 
         async def read_ahead() -> None:
-            following.extend(await self._requests_after(requests[-1].records[-1].position))
+            following.extend(await self._requests_after(requests[-1][-1].position))
 
-        calls: list[Call] = [partial(append, number) for number in range(len(requests))]
-        others: list[Call] = [partial(note, self._target, self.place), read_ahead]
         try:
-            if self._target.places_in_order:
-                await submitted_in_order([*calls, *others])
-            else:
-                await submitted_in_order([partial(submitted_in_order, calls, one_by_one=True), *others])
+            await submitted_in_order([write, lambda: note(self._target, self._place), read_ahead])
         except ExpectedVersionError as error:
-            raise CopyError(
-                f"stream {error.stream_id!r} of the target is at version {error.actual}, not {error.expected}:"
-                " another writer uses it; stop it and copy again"
-            ) from error
-        self.place = self._moved(requests, replies)
+            await self._check_no_removal()
+            raise CopyError(self._explained(error)) from error
+        self._place = self._moved([record for request in requests for record in request], copies)
         return following
 
-    def _moved(self, requests: Sequence[CopyRequest], replies: Sequence[Sequence[StoredRecord]]) -> Place:
-        records = [record for request in requests for record in request.records]
-        copies = [record for reply in replies for record in reply]
+    def _explained(self, error: ExpectedVersionError) -> str:
+        found = f"stream {error.stream_id!r} of the target is at version {error.actual}, not {error.expected}"
+        if self._source.archive is None:
+            return f"{found}: another writer uses it; stop it and copy again"
+        return (
+            f"{found}: its id was used again, or the events in between are gone; copy the journal without its archive"
+            " into an empty journal"
+        )
+
+    def _moved(self, records: Sequence[StoredRecord], copies: Sequence[StoredRecord]) -> Place:
         positions = [copy.position for copy in copies]
         if [copy.sequence_number for copy in copies] != [record.sequence_number for record in records]:
             raise CopyError("the target already holds some of the events: another writer uses it")
-        if [self.place.target, *positions] != sorted([*positions, self.place.target]):
+        if [self._place.target, *positions] != sorted([*positions, self._place.target]):
             raise CopyError("the target assigned positions out of order; copy into an empty journal")
         same = positions == [record.position for record in records]
-        return self.place.moved(records[-1], copies[-1], len(records), same_positions=same)
+        return self._place.moved(records[-1], copies[-1], event_count(records), same_positions=same)
+
+
+def is_of_replica(store: EventStore) -> bool:
+    """Return whether a journal has replicated streams or keys."""
+    return isinstance(store, ReplicaStore) and bool(store.vector)
+
+
+async def _is_exact(source: WholeReader, target: RestorableStore) -> bool:
+    """Return whether an exact copy has begun, or can begin. A copy with its own id continues as it began."""
+    if target.journal_id == source.journal_id:
+        return True
+    return await head_of(target) == 0 and await can_keep_positions(source, target)
 
 
 def _check_pair(source: EventStore, target: EventStore, *, plain_only: bool) -> None:
@@ -193,15 +218,20 @@ def _check_pair(source: EventStore, target: EventStore, *, plain_only: bool) -> 
     Raises:
         CopyRefusedError: they cannot.
     """
-    if source.journal_id == target.journal_id:
+    if source.journal_id == target.journal_id and _location(source) == _location(target):
         raise CopyRefusedError(f"source and target are the same journal, {source.journal_id}; nothing was written")
-    if plain_only:
-        return
     for name, store in (("source", source), ("target", target)):
-        if isinstance(store, ReplicaStore) and store.vector:
+        if is_of_replica(store) and not plain_only:
             raise CopyRefusedError(
                 f"the {name} belongs to a replica: replicated streams and keys cannot be copied, because two"
                 " journals would continue one log. Replication transfers them: open the new journal as a node"
                 " with its own replica id, and it receives them. To copy only the plain streams, use"
                 " plain_only (on the command line: --plain-only); nothing was written"
             )
+
+
+def _location(store: EventStore) -> object:
+    """Return where a journal is, which tells it from its copies. If this is misled, a copy finds nothing to add."""
+    if isinstance(store, ReadOnlyStore):
+        return _location(store.wrapped)
+    return getattr(store, "path", None) or getattr(getattr(store, "address", None), "shown", store)

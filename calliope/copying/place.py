@@ -5,21 +5,27 @@ from another source, or if it claims more events than the target holds (because 
 backup).
 """
 
+from collections.abc import Iterable
+
 import msgspec
 
 from calliope.copying.content import content_of, place_in_words
 from calliope.copying.errors import CopyRefusedError
-from calliope.copying.removed import REMOVED_MEANWHILE
-from calliope.copying.walking import SideBySide, Walk
+from calliope.copying.walking import Scope, SideBySide, Walk
 from calliope.limits import POSITION_MAX
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import version_of
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
-from calliope.stores.record import Selection, StoredRecord, StoredType
+from calliope.stores.record import StoredRecord, StoredType
+from calliope.stores.restoring import UNFINISHED_ID
 from calliope.streams.event_stream import system_clock
 
 NOTE_ID = "calliope:copy"
 """The id of the snapshot that contains the note; it is never copied."""
+
+REMOVED_MEANWHILE = (
+    "the source has archived or deleted events since this copy began: stop its retention and copy into an empty journal"
+)
 
 _NOTE_TYPE = StoredType("calliope.copy", 1)
 
@@ -55,25 +61,30 @@ class Place(msgspec.Struct, frozen=True, array_like=True, gc=False):
         )
 
 
+def event_count(records: Iterable[StoredRecord]) -> int:
+    """Return the number of records that count as copied events: all except the ledger of removed events."""
+    return sum(record.stream_id != LEDGER_ID for record in records)
+
+
 async def note(target: EventStore, place: Place) -> None:
     """Store a place durably; it replaces the previous one."""
     payload = msgspec.msgpack.encode(place)
     await target.save_snapshot(StoredSnapshot(NOTE_ID, 0, _NOTE_TYPE, system_clock(), payload))
 
 
-async def found_place(source: EventStore, target: EventStore, selection: Selection) -> Place:
+async def found_place(source: EventStore, target: EventStore, scope: Scope) -> Place:
     """Return how much of the source the target holds.
 
     Raises:
         CopyRefusedError: the target holds other events.
     """
     removals = await version_of(source, LEDGER_ID)
-    noted = await _noted(source, target, selection, removals)
+    noted = await _noted(source, target, scope, removals)
     if noted is None and await head_of(target) == 0 and await _has_snapshots(target):
         raise CopyRefusedError("the target holds snapshots but no events; nothing was written")
     place = noted or Place(source.journal_id, removals=removals)
     content, content_there = content_of(source.journal_id), content_of(target.journal_id)
-    both = SideBySide(Walk(source, selection, place.source), Walk(target, selection, place.target))
+    both = SideBySide(Walk(source, scope, place.source), Walk(target, scope, place.target))
     while True:
         records, there = await both.next_stretch()
         if not there:
@@ -84,10 +95,10 @@ async def found_place(source: EventStore, target: EventStore, selection: Selecti
             if content(record) != content_there(copy):
                 raise _refused(copy, f"where the source has {place_in_words(record)} with other content")
         same_positions = [record.position for record in records] == [copy.position for copy in there]
-        place = place.moved(records[-1], there[-1], len(there), same_positions=same_positions)
+        place = place.moved(records[-1], there[-1], event_count(there), same_positions=same_positions)
 
 
-async def _noted(source: EventStore, target: EventStore, selection: Selection, removals: int) -> Place | None:
+async def _noted(source: EventStore, target: EventStore, scope: Scope, removals: int) -> Place | None:
     """Return the place from the note if both journals hold the same event there."""
     stored = await target.load_snapshot(NOTE_ID, through=POSITION_MAX)
     if stored is None or stored.payload is None or stored.type != _NOTE_TYPE:
@@ -98,25 +109,24 @@ async def _noted(source: EventStore, target: EventStore, selection: Selection, r
         return None
     if place.source_id != source.journal_id:
         return None
-    if place.events == 0:
+    if place.source == 0:
         return msgspec.structs.replace(place, removals=removals)
     if place.removals != removals:
         raise CopyRefusedError(f"{REMOVED_MEANWHILE}; nothing was written")
-    there = await _record_at(target, selection, place.target)
-    here = await _record_at(source, selection, place.source)
+    there = await _record_at(target, scope, place.target)
+    here = await _record_at(source, scope, place.source)
     if here is None or there is None:
         return None
     same = content_of(source.journal_id)(here) == content_of(target.journal_id)(there)
     return place if same else None
 
 
-async def _record_at(store: EventStore, selection: Selection, position: int) -> StoredRecord | None:
-    page = await store.read_all(selection, after=position - 1, limit=1)
-    return page.records[0] if page.records and page.records[0].position == position else None
+async def _record_at(store: EventStore, scope: Scope, position: int) -> StoredRecord | None:
+    return next(iter(await Walk(store, scope, position - 1, position).next_page()), None)
 
 
 async def _has_snapshots(store: EventStore) -> bool:
-    return bool(set(await store.snapshot_ids(after="", limit=2)) - {NOTE_ID})
+    return bool(set(await store.snapshot_ids(after="", limit=3)) - {NOTE_ID, UNFINISHED_ID})
 
 
 def _refused(found: StoredRecord, what: str) -> CopyRefusedError:

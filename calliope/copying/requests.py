@@ -5,13 +5,12 @@ A record does not say how many these are. If another event of the same stream an
 a way that works with every store: we send the request again, with an expected version that no stream has. The store
 then returns the records of the first time or refuses the request, and never writes.
 
-Events without an id from a caller are grouped if they share stream and time, as the events of one request do. Nothing
-depends on the original groups.
+Events without an id from a caller are grouped if they share stream, time and attributes, as the events of one request
+do. Nothing depends on the original groups.
 """
 
 from collections.abc import Sequence
 
-from calliope.copying.content import copied_attributes
 from calliope.errors import ExpectedVersionError
 from calliope.limits import POSITION_MAX
 from calliope.runtime.submitting import submitted_in_order
@@ -25,39 +24,15 @@ REQUEST_BYTES = 512 * 1024
 """The maximum size of such a group's payloads, in bytes; a larger event stands alone."""
 
 
-class CopyRequest:
-    """A request to the target, and the records that it copies.
-
-    Attributes:
-        records: the records of the source.
-        request: the request.
-    """
-
-    __slots__ = ("records", "request")
-
-    def __init__(self, records: Sequence[StoredRecord], journal_id: str, event_id: str | None) -> None:
-        first = records[0]
-        self.records = records
-        self.request = AppendRequest(
-            first.stream_id,
-            "plain",
-            [NewEvent(each.type, each.payload, copied_attributes(each, journal_id)) for each in records],
-            first.timestamp,
-            first.sequence_number - 1,
-            event_id,
-        )
-
-
-async def requests_of(source: EventStore, page: Sequence[StoredRecord]) -> list[CopyRequest]:
-    """Return the requests that write a page, in order; the last one may extend beyond the page."""
+async def requests_of(source: EventStore, page: Sequence[StoredRecord]) -> list[Sequence[StoredRecord]]:
+    """Return the records of each request in a page, in order; the last request may extend beyond the page."""
     named = await _named(source, page)
     requests = []
     start = 0
     while start < len(page):
-        event_id = page[start].attributes.event_id
-        records = _unnamed(page, start) if event_id is None else named.get(start, page[start : start + 1])
-        requests.append(CopyRequest(records, source.journal_id, event_id))
-        start += len(records)
+        is_named = page[start].attributes.event_id is not None
+        requests.append(named.get(start, page[start : start + 1]) if is_named else _unnamed(page, start))
+        start += len(requests[-1])
     return requests
 
 
@@ -98,6 +73,8 @@ def _unnamed(page: Sequence[StoredRecord], start: int) -> Sequence[StoredRecord]
         if record.stream_id != stream_id or record.timestamp != timestamp or byte_count > REQUEST_BYTES:
             break
         if record.attributes.event_id is not None or record.sequence_number != page[end - 1].sequence_number + 1:
+            break
+        if record.attributes is not page[start].attributes:  # else a store would repeat them for each event
             break
         end += 1
     return page[start:end]

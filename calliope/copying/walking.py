@@ -1,7 +1,9 @@
 """Read journals completely in the order of positions: one journal, or two side by side."""
 
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
 from calliope.limits import POSITION_MAX
-from calliope.retention.ledger import LEDGER_ID
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 
@@ -9,12 +11,25 @@ PAGE_RECORDS = 4_096
 """The number of records to read and submit together; a page with large records ends earlier."""
 
 
+@dataclass(frozen=True)
+class Scope:
+    """The records of a journal that belong to a copy.
+
+    Attributes:
+        selection: what the store reads.
+        adapted: turns a page into the records of the copy; it may leave out or change some.
+    """
+
+    selection: Selection = field(default_factory=lambda: Selection(skip_removed=True))
+    adapted: Callable[[Sequence[StoredRecord]], list[StoredRecord]] = list
+
+
 class Walk:
-    """Reads the records of a journal, page by page, except its ledger of removed events.
+    """Reads the records of a journal, page by page.
 
     Args:
         store: the store to read.
-        selection: the records to read.
+        scope: the records to read.
         after: start after this position.
         through: the last position to read.
 
@@ -22,17 +37,17 @@ class Walk:
         after: everything up to this position was read.
     """
 
-    def __init__(self, store: EventStore, selection: Selection, after: int, through: int = POSITION_MAX) -> None:
+    def __init__(self, store: EventStore, scope: Scope, after: int, through: int = POSITION_MAX) -> None:
         self.after = after
         self._store = store
-        self._selection = selection
+        self._scope = scope
         self._through = through
 
     async def next_page(self) -> list[StoredRecord]:
         """Return the next records, or an empty list at the end."""
         while self.after < self._through:
-            page = await self._store.read_all(self._selection, after=self.after, limit=PAGE_RECORDS)
-            records = [each for each in page.records if each.position <= self._through and each.stream_id != LEDGER_ID]
+            page = await self._store.read_all(self._scope.selection, after=self.after, limit=PAGE_RECORDS)
+            records = self._scope.adapted([each for each in page.records if each.position <= self._through])
             self.after = max(self.after, page.through)
             if records or page.complete:
                 return records

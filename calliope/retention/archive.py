@@ -21,6 +21,7 @@ from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StoredType, encode_plain
 from calliope.stores.removing import checked_removing
+from calliope.stores.restoring import position_step
 
 STEPS_ID = "calliope:archive"
 
@@ -106,7 +107,7 @@ class Archive:
             known.append(count)
 
         await submitted_in_order([partial(add, *run) for run in runs])
-        step = getattr(self._journal, "position_step", 1)
+        step = position_step(self._journal)
         await add_entries(self.store, entries, step, timestamp, may_exist=any(known))
         if sum(known) < len(entries):
             await self._step(timestamp)

@@ -11,7 +11,7 @@ from functools import partial
 import msgspec
 
 from calliope.event import event
-from calliope.retention.stream_ends import pages_left
+from calliope.retention.stream_ends import pages_left, records_left
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import NewEvent, StoredType, encode_plain
@@ -24,6 +24,7 @@ Entry = tuple[int, str, int]
 
 _PREFIX = "calliope:archive:index:"
 _TYPE = StoredType("calliope.archive.indexed", 1)
+_NATS_STEP = 4_096
 _ENTRIES_MAX = 1_024  # so many of the longest stream ids fit into one event
 
 
@@ -39,9 +40,12 @@ async def add_entries(
     store: EventStore, entries: Iterable[Entry], position_step: int, timestamp: int, *, may_exist: bool
 ) -> None:
     """Add entries durably. With `may_exist`, add only the missing ones."""
-    length, ranges = RANGE_STEPS * position_step, dict[str, list[Entry]]()
+    ranges, steps = dict[str, list[Entry]](), dict[str, int]()
     for entry in entries:
-        ranges.setdefault(_id_of((entry[0] // length + 1) * length - 1), []).append(entry)
+        wide = _range_of(entry[0], _NATS_STEP)
+        if wide not in steps:
+            steps[wide] = _NATS_STEP if position_step == 1 and await _is_wide(store, wide) else position_step
+        ranges.setdefault(_range_of(entry[0], steps[wide]), []).append(entry)
 
     async def add(stream_id: str) -> None:
         new = sorted(set(ranges[stream_id]) - await _entries_in(store, stream_id)) if may_exist else ranges[stream_id]
@@ -59,6 +63,18 @@ async def entries_after(store: EventStore, after: int, until: int) -> tuple[list
         return [], until
     entries = sorted(entry for entry in await _entries_in(store, found[0].stream_id) if after < entry[0] <= until)
     return entries, min(until, int(found[0].stream_id.removeprefix(_PREFIX)))
+
+
+async def _is_wide(store: EventStore, stream_id: str) -> bool:
+    """Return whether a range was begun while the journal was on NATS. It stays in use, as ranges must not overlap."""
+    lowest_if_narrow = int(stream_id.removeprefix(_PREFIX)) + 1 - RANGE_STEPS
+    first = await records_left(store, stream_id, 0, 1)
+    return bool(first) and min(msgspec.msgpack.decode(first[0].payload, type=Indexed).entries)[0] < lowest_if_narrow
+
+
+def _range_of(position: int, step: int) -> str:
+    length = RANGE_STEPS * step
+    return _id_of((position // length + 1) * length - 1)
 
 
 async def _entries_in(store: EventStore, stream_id: str) -> set[Entry]:

@@ -168,7 +168,7 @@ class Ledger:
 
 async def ledger_of(store: EventStore) -> Ledger | None:
     """Return the ledger of a journal, or None if it has none."""
-    return _decoded(await last_record(store, LEDGER_ID), store)
+    return ledger_in(await last_record(store, LEDGER_ID), store)
 
 
 async def change_ledger(
@@ -184,7 +184,7 @@ async def change_ledger(
     """
     while True:
         last = await last_record(store, LEDGER_ID)
-        ledger, version = _decoded(last, store), 0 if last is None else last.sequence_number
+        ledger, version = ledger_in(last, store), 0 if last is None else last.sequence_number
         changed = change(ledger or await _first_ledger(store))
         if changed == ledger and not always:
             return
@@ -212,7 +212,7 @@ async def _first_ledger(store: EventStore) -> Ledger:
     return Ledger(store.journal_id, () if error is None else (Gap.reported_by(error),))
 
 
-def _decoded(record: StoredRecord | None, store: EventStore) -> Ledger | None:
+def ledger_in(record: StoredRecord | None, store: EventStore) -> Ledger | None:
     """Return the ledger in a record, unless it was imported from another journal."""
     if record is None or record.type != _TYPE:
         return None

@@ -15,7 +15,7 @@ from calliope.errors import EventsRemovedError, ExpectedVersionError, JournalClo
 from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.lanes.event_loop import EventLoop
 from calliope.stores.log_tail import LogTail
-from calliope.stores.memory_log import MemoryLog
+from calliope.stores.memory_log import GatheredOperations, MemoryLog
 from calliope.stores.protocol import AppendRequest, Page, StoredSnapshot, StreamSummary, before_last_seen
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StreamKind, position_of_minted_id
 from calliope.stores.replica.archiving import ArchivedLog
@@ -23,6 +23,7 @@ from calliope.stores.replica.entry_checks import check_whole, checked_changes
 from calliope.stores.replica.log_state import check_forgettable, new_log_id
 from calliope.stores.replica.stream_versions import StreamVersions, appended_before, new_events, unobserved
 from calliope.stores.replica_store import Appended, LogPage, StoredState, Writing
+from calliope.stores.restoring import KeptRequest, check_kept, check_may_take_id
 from calliope.stores.rows.placing import NEEDS_WRITER, check_start
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
@@ -55,7 +56,7 @@ class MemoryStore:
         self._named: dict[tuple[str, StreamKind, str], list[StoredRecord]] = {}
         self._snapshots: defaultdict[str, dict[int, StoredSnapshot]] = defaultdict(dict)
         self._log = MemoryLog()
-        self._gathering: _Gathering | None = None
+        self._gathering: GatheredOperations | None = None
         self._loop: EventLoop | None = None
         self._closed = False
 
@@ -102,6 +103,28 @@ class MemoryStore:
         self.tail.publish(records)
         return records
 
+    async def take_id(self, journal_id: str) -> None:
+        """Replace the id of an empty journal; see `RestorableStore.take_id`."""
+        await self._turn()
+        check_may_take_id(journal_id, len(self._records))
+        self.journal_id = journal_id
+
+    async def restore(self, requests: Sequence[KeptRequest]) -> None:
+        """Append records with their positions; see `RestorableStore.restore`. A removed position takes eight bytes."""
+        await self._turn()
+        check_kept(requests, len(self._records), lambda stream_id: self._version(stream_id, "plain"))
+        for records, start in requests:
+            first = records[0]
+            stream = self._streams.setdefault(first.stream_id, {}).setdefault("plain", [])
+            if not stream and first.sequence_number > 1:
+                self._removed[first.stream_id] = _Removed(first.sequence_number - 1, start)
+            for record in records:
+                self._records += [*[None] * (record.position - 1 - len(self._records)), record]
+            stream += records
+            if first.attributes.event_id is not None:
+                self._named[first.stream_id, "plain", first.attributes.event_id] = list(records)
+            self.tail.publish(records)
+
     async def append_replicated(self, request: AppendRequest, writing: Writing) -> Appended:
         """Store events of a replicated stream; see `ReplicaStore.append_replicated`."""
         await self._turn()
@@ -142,7 +165,7 @@ class MemoryStore:
         if not changes or not self.log_id:
             raise ValueError("there are no operations" if self.log_id else "the journal has no log; call use_log")
         encoded = list(map(encode_change, changes))
-        gathering = self._gathering = self._gathering or _Gathering()
+        gathering = self._gathering = self._gathering or GatheredOperations()
         gathering.requests.append(encoded)
         place = len(gathering.requests) - 1
         # Other tasks run here and add their operations to the same entries. The first task that resumes writes them
@@ -465,23 +488,3 @@ class _Removed(NamedTuple):
 
     through: int
     position: int
-
-
-class _Gathering:
-    """The operations of concurrent calls.
-
-    Attributes:
-        requests: the encoded changes of each call.
-        log_id: the log that contains them.
-        numbers: for each call, the number of its last entry.
-    """
-
-    def __init__(self) -> None:
-        self.requests: list[list[bytes]] = []
-        self.log_id = ""
-        self.numbers: list[int] = []
-
-    def entries(self, gathering: EntryGathering) -> list[LogEntry]:
-        self.log_id = gathering.log_id
-        self.numbers = [gathering.add("operations", changes) for changes in self.requests]
-        return gathering.entries()

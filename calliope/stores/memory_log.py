@@ -125,3 +125,24 @@ class MemoryLog:
         if index < 0 or numbers[index] != number:
             return None
         return self._entries[self._positions[log_id][index] - 1]
+
+
+class GatheredOperations:
+    """The operations of concurrent calls.
+
+    Attributes:
+        requests: the encoded changes of each call.
+        log_id: the log that contains them.
+        numbers: for each call, the number of its last entry.
+    """
+
+    def __init__(self) -> None:
+        self.requests: list[list[bytes]] = []
+        self.log_id = ""
+        self.numbers: list[int] = []
+
+    def entries(self, gathering: EntryGathering) -> list[LogEntry]:
+        """Return the entries that contain all operations, and set `log_id` and `numbers`."""
+        self.log_id = gathering.log_id
+        self.numbers = [gathering.add("operations", changes) for changes in self.requests]
+        return gathering.entries()

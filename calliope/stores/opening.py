@@ -11,6 +11,7 @@ from calliope.errors import JournalFormatError
 from calliope.stores.memory import MemoryStore
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import read_only_store
+from calliope.stores.restoring import UNFINISHED_ID
 from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite import SqliteStore
 
@@ -52,13 +53,16 @@ _SCHEMES = {"memory", "sqlite", "file", *(scheme[:-3] for server in SERVERS for 
 """A string that starts with one of these and a colon is treated as a URL, also if its slashes are missing."""
 
 
-def opener(url: str | os.PathLike[str], durability: Durability, *, read_only: bool = False) -> OpenStore:
+def opener(
+    url: str | os.PathLike[str], durability: Durability, *, read_only: bool = False, unfinished: bool = False
+) -> OpenStore:
     """Return a function that opens the store at a URL.
 
     Args:
         url: the URL or path of the journal.
         durability: which failures an acknowledged event survives; see `Journal.open`.
         read_only: create no journal, and reject every write.
+        unfinished: also open a journal into which a backup was restored only in part.
 
     Raises:
         ValueError: the kind of URL is unknown, or a part of the URL is invalid.
@@ -68,6 +72,8 @@ def opener(url: str | os.PathLike[str], durability: Durability, *, read_only: bo
     path = path_of(url)
     if server is not None:
         open_store = cast(OpenStore, _adapter(server).opener(url, durability, read_only=read_only))
+        if not unfinished:
+            open_store = partial(_open_finished, str(url), open_store)
     elif path is None:
         open_store = _open_memory
     else:
@@ -130,6 +136,19 @@ async def _open_to_read(url: str | os.PathLike[str], open_store: OpenStore) -> E
     if not await is_there(url):
         raise JournalFormatError(f"there is no journal {shown}, and read_only=True does not create one")
     return read_only_store(await open_store(), str(shown))
+
+
+async def _open_finished(url: str, open_store: OpenStore) -> EventStore:
+    store = await open_store()
+    try:
+        if await store.list_snapshots(UNFINISHED_ID):
+            raise JournalFormatError(
+                f"{without_password(url)} contains only a part of a backup: run `calliope restore` again to finish it"
+            )
+    except BaseException:
+        await store.aclose()
+        raise
+    return store
 
 
 async def _open_memory() -> EventStore:

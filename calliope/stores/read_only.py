@@ -44,6 +44,11 @@ class ReadOnlyStore:
             self.read_backwards = store.read_backwards
 
     @property
+    def wrapped(self) -> EventStore:
+        """The store that this one reads from."""
+        return self._events
+
+    @property
     def places_in_order(self) -> bool:
         """See `EventStore`."""
         return self._events.places_in_order

@@ -1,7 +1,7 @@
 """`calliope copy`: copies a whole journal into another one, on any store."""
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import anyio
@@ -12,7 +12,7 @@ from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, T
 from calliope.copying import CopyDiffersError, CopyProgress, CopySummary, copy_journal
 from calliope.errors import CalliopeError
 from calliope.journal import Journal
-from calliope.stores.opening import is_on_server
+from calliope.stores.opening import path_of
 from calliope.stores.shown_url import without_password
 from replication.commands.journals import archive_option, checked_arguments, existing
 from replication.commands.output import echo
@@ -29,15 +29,19 @@ STAGES = {
 @click.argument("source", metavar="FROM")
 @click.argument("target", metavar="TO")
 @click.option("--plain-only", is_flag=True, help="Ignore replicated streams and keys in both journals.")
+@click.option("--renumber", is_flag=True, help="Give TO its own positions: followers start again.")
 @click.option("--verify/--no-verify", default=True, help="Compare both journals at the end.  [default: verify]")
 @archive_option
-def copy(source: str, target: str, archive: str | None, *, plain_only: bool, verify: bool) -> None:
+def copy(source: str, target: str, archive: str | None, *, plain_only: bool, renumber: bool, verify: bool) -> None:
     """Copy the journal FROM into the journal TO. Both are paths, or URLs of any store.
 
     Every event is copied completely: stream, sequence number, id, type, schema version, time, tags, metadata and the
     bytes of its payload. Events keep their order across streams. Snapshots are copied too. The classes of the events
-    are not needed. TO has its own positions, and the summary says whether they are the same as in FROM. If not,
-    snapshots that do not belong to a stream are left out, because they may contain positions: projections start again.
+    are not needed.
+
+    TO takes the id and the positions of FROM, so offsets, skipped events, views and the archive stay valid. NATS can
+    have only positions that were given on NATS. If positions must change and something refers to them, the copy is
+    refused unless you pass --renumber.
 
     TO is created if it does not exist. Otherwise it must contain the beginning of FROM and nothing else. So run an
     interrupted copy again, and it continues. Events that are persisted in FROM during a copy are copied by the next
@@ -49,9 +53,12 @@ def copy(source: str, target: str, archive: str | None, *, plain_only: bool, ver
     replicated streams and keys. Afterwards --plain-only copies the other streams.
     """
     with checked_arguments():
-        opened = existing(source, read_only=not is_on_server(source), archive=archive), Journal.open(target)
+        opened = existing(source, read_only=True, archive=archive), Journal.open(target)
+    if (original := path_of(source)) and (path := path_of(target)) and path.parent.is_dir():
+        with suppress(FileExistsError):
+            path.touch(original.stat().st_mode & 0o666 | 0o600, exist_ok=False)  # no wider rights than the source has
     try:
-        summary = anyio.run(partial(_copy, *opened, plain_only=plain_only, verify=verify))
+        summary = anyio.run(partial(_copy, *opened, plain_only=plain_only, renumber=renumber, verify=verify))
     except CopyDiffersError as error:
         for difference in error.differences:
             echo(difference)
@@ -60,10 +67,12 @@ def copy(source: str, target: str, archive: str | None, *, plain_only: bool, ver
     echo(_described(summary, _shown(target)))
 
 
-async def _copy(source: Journal, target: Journal, *, plain_only: bool, verify: bool) -> CopySummary:
+async def _copy(source: Journal, target: Journal, *, plain_only: bool, renumber: bool, verify: bool) -> CopySummary:
     async with source, target:
         with _progress() as show:
-            return await copy_journal(source, target, plain_only=plain_only, verify=verify, on_progress=show)
+            return await copy_journal(
+                source, target, plain_only=plain_only, renumber=renumber, verify=verify, on_progress=show
+            )
 
 
 def _described(summary: CopySummary, target: str) -> str:

@@ -77,7 +77,7 @@ class Claims:
         self._subjects = subjects
         self._replica_notes = NatsNotes(publisher, notes, subjects)
         self._rows = rows
-        self._journal_id = journal_id
+        self.journal_id = journal_id
 
     async def claim(self, stream_id: str, event_id: str, follows: int) -> list[StoredRecord] | None:
         """Note that an event will follow a message. If the event was written before, return its records instead.
@@ -188,7 +188,7 @@ class Claims:
         return sequence == 0 or (raw is not None and raw.sequence == sequence)
 
     async def _minted(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
-        position = position_of_minted_id(event_id, self._journal_id)
+        position = position_of_minted_id(event_id, self.journal_id)
         if position is None:
             return None
         raw = await self._events.next(self._subjects.events, sequence_of(position))

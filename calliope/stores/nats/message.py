@@ -125,6 +125,11 @@ class Composition:
         self.requests.append(request)
         return True
 
+    def add_stored(self, request: AppendRequest, *, continues: bool) -> None:
+        """Add events that another journal has in this message. `continues`: their request began in the previous one."""
+        first, *others = self._rows(request)
+        self._messages[-1] += [(*first[:5], continues), *others]
+
     @property
     def is_one_message(self) -> bool:
         """Whether everything fits into one message."""

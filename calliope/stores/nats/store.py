@@ -26,7 +26,7 @@ A user that only uses the journal NAME needs permission to publish to `calliope.
 """
 
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
 
@@ -51,10 +51,11 @@ from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.reader import NatsReader
 from calliope.stores.nats.remover import NatsRemover
 from calliope.stores.nats.replica.replica import NatsReplica
+from calliope.stores.nats.restorer import NatsRestorer
 from calliope.stores.nats.searching.summaries import NatsSummaries
 from calliope.stores.nats.searching.summariser import Summariser
 from calliope.stores.nats.snapshots import NatsSnapshots
-from calliope.stores.nats.streams import create_or_check, log_of, notes_of
+from calliope.stores.nats.streams import create_or_check, log_of, notes_of, set_journal_id
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.nats.writer import NatsWriter
 from calliope.stores.protocol import (
@@ -64,9 +65,11 @@ from calliope.stores.protocol import (
     StreamKind,
     StreamSummary,
     before_last_seen,
+    head_of,
 )
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.archiving import ArchivedLog, entry_removal
+from calliope.stores.restoring import KeptRequest, check_may_take_id
 from calliope.stores.rows.placing import check_start
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
@@ -103,6 +106,8 @@ class NatsStore(NatsReplica):
         arrivals = Arrivals(thread, self._crossing, opened.events, subjects, self.tail, self._say)
         claims = Claims(publisher, opened.events, opened.notes, subjects, arrivals.rows, self.journal_id)
         self._subjects = subjects
+        self._claims = claims
+        self._restorer = NatsRestorer(publisher, opened.events, subjects, claims)
         self._writer = NatsWriter(thread, publisher, self._crossing, arrivals, opened.events, subjects, claims)
         summaries = NatsSummaries(publisher, opened.events, opened.notes, subjects)
         self._summariser = Summariser(thread, opened.events, arrivals, summaries)
@@ -164,6 +169,26 @@ class NatsStore(NatsReplica):
             check_start(request)
         append = self._writer.append
         return cast(Coroutine[Any, Any, list[StoredRecord]], self._crossing.call(lambda call: append(request, call)))
+
+    async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
+        """Return the records of the request with an event id in a plain stream, or None."""
+        return await self._run(lambda: self._claims.find(stream_id, event_id), reading=True)
+
+    async def take_id(self, journal_id: str) -> None:
+        """Replace the id of an empty journal; see `RestorableStore.take_id`."""
+        check_may_take_id(journal_id, await head_of(self))
+        await self._run(lambda: set_journal_id(self._connection, journal_id))
+        self.journal_id = self._claims.journal_id = journal_id
+
+    async def restore(self, requests: Sequence[KeptRequest]) -> None:
+        """Append records with their positions; see `RestorableStore.restore`. The last message must be complete."""
+
+        async def restore() -> None:
+            if sequence := await self._restorer.restore(requests):
+                self._say()
+                await self._arrivals.published(sequence)
+
+        await self._run(restore)
 
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """Return records of one stream; see `EventStore.read_stream`."""

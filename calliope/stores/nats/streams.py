@@ -15,6 +15,7 @@ cannot see that setting; `docs/stores/nats.md` says what can be lost.
 """
 
 import secrets
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -50,6 +51,7 @@ NO_JETSTREAM_SECONDS = 2.0
 
 _FORMAT = "calliope.format"
 _JOURNAL = "calliope.journal"
+_FORMER_JOURNAL = "calliope.former_journal"
 _CONTENT = "calliope.content"
 
 
@@ -78,7 +80,7 @@ async def create_or_check(connection: NatsConnection, subjects: NatsSubjects) ->
     notes = await _created(connection, notes_of(name), "notes", journal_id, _notes_config(subjects))
     log = await _created(connection, log_of(name), "log", journal_id, {"subjects": [subjects.log]})
     for beside, found in ((notes_of(name), notes), (log_of(name), log)):
-        if found.metadata[_JOURNAL] != journal_id:
+        if found.metadata[_JOURNAL] not in (journal_id, events.metadata.get(_FORMER_JOURNAL)):
             raise JournalFormatError(
                 f"{connection.address.shown}: the stream {beside!r} belongs to journal"
                 f" {found.metadata[_JOURNAL]}, not to {journal_id}"
@@ -111,14 +113,41 @@ class _Configured(msgspec.Struct):
 
 
 async def raise_format(connection: NatsConnection, name: str, form: int) -> None:
-    """Raise the format in the metadata of a stream, and keep all its settings."""
+    """Raise the format in the metadata of a stream."""
+    await _change_metadata(connection, name, "format", lambda old: {_FORMAT: str(max(int(old[_FORMAT]), form))})
+
+
+async def set_journal_id(connection: NatsConnection, journal_id: str) -> None:
+    """Give all three streams another journal id.
+
+    The stream of events comes first and names the id that the others still have, so a kill leaves a usable journal.
+    """
+    name = connection.address.name
+
+    async def give_to_the_others(given: str) -> None:
+        for other in (notes_of(name), log_of(name)):
+            await _change_metadata(connection, other, "journal id", lambda _: {_JOURNAL: given})
+
+    await give_to_the_others((await _change_metadata(connection, name, "journal id", lambda _: {}))[_JOURNAL])
+    await _change_metadata(
+        connection, name, "journal id", lambda old: {_JOURNAL: journal_id, _FORMER_JOURNAL: old[_JOURNAL]}
+    )
+    await give_to_the_others(journal_id)
+
+
+async def _change_metadata(
+    connection: NatsConnection, name: str, what: str, changes: Callable[[dict[str, str]], dict[str, str]]
+) -> dict[str, str]:
+    """Change the metadata of a stream and keep all its settings; return the new metadata."""
     decode = msgspec.json.Decoder(_Configured).decode
     answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.INFO.{name}", {}, decode)
-    if answer.error is None and int(answer.config["metadata"][_FORMAT]) < form:
-        answer.config["metadata"][_FORMAT] = str(form)
-        answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.UPDATE.{name}", answer.config, decode)
+    old: dict[str, str] = answer.config.get("metadata", {})
+    if answer.error is None and (new := old | changes(old)) != old:
+        config = answer.config | {"metadata": new}
+        answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.UPDATE.{name}", config, decode)
     if answer.error is not None:
-        raise _refused(answer.error, connection, f"to change the format of the stream {name!r}")
+        raise _refused(answer.error, connection, f"to change the {what} of the stream {name!r}")
+    return new
 
 
 async def _check_jetstream(connection: NatsConnection, name: str) -> None:

@@ -6,7 +6,7 @@ thread listens for the commits of other processes. This module combines `writer.
 
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar, cast
@@ -26,6 +26,7 @@ from calliope.stores.postgres.advance import Advance, advanced
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.connection import AnsweringConnection
 from calliope.stores.postgres.client.errors import is_lost, translated
+from calliope.stores.postgres.client.rows import Connection
 from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.postgres.reading.readers import PostgresReaders
@@ -41,9 +42,11 @@ from calliope.stores.protocol import AppendRequest, Page, StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.archiving import ArchivedLog, entry_removal
 from calliope.stores.replica.replica_backed import LogReader, ReplicaBacked
+from calliope.stores.restoring import KeptRequest, check_may_take_id
 from calliope.stores.rows.placing import check_start
 from calliope.stores.rows.reader_backed import ReaderBacked
 from calliope.stores.rows.removal import Progress, Removal, removed_in_steps
+from calliope.stores.rows.restoring import Restore
 from calliope.stores.rows.snapshot_rows import snapshot_row
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
@@ -119,6 +122,22 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         if request.starts_after:
             check_start(request)
         return self._lane.submit(request)  # type: ignore[return-value] # the reply to an append is a list of records
+
+    async def take_id(self, journal_id: str) -> None:
+        """Replace the id of an empty journal; see `RestorableStore.take_id`."""
+
+        def take(connection: Connection) -> None:
+            check_may_take_id(journal_id, PostgresReader(connection).head())
+            connection.execute("UPDATE journal SET journal_id = %s", (journal_id,))
+
+        await self._write(take)
+        self.journal_id = journal_id
+        self._writer.use_id(journal_id)
+
+    async def restore(self, requests: Sequence[KeptRequest]) -> None:
+        """Append records with their positions; see `RestorableStore.restore`."""
+        if requests:
+            await self._write(Restore(requests))
 
     async def save_snapshot(self, snapshot: StoredSnapshot) -> None:
         """Save a snapshot durably; see `EventStore.save_snapshot`."""
@@ -234,8 +253,8 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         start = advance.records[0].position - 1 if advance.records else advance.jumped_to or 0
         if start > self.tail.position:
             self.tail.reset(start)
-        known = self.tail.position - start
-        self.tail.publish(advance.records[known:] if known else advance.records)
+        known, records = self.tail.position, advance.records
+        self.tail.publish([record for record in records if record.position > known] if known > start else records)
 
     def _announce_losses(self) -> None:
         for position in self._history.losses[len(self.tail.setbacks) :]:

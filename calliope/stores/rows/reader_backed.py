@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from typing import Generic, Protocol, TypeVar
 
 from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSummary
-from calliope.stores.record import Selection
+from calliope.stores.record import Selection, StoredRecord
 
 T = TypeVar("T")
 
@@ -18,6 +18,10 @@ class Reader(Protocol):
 
     def all_page(self, selection: Selection, after: int, limit: int) -> Page:
         """Return records of all streams."""
+        ...
+
+    def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
+        """Return the records of a request."""
         ...
 
     def stream(self, stream_id: str, kind: StreamKind | None = None) -> StreamSummary | None:
@@ -65,6 +69,10 @@ class ReaderBacked(Generic[R]):
     async def read_all(self, selection: Selection, *, after: int, limit: int) -> Page:
         """Return records of all streams; see `EventStore.read_all`."""
         return await self._read_page(lambda reader: reader.all_page(selection, after, limit))
+
+    async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
+        """Return the records of the request with an event id in a plain stream, or None."""
+        return await self._read(lambda reader: reader.request(stream_id, event_id))
 
     async def stream(self, stream_id: str, *, kind: StreamKind | None = None) -> StreamSummary | None:
         """Return the summary of a stream; see `EventStore.stream`."""

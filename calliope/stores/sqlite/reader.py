@@ -148,9 +148,10 @@ class SqliteReader:
         Raises:
             CorruptRecordError: one of the records is damaged or missing.
         """
-        records: list[StoredRecord] = []
-        while len(records) < count:
-            records += self.log(position - 1 + len(records), count - len(records))
+        records = self.log(position - 1, count)
+        while len(records) < count:  # a request that was copied from NATS can have gaps
+            after, explain = records[-1].position, removed_ranges(self.connection).explain
+            records += self._scanner.everything(after, self.head(), count - len(records), explain).records
         return records
 
     def stream(self, stream_id: str, kind: StreamKind | None = None) -> StreamSummary | None:

@@ -10,8 +10,9 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.replicated_staging import VersionRow
 from calliope.stores.rows.event_rows import ALL_COLUMNS, NewRow
+from calliope.stores.rows.removed_ranges import PositionRange
 from calliope.stores.sqlite.log import SqliteLog
-from calliope.stores.sqlite.removal.gaps import note_start
+from calliope.stores.sqlite.removal.gaps import note_ranges, note_start
 from calliope.stores.sqlite.schema import allow_removals
 
 _INDEX_ROWS = (
@@ -35,6 +36,8 @@ class Staged:
     __slots__ = (
         "_inserted",
         "_log_tables",
+        "gaps",
+        "journal_id",
         "log",
         "may_raise_format",
         "named",
@@ -59,6 +62,8 @@ class Staged:
         self.tags: list[tuple[str, int]] = []
         self.named: dict[tuple[int, str], list[StoredRecord]] = {}
         self.starts: list[tuple[int, int, int]] = []
+        self.gaps: list[PositionRange] = []
+        self.journal_id = ""
         self.other_writes = 0
         self.may_raise_format = False
         self._inserted = 0
@@ -87,6 +92,9 @@ class Staged:
             keys = [(*key, records[0].position, len(records)) for key, records in self.named.items()]
             connection.executemany("INSERT INTO event_key VALUES (?, ?, ?, ?)", keys)
             self.named.clear()
+        if self.gaps:
+            note_ranges(connection, self.gaps)
+            self.gaps.clear()
         while self.starts:
             note_start(connection, *self.starts.pop())
 

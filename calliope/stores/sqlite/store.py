@@ -8,7 +8,7 @@ milliseconds whether another process wrote (`PRAGMA data_version`), and publishe
 """
 
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, cast
@@ -28,9 +28,11 @@ from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.archiving import ArchivedLog, entry_removal
 from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica.replica_backed import LogReader, ReplicaBacked
+from calliope.stores.restoring import KeptRequest
 from calliope.stores.rows.placing import check_start
 from calliope.stores.rows.reader_backed import ReaderBacked
 from calliope.stores.rows.removal import Progress, Removal, removed_in_steps
+from calliope.stores.rows.restoring import Restore
 from calliope.stores.rows.snapshot_rows import snapshot_row
 from calliope.stores.searching import BackwardPage
 from calliope.stores.sqlite.connection import connected
@@ -43,7 +45,7 @@ from calliope.stores.sqlite.reader import SqliteReader
 from calliope.stores.sqlite.readers import SqliteReaders
 from calliope.stores.sqlite.schema import allow_node
 from calliope.stores.sqlite.search.blocks import Summaries
-from calliope.stores.sqlite.writer import Advance, Request, SqliteWriter
+from calliope.stores.sqlite.writer import Advance, Request, SqliteWriter, TakeId
 from calliope.stores.tail import Tail
 
 Durability = Literal["full", "relaxed"]
@@ -123,9 +125,15 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             check_start(request)
         return self._lane.submit(request)  # type: ignore[return-value] # the reply to an append is a list of records
 
-    async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
-        """Return the records of the request with an event id in a plain stream, or None."""
-        return await self._read(lambda reader: reader.request(stream_id, event_id))
+    async def take_id(self, journal_id: str) -> None:
+        """Replace the id of an empty journal; see `RestorableStore.take_id`."""
+        await self._write(TakeId(journal_id))
+        self.journal_id = journal_id
+
+    async def restore(self, requests: Sequence[KeptRequest]) -> None:
+        """Append records with their positions; see `RestorableStore.restore`."""
+        if requests:
+            await self._write(Restore(requests))
 
     async def read_backwards(self, selection: Selection, *, before: int, limit: int) -> BackwardPage:
         """Return records of all streams, the newest first; see `SearchingStore.read_backwards`."""

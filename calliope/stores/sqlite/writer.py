@@ -15,7 +15,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import cast
+from pathlib import Path
+from typing import NamedTuple, cast
 
 import apsw
 
@@ -28,7 +29,9 @@ from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, Repli
 from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica.replicated_staging import VersionedStream, stage_received, staged_append
 from calliope.stores.replica.stream_versions import StreamVersions
+from calliope.stores.restoring import check_may_take_id
 from calliope.stores.rows.removal import Removal
+from calliope.stores.rows.restoring import Restore, stage_restored
 from calliope.stores.rows.staging import STREAMS_REMEMBERED_MAX, stage_events, stage_plain
 from calliope.stores.sqlite.connection import WritingConnection, has_log
 from calliope.stores.sqlite.errors import translated
@@ -61,7 +64,13 @@ Write = Callable[[apsw.Connection], object]
 """Any other write in the lane, such as saving a snapshot."""
 
 
-Request = AppendRequest | ReplicatedAppend | Receive | LogWrite | Removal | Write
+class TakeId(NamedTuple):
+    """A request to replace the id of an empty journal."""
+
+    journal_id: str
+
+
+Request = AppendRequest | ReplicatedAppend | Receive | LogWrite | Removal | Restore | TakeId | Write
 
 Requests = Sequence[Pending[Request, object]]
 
@@ -162,7 +171,10 @@ class SqliteWriter:
             advance.log = staged.log.state
             advance.entries += staged.log.entries
         self.log = advance.log or self.log
-        if staged.records or staged.other_writes or summaries:
+        if staged.journal_id:
+            self.journal_id = staged.journal_id
+            self._storage.checkpoint_now()
+        elif staged.records or staged.other_writes or summaries:
             self._remember_acknowledged(log_salts)
         if staged.rows:
             self._open_block.note(self._connection, staged.rows, staged.records)
@@ -300,12 +312,24 @@ class SqliteWriter:
                 stage_received(request, self, staged)
             elif isinstance(request, LogWrite):
                 pending.reply = request.write(staged.log)
+            elif isinstance(request, Restore):
+                stage_restored(self, request, staged)
+                staged.removes |= bool(staged.gaps or staged.starts)
+            elif isinstance(request, TakeId):
+                self._take_id(request.journal_id, staged)
             else:
                 pending.reply = cast(Write, request)(self._connection)
                 staged.may_raise_format |= request is allow_node
             staged.other_write_count += 1
         except (CalliopeError, ValueError) as error:
             pending.error = error
+
+    def _take_id(self, journal_id: str, staged: Staged) -> None:
+        """A mark with another id than the database file makes the log look foreign, so there is none for a while."""
+        check_may_take_id(journal_id, self.head)
+        HighWaterMark(Path(f"{self._path}-mark")).clear()
+        self._connection.execute("UPDATE meta SET journal_id = ?", (bytes.fromhex(journal_id),))
+        staged.journal_id = journal_id
 
     def _remove(self, removal: Removal, pending: Pending[Request, object], staged: Staged) -> None:
         """Take one step of a removal. An error after its first change fails the whole transaction."""

@@ -38,10 +38,10 @@ class SearchRanges:
 
     def following(self, selection: Selection, after: int) -> tuple[int, int]:
         """Return the first range after a position that may contain matching records."""
-        if _has_only_tags(selection):
+        if selection.is_everything or _has_only_tags(selection):
             return after, POSITION_MAX
         low = high = after
-        for summary in () if selection.is_everything else self._summaries.following(after):
+        for summary in self._summaries.following(after):
             if summary.after > high or summary.may_contain(selection):
                 high = summary.last
             elif high > low:

@@ -83,6 +83,30 @@ class PostgresReader:
             raise CorruptRecordError(after + 1, "is missing")
         return records
 
+    def log_exactly(self, position: int, count: int) -> list[StoredRecord]:
+        """Return exactly `count` records starting at a position.
+
+        Raises:
+            CorruptRecordError: one of the records is damaged or missing.
+        """
+        records = self._search.at(position, count)
+        if not records or records[0].position != position:
+            raise CorruptRecordError(position, "is missing")
+        while len(records) < count:  # a request that was copied from NATS can have gaps
+            more = self.all_page(Selection(skip_removed=True), records[-1].position, count - len(records)).records
+            if not more:
+                raise CorruptRecordError(records[-1].position + 1, "is missing")
+            records += more
+        return records
+
+    def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
+        """Return the records of the request with an event id in a plain stream, or None."""
+        rows = self._rows(
+            f"SELECT position, event_count FROM event_key WHERE stream = {STREAM_NUMBER} AND event_id = %(event_id)s",
+            {"stream_id": stream_id, "kind": "plain", "event_id": event_id},
+        )
+        return self.log_exactly(*rows[0]) if rows else None
+
     def was_removed(self, position: int) -> bool:
         """Return whether the event at a position was removed."""
         return has_removals(self.connection) and removed_ranges(self.connection).explain(position, position)

@@ -15,6 +15,7 @@ from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import encode_attributes
 from calliope.stores.replica.log_batch import Receive, ReplicatedAppend
 from calliope.stores.replica.replica_backed import LogRequest
+from calliope.stores.rows.restoring import Restore
 
 TRANSACTION_BYTES_MAX = 16 * 1024 * 1024
 """The maximum size of a transaction that contains several requests."""
@@ -48,7 +49,7 @@ _SAVE_SNAPSHOT = (
     " payload = excluded.payload, checksum = excluded.checksum"
 )
 
-Request = AppendRequest | LogRequest | Hold | Write
+Request = AppendRequest | LogRequest | Hold | Restore | Write
 
 Requests = Sequence[Pending[Request, object]]
 
@@ -91,6 +92,6 @@ def _size(request: Request) -> int:
         return sum([len(event.payload) + len(encode_attributes(event.attributes)) for event in request.events])
     if isinstance(request, Receive):
         return sum([len(entry.body) for entry in request.entries])
-    if isinstance(request, RemovalStep):
+    if isinstance(request, RemovalStep | Restore):
         return TRANSACTION_BYTES_MAX + 1  # so that it shares its transaction with no other request
     return request.byte_count if isinstance(request, SaveSnapshot) else 0

@@ -20,6 +20,7 @@ from calliope.stores.postgres.writing.streams import STREAMS, PostgresStreams
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.replica.entry_checks import check_whole, checked_changes
 from calliope.stores.replica.log_batch import Receive, ReplicatedAppend
+from calliope.stores.rows.restoring import Restore
 from calliope.stores.versioned import LogEntry, Versioned
 
 FOREIGN_LOG_BYTES_MAX = 1024 * 1024
@@ -61,6 +62,9 @@ class Wanted:
             request = pending.request
             if isinstance(request, AppendRequest):
                 self._append(request)
+                continue
+            if isinstance(request, Restore):
+                self.stream_ids.update(kept.records[0].stream_id for kept in request.requests)
                 continue
             if isinstance(request, ReplicatedAppend):
                 self._append(request.request)

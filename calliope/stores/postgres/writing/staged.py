@@ -11,6 +11,7 @@ from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.replicated_staging import VersionRow
 from calliope.stores.rows.event_rows import NewRow
+from calliope.stores.rows.removed_ranges import PositionRange
 
 EVENTS = (
     "event (stream, position, sequence_number, event_count, type, types, timestamp, attributes, payload, checksum)",
@@ -25,6 +26,8 @@ _INSERT_TYPES = insert_statement("event_type", "integer", "text", "bigint")
 _INSERT_EVENTS = insert_statement(*EVENTS)
 _INSERT_KEYS = insert_statement(*KEYS)
 _INSERT_TAGS = insert_statement(*TAGS)
+_INSERT_GAPS = insert_statement("removed_range", "bigint", "bigint")
+_INSERT_STARTS = insert_statement("removed_start", "bigint", "bigint", "bigint")
 _PUT_VERSIONS = (
     insert_statement("stream_version", "bigint", "text", "bigint", "bytea", "bytea")
     + b" ON CONFLICT (stream, writer) DO UPDATE SET counter = excluded.counter, token = excluded.token,"
@@ -52,6 +55,7 @@ class Staged:
         versions: the new versions of writers of replicated streams.
         named: the records of new requests with an event id, by stream number and event id.
         holder: the node that will hold the journal.
+        gaps, starts: as in `RestoredRows`.
     """
 
     def __init__(
@@ -68,6 +72,8 @@ class Staged:
         self.versions: dict[tuple[int, str], VersionRow] = {}
         self.named: dict[tuple[int, str], list[StoredRecord]] = {}
         self.holder = "" if advance.log is None else advance.log.holder
+        self.gaps: list[PositionRange] = []
+        self.starts: list[tuple[int, int, int]] = []
         self._stored = stored
         self._rows: list[NewRow] = []
         self.tags: list[tuple[str, int]] = []
@@ -91,6 +97,11 @@ class Staged:
         self.type_count += 1
         self._new_types.append((self.type_count, *stored_type))
         return self.type_count
+
+    @property
+    def head_before(self) -> int:
+        """The highest position before the commit."""
+        return self.head - len(self.records) - sum([last - first + 1 for first, last in self.gaps])
 
     @property
     def new_keys(self) -> list[tuple[int, str, int, int]]:
@@ -119,6 +130,8 @@ class Staged:
             connection.execute(_INSERT_EVENTS, self.event_columns())
         inserted(connection, _INSERT_KEYS, self.new_keys)
         inserted(connection, _INSERT_TAGS, self.tags)
+        inserted(connection, _INSERT_GAPS, self.gaps)
+        inserted(connection, _INSERT_STARTS, self.starts)
         inserted(connection, _PUT_VERSIONS, list(self.versions.values()))
 
     def insert_log(self, lineage: str) -> bool:

@@ -124,11 +124,7 @@ class PostgresStreams:
             return staged.named[key]
         if key not in staged.keys:
             return None
-        position, count = staged.keys[key]
-        records: list[StoredRecord] = []
-        while len(records) < count:
-            records += self._reader.log(position - 1 + len(records), count - len(records))
-        return records
+        return self._reader.log_exactly(*staged.keys[key])
 
     def stored_records(self, stream_id: str, after: int, limit: int) -> Sequence[StoredRecord]:
         """Return stored records of a replicated stream."""

@@ -20,6 +20,7 @@ from psycopg.pq import TransactionStatus
 
 from calliope.errors import CalliopeError, CorruptJournalError
 from calliope.stores.lanes.commit_lane import Pending
+from calliope.stores.postgres.additions import allow_removals
 from calliope.stores.postgres.advance import Advance, advanced
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import translated
@@ -38,6 +39,7 @@ from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import is_node_log, new_log_id, new_node_log_id
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
+from calliope.stores.rows.restoring import Restore, stage_restored
 from calliope.stores.rows.staging import stage_plain
 from calliope.stores.versioned import replica_of
 
@@ -96,6 +98,10 @@ class Transactions:
             self.authorship.leave()
         self._lineage = lineage
 
+    def use_id(self, journal_id: str) -> None:
+        """Use the id that the journal has taken."""
+        self._streams.journal_id = journal_id
+
     def forget(self) -> None:
         """Forget all streams and types, because a transaction failed."""
         self._streams.forget()
@@ -149,6 +155,8 @@ class Transactions:
             self._stage(connection, pending, staged, wanted)
         if any(state.is_absent for state in staged.log.states.values()):
             stored.may_delete_states = self._may_delete_states(connection)
+        if staged.gaps or staged.starts:
+            allow_removals(connection)
         staged.head = self._streams.head
         return staged
 
@@ -172,7 +180,7 @@ class Transactions:
 
     def committed(self, staged: Staged) -> Advance:
         """Return what readers may see now: the events of other processes, read without the lock, and the batch."""
-        known, others_head = self.head, staged.head - len(staged.records)
+        known, others_head = self.head, staged.head_before
         self.head, self._stream_count, self._type_count = staged.head, staged.stream_count, staged.type_count
         self.log = staged.advance.log or self.log
         advance = staged.advance
@@ -248,6 +256,8 @@ class Transactions:
         try:
             if isinstance(request, AppendRequest):
                 pending.reply = stage_plain(self._streams, request, staged)
+            elif isinstance(request, Restore):
+                stage_restored(self._streams, request, staged)
             elif isinstance(request, Hold):
                 staged.holder = self.holder = request.holder
             elif self.holder and not callable(request) and staged.holder != self.holder:

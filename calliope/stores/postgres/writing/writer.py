@@ -77,6 +77,10 @@ class PostgresWriter:
         """The last writes that this process knows."""
         return self._transactions.history
 
+    def use_id(self, journal_id: str) -> None:
+        """Use the id that the journal has taken. Any thread may call this."""
+        self._transactions.use_id(journal_id)
+
     def give_up(self) -> None:
         """Make at most one more attempt to reach the server, because the journal is being closed."""
         self._closing = True

@@ -177,10 +177,19 @@ WHERE recent.sequence_number
 _EMPTY_STREAMS = "SELECT stream_id FROM stream WHERE " + " AND ".join(
     f"NOT EXISTS (SELECT * FROM {table} WHERE stream = stream.id)" for table in _INDEXES
 )
-_BROKEN_REQUESTS = """
+_LAST_ROW_OF_KEY = " UNION ALL ".join(
+    f"SELECT 1 FROM (SELECT * FROM event WHERE position >= key.position ORDER BY position LIMIT 1) AS first, {table}"
+    " WHERE first.stream = key.stream AND first.position - first.event_count + 1 = key.position"
+    f" AND {table}.stream = key.stream AND {table}.position >= key.position + key.event_count"
+    f" AND {table}.sequence_number = first.sequence_number - first.event_count + key.event_count"
+    for table in _INDEXES
+)
+"""Finds the end of a request with gaps between its positions, which a copy from NATS can have."""
+_BROKEN_REQUESTS = f"""
 SELECT event_id, position, event_count FROM event_key AS key WHERE event_count IS NOT (
     SELECT sum(event_count) FROM event WHERE event.stream = key.stream
     AND event.position >= key.position AND event.position < key.position + key.event_count)
+AND NOT EXISTS ({_LAST_ROW_OF_KEY})
 """
 _SNAPSHOTS = f"""
 SELECT snapshot_id, sequence_number, type, schema_version, timestamp, payload, checksum, EXISTS (

@@ -19,6 +19,7 @@ file contained everything and the log nothing more.
 
 import os
 import struct
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
@@ -134,6 +135,15 @@ class HighWaterMark:
             if journal.exists():
                 self._files = file_number(journal), file_number(self.path)
         self._put(self._descriptor, (journal_id, position, other_writes, log_frames, log_salts, *self._files))
+
+    def clear(self) -> None:
+        """Make the mark say nothing until the next write.
+
+        Raises:
+            OSError: the file cannot be written.
+        """
+        with suppress(FileNotFoundError):
+            os.truncate(self.path, 0)
 
     def fold(self) -> None:
         """Store that the journal's file contains everything, and that there is no log any more.

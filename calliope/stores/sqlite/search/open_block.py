@@ -26,14 +26,16 @@ class OpenBlock:
     def note(self, connection: apsw.Connection, rows: Sequence[NewRow], records: Sequence[StoredRecord]) -> None:
         """Add the rows of a commit, at least one. `records` are their events."""
         first = records[0].position
-        if first != self._head + 1:  # another writer wrote the rows before these
+        if first != self._head + 1:  # another writer wrote the rows before these, or they were removed
             self._begin(block_of(first - 1), has_all_rows=False)
         self._head = records[-1].position
-        for _, position, _, _, kind, timestamp, _, _, _ in rows:
+        index = 0
+        for _, position, _, count, kind, timestamp, _, _, _ in rows:
             if position > self._end:
                 self._complete(connection)
                 self._begin(block_of(position), has_all_rows=True)
-            self._stream_ids.append(records[position - first].stream_id)
+            self._stream_ids.append(records[index].stream_id)
+            index += count
             self._types.append(kind)
             self._timestamps.append(timestamp)
 

@@ -14,7 +14,7 @@ import apsw
 from calliope.errors import CorruptRecordError
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.rows.event_rows import COLUMNS, Row, RowReaders
-from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX, SCAN_POSITIONS_MAX, Gathered
+from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX, Gathered
 from calliope.stores.searching import BackwardPage
 from calliope.stores.sqlite.schema import selected_ids
 from calliope.stores.sqlite.search.blocks import Summaries
@@ -36,9 +36,8 @@ class Scanner:
 
     def everything(self, after: int, through: int, limit: int, explain: Explain) -> Gathered:
         """Return the next records after a position, about up to `through`. At least one must exist."""
-        end = min(through, after + SCAN_POSITIONS_MAX)
         gathered = Gathered(_EVERYTHING, after, limit, without_gaps=True, explain=explain)
-        self._gather(gathered, _EVERYTHING, [Span(after + 1, nearest_row(self._connection, end, 1) or end)])
+        self._gather(gathered, _EVERYTHING, [Span(after + 1, nearest_row(self._connection, through, 1) or through)])
         if gathered.through == after:
             raise CorruptRecordError(after + 1, "is missing")
         return gathered

@@ -1,0 +1,97 @@
+"""`RestorableStore`: what a store offers in addition so that it can become an exact copy of another journal.
+
+Offsets, skipped events, the ledger of removed events, the archive and the ids of events all refer to a journal's id
+and its positions. A copy that has both is the same journal, and nothing that refers to them needs a translation.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, Protocol, runtime_checkable
+
+from calliope.errors import ExpectedVersionError
+from calliope.stores.protocol import EventStore
+from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.record import StoredRecord
+from calliope.stores.removing import RemovingStore
+
+__all__ = ["KeptRequest", "RestorableStore"]
+
+UNFINISHED_ID = "calliope:restoring"
+"""The id of a snapshot that a journal on a server has while a backup is restored into it."""
+
+
+class KeptRequest(NamedTuple):
+    """The records of one request to a plain stream, as another journal stores them.
+
+    Attributes:
+        records: at least one. They have the same timestamp. An event id of the first one identifies the request.
+        start: if the first record begins its stream and has a number above 1, the position of the last removed event.
+    """
+
+    records: Sequence[StoredRecord]
+    start: int = 0
+
+
+@runtime_checkable
+class RestorableStore(RemovingStore, Protocol):
+    """An event store that can take over the id and the positions of another journal. No other program may use it."""
+
+    async def take_id(self, journal_id: str) -> None:
+        """Replace the id of a journal without events, durably.
+
+        Raises:
+            ValueError: the journal has events, or the id is not 16 hexadecimal digits; nothing was changed.
+        """
+        ...
+
+    async def restore(self, requests: Sequence[KeptRequest]) -> None:
+        """Append records durably with their positions and numbers. Positions that they leave out count as removed.
+
+        After an error or a kill, the journal has a beginning of the requests. Call it without requests before you read
+        such a journal.
+
+        Raises:
+            ExpectedVersionError: a request does not continue its stream; nothing was written.
+            ValueError: a position is not above the ones before it, or this store cannot have it; nothing was written.
+        """
+        ...
+
+
+def position_step(store: EventStore) -> int:
+    """Return 1 if a store can have any position.
+
+    With a larger step, the events of a commit belong to one stream and begin at a multiple of the step.
+    """
+    if isinstance(store, ReadOnlyStore):
+        return position_step(store.wrapped)
+    return int(getattr(store, "position_step", 1))
+
+
+def fits_step(step: int, before: StoredRecord | None, record: StoredRecord) -> bool:
+    """Return whether a record can follow another one in a store with this `position_step`."""
+    if record.position % step == 0:
+        return True
+    return before is not None and (before.position + 1, before.stream_id) == (record.position, record.stream_id)
+
+
+def check_may_take_id(journal_id: str, head: int) -> None:
+    """Raise the `ValueError` of `RestorableStore.take_id`."""
+    if len(journal_id) != 16 or journal_id.strip("0123456789abcdef"):
+        raise ValueError(f"a journal id must be 16 hexadecimal digits, not {journal_id!r}; nothing was changed")
+    if head:
+        raise ValueError(f"only an empty journal can take another id, but this one has events up to position {head}")
+
+
+def check_kept(requests: Sequence[KeptRequest], head: int, version_of: Callable[[str], int]) -> None:
+    """Raise the errors of `RestorableStore.restore` for a journal with this highest position and these versions."""
+    versions: dict[str, int] = {}
+    for records, _ in requests:
+        stream_id, before = records[0].stream_id, records[0].sequence_number - 1
+        version = versions.get(stream_id) or version_of(stream_id)
+        if version not in (0, before):
+            raise ExpectedVersionError(before, version, stream_id)
+        versions[stream_id] = records[-1].sequence_number
+    for records, _ in requests:
+        for record in records:
+            if record.position <= head:
+                raise ValueError(f"position {record.position} must be above {head}; nothing was written")
+            head = record.position

@@ -5,6 +5,7 @@ Start reading at `journal.py`.
 
 from calliope.context import caused_by, current_metadata, with_metadata
 from calliope.errors import (
+    AggregateClosedError,
     ArchiveError,
     CalliopeError,
     CorruptJournalError,
@@ -66,6 +67,7 @@ from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.streams.snapshots import Restored, Snapshot, SnapshotStore, SnapshotSummary, UnreadableSnapshotWarning
 
 __all__ = [
+    "AggregateClosedError",
     "ArchiveError",
     "Backoff",
     "BufferOverflowError",

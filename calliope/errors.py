@@ -3,6 +3,7 @@
     CalliopeError
     ├── ExpectedVersionError          another writer was first: load the stream again and decide again
     ├── StreamKindError               a stream is either plain or replicated
+    ├── AggregateClosedError          the stream was archived or closed, so its aggregate cannot begin again
     ├── ReplicaIdInUseError           two handles write to one stream under one replica id
     ├── LogEntryError                 an entry of another replica was not stored
     │   ├── LogGapError               it is not the next entry of its log
@@ -74,6 +75,21 @@ class StreamKindError(CalliopeError):
         self.expected = expected
         self.actual = actual
         super().__init__(f"stream {stream_id!r} is {actual}, not {expected}, from its first event on")
+
+
+class AggregateClosedError(CalliopeError):
+    """The stream of an aggregate was archived as a whole, or deleted with `close`. Nothing was stored.
+
+    Attributes:
+        stream_id: the stream.
+    """
+
+    def __init__(self, stream_id: str) -> None:
+        self.stream_id = stream_id
+        super().__init__(
+            f"stream {stream_id!r} is closed: it was archived as a whole, or deleted with close=True. To begin a new"
+            " aggregate with this id, call journal.reopen_stream first"
+        )
 
 
 class ReplicaIdInUseError(CalliopeError):

@@ -26,6 +26,7 @@ from calliope.personal.keyring import Keyring, keyring_of
 from calliope.personal.payloads import NO_KEYS
 from calliope.retention.archive import Archive
 from calliope.retention.choosing import Choice, check_unreserved
+from calliope.retention.closed import set_closed
 from calliope.retention.ledger import ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
@@ -53,6 +54,7 @@ R = TypeVar("R", default=Any)
 """The class of the decoded events; `Any` unless the caller passes an event type."""
 
 _NOT_OPEN = "the journal is not open: use `async with Journal.open(…) as journal`"
+_NO_ARCHIVE = "there is no archive: pass one, or open the journal with archive=…; nothing was removed"
 
 
 class Journal:
@@ -202,7 +204,7 @@ class Journal:
             tags: only events with all of these tags.
             older_than: only events older than this age, or persisted before this aware datetime.
             whole_streams: move only streams whose events all meet the conditions, and leave nothing of them. Their ids
-                count as new afterwards.
+                are closed: their aggregates raise `AggregateClosedError`.
             needs_snapshot: leave streams without a snapshot alone, so that aggregates load without the removed events.
 
         Raises:
@@ -223,9 +225,7 @@ class Journal:
                 target = to if isinstance(to, Journal) else await stack.enter_async_context(Journal.open(to))
                 archive = Archive(target.store, store)
             if archive is None:
-                raise ValueError(
-                    "there is no archive: pass one, or open the journal with archive=…; nothing was removed"
-                )
+                raise ValueError(_NO_ARCHIVE)
             return await Remover(store, self.reader, now, to=archive).remove(choice)
 
     async def delete_events(
@@ -249,10 +249,11 @@ class Journal:
         )
         return await Remover(self._store, self.reader, now).remove(choice)
 
-    async def delete_stream(self, stream_id: str) -> bool:
+    async def delete_stream(self, stream_id: str, *, close: bool = False) -> bool:
         """Delete a plain stream and its snapshots permanently, also in the archive given to `open`.
 
-        Readers skip it without an error. The next event with this stream id has number 1.
+        Readers skip it without an error. The next event with this stream id has number 1. With `close`, or if the id is
+        closed already, its aggregate raises `AggregateClosedError` instead of beginning again.
 
         Returns:
             Whether the stream existed.
@@ -266,7 +267,12 @@ class Journal:
         """
         if stream_id != KEYS_STREAM_ID or await self._store.stream(stream_id, kind="plain") is None:  # see `KeyStream`
             check_unreserved("stream_id", stream_id)
-        return await Remover(self._store, self.reader, self._clock()).delete_stream(stream_id)
+        return await Remover(self._store, self.reader, self._clock()).delete_stream(stream_id, close=close)
+
+    async def reopen_stream(self, stream_id: str) -> None:
+        """Let a new aggregate begin with the id of a closed stream. Archived events stay in the archive."""
+        check_unreserved("stream_id", stream_id)
+        await set_closed(self._store, stream_id, self._clock(), closed=False)
 
     async def head(self) -> int:
         """Return the highest position in the journal, also if another process wrote it; 0 if there are no events."""

@@ -1,4 +1,6 @@
-"""Copy a journal into another store: resumable, verified, and without decoding the events.
+"""Copy a journal into another store, back it up (`backup.py`) and restore it (`restoring.py`).
+
+A copy is resumable and verified, and does not decode the events. Start reading at `copier.py`, which does this:
 
 1. Find the place: how much of the source the target already holds. A note in the target says so; it is a snapshot
    that each batch replaces. The records after the note (all records if there is none) are compared one by one. If the
@@ -20,8 +22,22 @@ Replicated streams are transferred by replication, because a second journal with
 numbering. So a journal that has replicated streams is refused, unless the caller asks for the plain streams only.
 """
 
+from calliope.copying.backup import back_up
 from calliope.copying.copier import copy_journal
 from calliope.copying.errors import CopyDiffersError, CopyError, CopyRefusedError
+from calliope.copying.manifest import Manifest, SavedJournal
+from calliope.copying.restoring import restore
 from calliope.copying.summary import CopyProgress, CopySummary
 
-__all__ = ["CopyDiffersError", "CopyError", "CopyProgress", "CopyRefusedError", "CopySummary", "copy_journal"]
+__all__ = [
+    "CopyDiffersError",
+    "CopyError",
+    "CopyProgress",
+    "CopyRefusedError",
+    "CopySummary",
+    "Manifest",
+    "SavedJournal",
+    "back_up",
+    "copy_journal",
+    "restore",
+]

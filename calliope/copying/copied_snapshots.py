@@ -7,6 +7,7 @@ import msgspec
 
 from calliope.copying.errors import CopyDiffersError
 from calliope.copying.place import NOTE_ID
+from calliope.retention.closed import CLOSED_PREFIX
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.stores.restoring import UNFINISHED_ID
@@ -43,6 +44,22 @@ class SnapshotCopier:
         self._batch: list[StoredSnapshot] = []
         self._byte_count = 0
 
+    async def drop_outdated(self, copied_at: int) -> None:
+        """Delete what an earlier copy brought and the source has deleted since, such as an offset that was reset.
+
+        Args:
+            copied_at: when that copy ended. A newer snapshot was saved in the target itself, so it stays.
+        """
+        after = ""
+        while snapshot_ids := await self._target.snapshot_ids(after=after, limit=IDS_AT_ONCE):
+            after = snapshot_ids[-1]
+            for snapshot_id in set(snapshot_ids) - {NOTE_ID, UNFINISHED_ID}:
+                listed = {each.sequence_number for each in await self._source.list_snapshots(snapshot_id)}
+                held = await self._target.list_snapshots(snapshot_id)
+                is_outdated = any(each.sequence_number not in listed for each in held)
+                if is_outdated and all(each.timestamp <= copied_at for each in held):
+                    await self._target.delete_snapshots(snapshot_id, keep=0)
+
     async def run(self, on_progress: Callable[[int], None]) -> None:
         """Copy all snapshots; report the number of copied ones after each batch."""
         after = ""
@@ -72,7 +89,12 @@ class SnapshotCopier:
         if snapshot_id in (NOTE_ID, UNFINISHED_ID):
             return []
         listed = await self._source.list_snapshots(snapshot_id)
-        if self._of_streams_only and await self._source.stream(snapshot_id, kind="plain") is None:
+        may_have_positions = not snapshot_id.startswith(CLOSED_PREFIX)
+        if (
+            self._of_streams_only
+            and may_have_positions
+            and await self._source.stream(snapshot_id, kind="plain") is None
+        ):
             self.left_out += len(listed)
             return []
         held = await self._target.list_snapshots(snapshot_id)

@@ -6,7 +6,7 @@ from calliope.copying.comparing import checked_copy
 from calliope.copying.copied_snapshots import SnapshotCopier
 from calliope.copying.errors import CopyError, CopyRefusedError
 from calliope.copying.exact import ExactCopy, can_keep_positions
-from calliope.copying.place import REMOVED_MEANWHILE, Place, event_count, found_place, note
+from calliope.copying.place import NOTE_ID, REMOVED_MEANWHILE, Place, event_count, found_place, note
 from calliope.copying.renumbered import RenumberedCopy
 from calliope.copying.requests import requests_of
 from calliope.copying.summary import CopyProgress, CopySummary
@@ -110,12 +110,14 @@ class Copier:
         self._tell(CopyProgress("looking", 0, await head_of(self._source)))
         await self._way.prepare()
         self._place = await found_place(self._source, self._target, self._way.scope)
-        known = self._place.events
+        known, earlier = self._place.events, await self._target.list_snapshots(NOTE_ID)
         await self._way.begin(same_positions=self._place.same_positions)
         await note(self._target, self._place)
         await self._copy_events()
         of_streams_only = not (self._way.keeps_all_snapshots and self._place.same_positions)
         snapshots = SnapshotCopier(self._source, self._target, of_streams_only=of_streams_only, verify=verify)
+        if earlier and isinstance(self._way, ExactCopy):
+            await snapshots.drop_outdated(earlier[0].timestamp)
         await snapshots.run(lambda count: self._tell(CopyProgress("snapshots", count, 0)))
         await self._copy_events()  # the events that the copied snapshots may include
         await self._check_no_removal()

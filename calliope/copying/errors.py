@@ -10,7 +10,7 @@ class CopyError(CalliopeError):
 
 
 class CopyRefusedError(CopyError):
-    """These two journals cannot be source and target; nothing was written."""
+    """These journals or folders cannot be source and target; nothing was written."""
 
 
 class CopyDiffersError(CopyError):

@@ -13,15 +13,18 @@ from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import last_removed
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.memory import MemoryStore
-from calliope.stores.protocol import EventStore
+from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.record import StoredRecord, encode_plain
 from calliope.stores.restoring import KeptRequest, RestorableStore, fits_step, position_step
+
+MEMORY_POSITIONS_MAX = 2**24
+"""A journal in memory needs eight bytes for each removed position, and NATS leaves out thousands for each message."""
 
 
 async def can_keep_positions(source: EventStore, target: EventStore) -> bool:
     """Return whether a target can have the positions of all events of a source."""
     if isinstance(target, MemoryStore):
-        return position_step(source) == 1  # the gaps between the messages of NATS would fill the memory
+        return await head_of(source) <= MEMORY_POSITIONS_MAX
     step, walk, before = position_step(target), Walk(source, Scope(), 0), None
     while step != position_step(source) and step > 1 and (records := await walk.next_page()):
         for record in records:

@@ -3,6 +3,7 @@
     choosing.py   which events of a stream may go
     remover.py    removes them step by step; start reading here
     deleting.py   deletes whole streams
+    closed.py     the ids under which no aggregate may begin again
     ledger.py     the journal's own record of what is gone
     archive.py    a journal that keeps the old events of another one; index.py finds them by position
     reader.py     reads a journal together with its archive, or says what is missing

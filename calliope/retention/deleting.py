@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
+from calliope.retention.closed import set_closed
 from calliope.retention.ledger import Deletion, Gap, Ledger, change_ledger
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import last_removed
@@ -30,6 +31,8 @@ async def delete_streams(
 
     async def delete(deletion: Deletion) -> None:
         stream_id = deletion.stream_id
+        if deletion.archive_id:
+            await set_closed(store, stream_id, timestamp, closed=True)
         if await store.delete_stream(stream_id, last_position=deletion.last_position):
             deleted.append(stream_id)
             if archive is not None and not deletion.archive_id:

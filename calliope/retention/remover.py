@@ -15,6 +15,7 @@ from calliope.errors import ArchiveError, StreamKindError
 from calliope.limits import POSITION_MAX, RESERVED
 from calliope.retention.archive import STEPS_ID, Archive
 from calliope.retention.choosing import Choice, Cut, cut_of_snapshots
+from calliope.retention.closed import close_earlier, set_closed
 from calliope.retention.deleting import delete_streams
 from calliope.retention.ledger import LEDGER_ID, Deletion, Ledger, change_ledger, ledger_of
 from calliope.retention.reader import WholeReader
@@ -139,10 +140,12 @@ class Remover:
             after = streams[-1].stream_id
         return self._removed
 
-    async def delete_stream(self, stream_id: str) -> bool:
-        """Delete a stream in the journal and in the archive; return whether it existed."""
+    async def delete_stream(self, stream_id: str, *, close: bool = False) -> bool:
+        """Delete a stream in the journal and in the archive; return whether it existed. A closed id stays closed."""
         existed = await self._changeable(stream_id) is not None
         await self._begin()
+        if close:
+            await set_closed(self._store, stream_id, self._now, closed=True)
         while not self._removed.streams and (last := await last_record(self._store, stream_id)) is not None:
             await self._delete([await self._cutting(Cut(stream_id, last.sequence_number, last.position))])
         if not self._removed.streams and self._archive is not None:
@@ -174,6 +177,8 @@ class Remover:
             await check_same_past(self._store, self._target)
         if ledger is not None and ledger.deletions:
             await delete_streams(self._store, self._reader, ledger.deletions, self._now)
+        if ledger is not None and self._archive is not None:
+            await close_earlier(self._store, self._archive, ledger, self._now)
 
     async def _apply(self, cuts: Sequence[Cut], includes: Includes) -> None:
         streams = [await self._cutting(cut) for cut in cuts]

@@ -23,12 +23,13 @@ from calliope.stores.replica.entry_checks import check_whole, checked_changes
 from calliope.stores.replica.log_state import check_forgettable, new_log_id
 from calliope.stores.replica.stream_versions import StreamVersions, appended_before, new_events, unobserved
 from calliope.stores.replica_store import Appended, LogPage, StoredState, Writing
-from calliope.stores.restoring import KeptRequest, check_kept, check_may_take_id
+from calliope.stores.restoring import check_may_take_id
 from calliope.stores.rows.placing import NEEDS_WRITER, check_start
+from calliope.stores.rows.restoring import KeptRequest, check_kept
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
 from calliope.stores.tail import Tail
-from calliope.stores.versioned import EntryGathering, LogEntry, Versioned, encode_change
+from calliope.stores.versioned import LogEntry, Versioned, encode_change
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 

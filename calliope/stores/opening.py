@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TypeGuard, cast
+from typing import Any, Literal, NamedTuple, Protocol, TypeGuard, cast
 
 from calliope.errors import JournalFormatError
 from calliope.stores.memory import MemoryStore
@@ -14,6 +14,7 @@ from calliope.stores.read_only import read_only_store
 from calliope.stores.restoring import UNFINISHED_ID
 from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite import SqliteStore
+from calliope.stores.sqlite.frozen import FrozenFile
 
 Durability = Literal["full", "relaxed"]
 
@@ -31,7 +32,8 @@ class Server(NamedTuple):
     Attributes:
         schemes: the possible beginnings of its URLs.
         adapter: the module with two functions. `opener(url, durability, read_only=…)` checks the URL and returns a
-            function that opens the store. `exists(url)` tells whether the journal exists, and never creates it.
+            function that opens the store. `exists(url)` tells whether the journal exists, and never creates it. If the
+            server can hold a moment, the module has `frozen(url, journal_id)` too.
         extra: the extra of this distribution that installs the adapter's dependencies.
         example: an example URL for error messages.
     """
@@ -79,6 +81,26 @@ def opener(
     else:
         open_store = partial(SqliteStore.open, path, durability=durability, read_only=read_only)
     return partial(_open_to_read, url, open_store) if read_only else open_store
+
+
+class Frozen(Protocol):
+    """A journal as it was at one moment. If it is on a server, this has the methods of `EventStore` that read."""
+
+    async def freeze(self) -> None:
+        """Hold the present moment, in place of an earlier one."""
+        ...
+
+    async def aclose(self) -> None:
+        """Release the moment."""
+        ...
+
+
+def frozen(url: str | os.PathLike[str], journal_id: str) -> Frozen | None:
+    """Return what holds a moment of the journal with this URL and id, or None if its store cannot do that."""
+    server, path = _server_of(url), path_of(url)
+    if server is not None and hasattr(adapter := _adapter(server), "frozen"):
+        return cast(Frozen, adapter.frozen(url, journal_id))
+    return None if path is None else FrozenFile(path)
 
 
 async def is_there(url: str | os.PathLike[str]) -> bool:

@@ -4,31 +4,19 @@ Offsets, skipped events, the ledger of removed events, the archive and the ids o
 and its positions. A copy that has both is the same journal, and nothing that refers to them needs a translation.
 """
 
-from collections.abc import Callable, Sequence
-from typing import NamedTuple, Protocol, runtime_checkable
+from collections.abc import Sequence
+from typing import Protocol, runtime_checkable
 
-from calliope.errors import ExpectedVersionError
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.record import StoredRecord
 from calliope.stores.removing import RemovingStore
+from calliope.stores.rows.restoring import KeptRequest
 
 __all__ = ["KeptRequest", "RestorableStore"]
 
 UNFINISHED_ID = "calliope:restoring"
 """The id of a snapshot that a journal on a server has while a backup is restored into it."""
-
-
-class KeptRequest(NamedTuple):
-    """The records of one request to a plain stream, as another journal stores them.
-
-    Attributes:
-        records: at least one. They have the same timestamp. An event id of the first one identifies the request.
-        start: if the first record begins its stream and has a number above 1, the position of the last removed event.
-    """
-
-    records: Sequence[StoredRecord]
-    start: int = 0
 
 
 @runtime_checkable
@@ -79,19 +67,3 @@ def check_may_take_id(journal_id: str, head: int) -> None:
         raise ValueError(f"a journal id must be 16 hexadecimal digits, not {journal_id!r}; nothing was changed")
     if head:
         raise ValueError(f"only an empty journal can take another id, but this one has events up to position {head}")
-
-
-def check_kept(requests: Sequence[KeptRequest], head: int, version_of: Callable[[str], int]) -> None:
-    """Raise the errors of `RestorableStore.restore` for a journal with this highest position and these versions."""
-    versions: dict[str, int] = {}
-    for records, _ in requests:
-        stream_id, before = records[0].stream_id, records[0].sequence_number - 1
-        version = versions.get(stream_id) or version_of(stream_id)
-        if version not in (0, before):
-            raise ExpectedVersionError(before, version, stream_id)
-        versions[stream_id] = records[-1].sequence_number
-    for records, _ in requests:
-        for record in records:
-            if record.position <= head:
-                raise ValueError(f"position {record.position} must be above {head}; nothing was written")
-            head = record.position

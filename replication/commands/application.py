@@ -18,6 +18,8 @@ _PLACES = {
     "import": "import_log.import_log",
     "export": "export_log.export_log",
     "copy": "copy.copy",
+    "backup": "backup.make_backup",
+    "restore": "backup.restore_backup",
     "archive": "archive.archive",
     "delete-stream": "archive.delete_stream",
     "events": "show.show_events",

@@ -57,8 +57,9 @@ def archive(named: str | None, journal: str | None, to: str, older_than: str | N
 @click.argument("names", metavar="[JOURNAL] STREAM", nargs=-1, required=True)
 @journal_option
 @archive_option
+@click.option("--close", is_flag=True, help="Let no aggregate begin again with this id.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def delete_stream(names: tuple[str, ...], journal: str | None, archive: str | None, *, yes: bool) -> None:
+def delete_stream(names: tuple[str, ...], journal: str | None, archive: str | None, *, close: bool, yes: bool) -> None:
     """Delete STREAM and its snapshots permanently; with --archive, its archived events too."""
     if len(names) > 2:
         raise click.UsageError(f"Name one stream, not {len(names) - 1}.")
@@ -69,11 +70,11 @@ def delete_stream(names: tuple[str, ...], journal: str | None, archive: str | No
     async def run() -> bool:
         async with opened:
             with checked_arguments():
-                return await opened.delete_stream(stream_id)
+                return await opened.delete_stream(stream_id, close=close)
 
-    if not anyio.run(run):
+    if not anyio.run(run) and not close:
         raise CalliopeError(f"there is no stream {stream_id!r} in the journal")
-    echo(f"stream {stream_id!r} deleted")
+    echo(f"stream {stream_id!r} deleted{' and closed' if close else ''}")
 
 
 def _age_in(text: str) -> timedelta | datetime:

@@ -63,13 +63,13 @@ def copy(source: str, target: str, archive: str | None, *, plain_only: bool, ren
         for difference in error.differences:
             echo(difference)
         count = len(error.differences)
-        raise CalliopeError(f"{_shown(target)} is not a copy of {_shown(source)}: {count:,} differences") from error
-    echo(_described(summary, _shown(target)))
+        raise CalliopeError(f"{shown(target)} is not a copy of {shown(source)}: {count:,} differences") from error
+    echo(_described(summary, shown(target)))
 
 
 async def _copy(source: Journal, target: Journal, *, plain_only: bool, renumber: bool, verify: bool) -> CopySummary:
     async with source, target:
-        with _progress() as show:
+        with progress_bar() as show:
             return await copy_journal(
                 source, target, plain_only=plain_only, renumber=renumber, verify=verify, on_progress=show
             )
@@ -90,12 +90,13 @@ def _described(summary: CopySummary, target: str) -> str:
     return "\n".join(lines)
 
 
-def _shown(url: str) -> str:
+def shown(url: str) -> str:
+    """Return a path or URL without its password."""
     return without_password(url) if "://" in url else url
 
 
 @contextmanager
-def _progress() -> Iterator[Callable[[CopyProgress], None]]:
+def progress_bar() -> Iterator[Callable[[CopyProgress], None]]:
     """Show the progress of a copy on a terminal. The block receives a function to report it."""
     console = Console(stderr=True)
     if not console.is_terminal:

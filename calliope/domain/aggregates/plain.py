@@ -1,6 +1,6 @@
 """`PlainAggregate`: the aggregate of a stream that only one journal writes."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
@@ -8,7 +8,7 @@ from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.aggregate import Stored
 from calliope.domain.aggregates.decider import Decider
-from calliope.errors import EventsRemovedError, ExpectedVersionError
+from calliope.errors import AggregateClosedError, EventsRemovedError, ExpectedVersionError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.flow import Inlet, Sink
@@ -33,6 +33,7 @@ class PlainAggregate(Generic[State, Event]):
         stream: its stream.
         open_probes: returns a handle on the same stream, for events of any type.
         removals: tells when the stream may have been deleted.
+        is_closed: tells whether the stream, which has no events, must not begin again.
     """
 
     def __init__(
@@ -41,11 +42,13 @@ class PlainAggregate(Generic[State, Event]):
         stream: EventStream[Event],
         open_probes: Callable[[], EventStream[UntypedEvent]],
         removals: RemovalCount | None = None,
+        is_closed: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         self._decider = decider
         self._stream = stream
         self._open_probes = open_probes
         self._removals = removals
+        self._is_closed = is_closed
         self._checked_at = 0
         self._state_type: TypeForm[State] | None = None
         self._clear()
@@ -85,12 +88,14 @@ class PlainAggregate(Generic[State, Event]):
                 complete = False
         if not complete and not await self._read_on():
             await self.load(state_type)
+        await self._check_not_closed()
         self.is_loaded = True
 
     async def catch_up(self) -> None:
         """Read the events written since, by any writer. Cancellation leaves a consistent state and version."""
         with suppress(EventsRemovedError):  # a snapshot may replace them; if not, loading raises the error again
             if await self._read_on():
+                await self._check_not_closed()
                 return
         self._clear()
         await self.load(self._state_type)
@@ -100,6 +105,11 @@ class PlainAggregate(Generic[State, Event]):
         if self._removals is not None and (count := await self._removals.current()) != self._checked_at:
             await self.catch_up()
             self._checked_at = count
+
+    async def _check_not_closed(self) -> None:
+        if not self.version and self._is_closed is not None and await self._is_closed():
+            self.is_loaded = False  # so that the next command asks again
+            raise AggregateClosedError(self.stream_id)
 
     async def _read_on(self) -> bool:
         """Apply the new events; return False if the stream no longer has the last included one."""

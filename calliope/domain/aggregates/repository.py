@@ -28,6 +28,7 @@ from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_number, checked_text
+from calliope.retention.closed import is_closed
 from calliope.runtime.background_tasks import owned
 from calliope.runtime.tracing import span
 from calliope.stores.versioned import checked_replica_id
@@ -150,6 +151,7 @@ class Repository(Generic[State, Command, Event]):
                 journal, and nothing was stored.
             ExpectedVersionError: the aggregate has another version; nothing was stored.
             ConflictError: other writers were faster at every attempt; nothing was stored.
+            AggregateClosedError: the stream was archived as a whole, or closed; nothing was stored.
             CommandExpiredError: the deadline has passed; nothing was stored.
             EventError, JournalError: the events cannot be read or persisted; see `EventStream.persist`.
             TypeError, ValueError: an argument is invalid; nothing was stored.
@@ -173,6 +175,7 @@ class Repository(Generic[State, Command, Event]):
 
         Raises:
             EventError, JournalError: its events cannot be read.
+            AggregateClosedError: its stream was archived as a whole, or closed.
         """
         async with self._cache.lent(self._stream_id(stream_id)) as aggregate:
             await self._make_current(aggregate)
@@ -293,7 +296,11 @@ class Repository(Generic[State, Command, Event]):
         if replica_id is None:
             stream = journal.event_stream(stream_id, self.event_type)
             return PlainAggregate(
-                self.decider, stream, lambda: journal.event_stream(stream_id, UntypedEvent), journal.reader.removals
+                self.decider,
+                stream,
+                lambda: journal.event_stream(stream_id, UntypedEvent),
+                journal.reader.removals,
+                lambda: is_closed(journal.reader, stream_id),
             )
         return ReplicatedAggregate(
             self.decider,

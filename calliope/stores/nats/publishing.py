@@ -34,6 +34,7 @@ Single = tuple[str, bytes, int, Callable[[int | None], None]]
 """Subject, payload, the expected sequence number of the last message on the subject, and a function that gets the new
 message's sequence number, or None if the message was not acknowledged for any reason."""
 
+_LAST_OF_STREAM = "Nats-Expected-Last-Sequence"
 _AMONG = "Nats-Expected-Last-Subject-Sequence-Subject"
 
 
@@ -88,15 +89,17 @@ class Publisher:
         headers = [first, *({} for _ in messages[1:])]
         return await self._publish([(*message, each) for message, each in zip(messages, headers, strict=True)], pauses)
 
-    async def publish_together(self, messages: Sequence[tuple[str, bytes, int | None]], pauses: Pauses) -> int | None:
-        """Publish messages, all or nothing, as `publish` does. Each has an expectation for its own subject."""
-        return await self._publish(
-            [
-                (subject, payload, {} if expected is None else {EXPECTED_LAST: str(expected)})
-                for subject, payload, expected in messages
-            ],
-            pauses,
-        )
+    async def publish_together(
+        self, messages: Sequence[tuple[str, bytes, int | None]], pauses: Pauses | None, *, after: int | None = None
+    ) -> int | None:
+        """Publish messages, all or nothing, as `publish` does. Each has an expectation for its own subject.
+
+        With `after`, they are stored only if that is the last sequence number that their JetStream stream has given.
+        """
+        headers = [{} if expected is None else {EXPECTED_LAST: str(expected)} for _, _, expected in messages]
+        if after is not None:
+            headers[0][_LAST_OF_STREAM] = str(after)
+        return await self._publish([(*each[:2], own) for each, own in zip(messages, headers, strict=True)], pauses)
 
     async def _publish(
         self, messages: Sequence[tuple[str, bytes, dict[str, str]]], pauses: Pauses | None

@@ -19,17 +19,26 @@ from calliope.stores.nats.replica.notes import together
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.nats.writer import WRITING_BYTES
 from calliope.stores.record import StoredRecord
-from calliope.stores.restoring import KeptRequest, check_kept, fits_step
-from calliope.stores.rows.restoring import request_of
+from calliope.stores.restoring import fits_step
+from calliope.stores.rows.restoring import KeptRequest, check_kept, request_of
 
 _FILLERS_ID = "calliope:filler"
 
 
 @dataclass(slots=True)
 class _Message:
-    """One message: its stream, its content, and whether it continues the request of the previous message."""
+    """One message.
+
+    Attributes:
+        sequence: its sequence number.
+        follows: that of the previous message of its stream, or 0.
+        stream_id: its stream.
+        composition: its content.
+        continues: whether it continues the request of the previous message.
+    """
 
     sequence: int
+    follows: int
     stream_id: str
     composition: Composition
     continues: bool
@@ -44,14 +53,12 @@ class _Plan:
         messages: the messages, in order.
         claims: the arguments of `Claims.claim` for each event id.
         starts: for each stream without its first events: its id, and the number and position of the last of them.
-        before_last: the sequence number of the message that precedes the newest one in its stream.
     """
 
     ends: dict[str, int]
     messages: list[_Message] = field(default_factory=list)
     claims: list[tuple[str, str, int]] = field(default_factory=list)
     starts: list[tuple[str, int, int]] = field(default_factory=list)
-    before_last: int = 0
 
     def add(self, request: KeptRequest) -> None:
         first = request.records[0]
@@ -61,14 +68,14 @@ class _Plan:
             self.starts.append((stream_id, first.sequence_number - 1, request.start))
         if event_id is not None:
             shares_message = first.position % MESSAGE_EVENTS_MAX
-            self.claims.append((stream_id, event_id, self.before_last if shares_message else follows))
+            self.claims.append((stream_id, event_id, self.messages[-1].follows if shares_message else follows))
         for sequence, grouped in groupby(request.records, lambda record: sequence_of(record.position)):
             records = list(grouped)
             continues = records[0] is not first
             if sequence != self.ends[stream_id]:
-                self.before_last, self.ends[stream_id] = self.ends[stream_id], sequence
                 composition = Composition(stream_id, records[0].sequence_number - 1, secrets.token_bytes(WRITING_BYTES))
-                self.messages.append(_Message(sequence, stream_id, composition, continues))
+                self.messages.append(_Message(sequence, self.ends[stream_id], stream_id, composition, continues))
+                self.ends[stream_id] = sequence
             self.messages[-1].composition.add_stored(request_of(records), continues=continues)
 
 
@@ -106,21 +113,19 @@ class NatsRestorer:
         return plan.messages[-1].sequence
 
     async def _publish(self, messages: Sequence[_Message], used: int) -> None:
-        expected, _ = await self._events.end()  # lower than `used` if the last messages were fillers
-        batch: list[tuple[str, bytes]] = []
+        batch: list[tuple[str, bytes, int | None]] = []
         fillers: list[int] = []
+        stream_ids: set[str] = set()
 
         async def send() -> None:
-            nonlocal expected
             await self._events.removed.add(fillers)
-            if await self._publisher.publish(batch, expected, among=self._subjects.events) != used:
+            if await self._publisher.publish_together(batch, None, after=used - len(batch)) != used:
                 raise StorageError(
                     f"{self._events.connection.address.shown} did not store message {used} in its place: the"
                     " connection was lost, or another program writes to the journal"
                 )
-            expected = used
-            batch.clear()
-            fillers.clear()
+            for each in (batch, fillers, stream_ids):
+                each.clear()
 
         for message in messages:
             while used < message.sequence:
@@ -129,9 +134,13 @@ class NatsRestorer:
                     await send()
                 used += 1
                 if used < message.sequence:
-                    batch.append((self._fillers, b""))
+                    batch.append((self._fillers, b"", None))
                     fillers.append(used)
-            batch += [(self._subjects.streams.of(message.stream_id), data) for data in message.composition.messages()]
+            # Readers use the expectation to notice a lost message. A batch may have only one for each subject.
+            follows = None if message.stream_id in stream_ids else message.follows
+            (data,) = message.composition.messages()
+            batch.append((self._subjects.streams.of(message.stream_id), data, follows))
+            stream_ids.add(message.stream_id)
         await send()
 
     async def _note_start(self, stream_id: str, through: int, position: int) -> None:

@@ -7,6 +7,7 @@ import psycopg
 
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import translated
+from calliope.stores.postgres.frozen import FrozenPostgres
 from calliope.stores.postgres.store import PostgresStore
 
 _EXISTS = (
@@ -23,6 +24,11 @@ def opener(url: str, durability: str, *, read_only: bool = False) -> Callable[[]
     """
     PostgresAddress.parse(url)
     return lambda: PostgresStore.open(url, durable=durability == "full", read_only=read_only)
+
+
+def frozen(url: str, journal_id: str) -> FrozenPostgres:
+    """Return what holds a moment of a journal."""
+    return FrozenPostgres(PostgresAddress.parse(url, read_only=True), journal_id)
 
 
 async def exists(url: str) -> bool:

@@ -1,14 +1,26 @@
-"""Decides what `RestorableStore.restore` writes, for SQLite and PostgreSQL. One call is one transaction."""
+"""Checks the requests of `RestorableStore.restore`, and stages them for SQLite and PostgreSQL in one transaction."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, Protocol, TypeVar
 
+from calliope.errors import ExpectedVersionError
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import NewEvent, StoredRecord
-from calliope.stores.restoring import KeptRequest, check_kept
 from calliope.stores.rows.placing import check_may_follow
 from calliope.stores.rows.removed_ranges import PositionRange
 from calliope.stores.rows.staging import EventRows, EventTables, S, stage_events
+
+
+class KeptRequest(NamedTuple):
+    """The records of one request to a plain stream, as another journal stores them.
+
+    Attributes:
+        records: at least one. They have the same timestamp. An event id of the first one identifies the request.
+        start: if the first record begins its stream and has a number above 1, the position of the last removed event.
+    """
+
+    records: Sequence[StoredRecord]
+    start: int = 0
 
 
 class Restore(NamedTuple):
@@ -30,6 +42,22 @@ class RestoredRows(EventRows, Protocol):
 
 
 R = TypeVar("R", bound=RestoredRows)
+
+
+def check_kept(requests: Sequence[KeptRequest], head: int, version_of: Callable[[str], int]) -> None:
+    """Raise the errors of `RestorableStore.restore` for a journal with this highest position and these versions."""
+    versions: dict[str, int] = {}
+    for records, _ in requests:
+        stream_id, before = records[0].stream_id, records[0].sequence_number - 1
+        version = versions.get(stream_id) or version_of(stream_id)
+        if version not in (0, before):
+            raise ExpectedVersionError(before, version, stream_id)
+        versions[stream_id] = records[-1].sequence_number
+    for records, _ in requests:
+        for record in records:
+            if record.position <= head:
+                raise ValueError(f"position {record.position} must be above {head}; nothing was written")
+            head = record.position
 
 
 def stage_restored(tables: EventTables[S, R], restore: Restore, staged: R) -> None:

@@ -314,7 +314,7 @@ class SqliteWriter:
                 pending.reply = request.write(staged.log)
             elif isinstance(request, Restore):
                 stage_restored(self, request, staged)
-                staged.removes |= bool(staged.gaps or staged.starts)
+                staged.may_raise_format = True
             elif isinstance(request, TakeId):
                 self._take_id(request.journal_id, staged)
             else:

@@ -136,6 +136,33 @@ async def test_copying_again_adds_what_is_new_and_nothing_else(tmp_path: Path) -
         assert snapshot.state == {"sum": 11}
 
 
+async def test_copying_again_drops_the_snapshots_that_the_source_has_deleted() -> None:
+    async with pair("memory://", "memory://") as (source, target):
+        await fill(source)
+        await copy_journal(source, target)
+        await source.snapshots.delete_snapshots("a projection")
+        await source.snapshots.save_snapshot("a projection", 1, sequence_number=1)
+        await copy_journal(source, target)
+        assert await target.store.list_snapshots("a projection") == await source.store.list_snapshots("a projection")
+
+
+async def test_a_copy_with_an_id_of_its_own_is_continued_and_refused_once_it_would_misplace_a_skip() -> None:
+    async with pair("memory://", "memory://") as (source, target):
+        await fill(source)
+        await copy_journal(source, target, renumber=True)
+        await source.store.append(append_of("calliope:projection:mails", b"\x01"))
+        assert (await copy_journal(source, target)).same_positions
+        assert target.id != source.id
+        assert said(await told(target))[:24] == said(await told(source))[:24]
+        await source.delete_stream("ledger")
+        async with Journal.open("memory://") as third:
+            with pytest.raises(CopyRefusedError, match="the stream 'calliope:projection:mails' refers to"):
+                await copy_journal(source, third, plain_only=True)
+            assert await third.head() == 0
+        with pytest.raises(CopyRefusedError, match="which refers to positions"):
+            await copy_journal(source, target, renumber=True)
+
+
 async def test_a_partial_copy_without_a_note_is_recognised_by_its_contents(tmp_path: Path) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
         await fill(source)

@@ -177,26 +177,26 @@ WHERE recent.sequence_number
 _EMPTY_STREAMS = "SELECT stream_id FROM stream WHERE " + " AND ".join(
     f"NOT EXISTS (SELECT * FROM {table} WHERE stream = stream.id)" for table in _INDEXES
 )
-_LAST_ROW_OF_KEY = " UNION ALL ".join(
-    f"SELECT 1 FROM (SELECT * FROM event WHERE position >= key.position ORDER BY position LIMIT 1) AS first, {table}"
-    " WHERE first.stream = key.stream AND first.position - first.event_count + 1 = key.position"
-    f" AND {table}.stream = key.stream AND {table}.position >= key.position + key.event_count"
-    f" AND {table}.sequence_number = first.sequence_number - first.event_count + key.event_count"
-    for table in _INDEXES
-)
-"""Finds the end of a request with gaps between its positions, which a copy from NATS can have."""
+# A request that was copied from NATS can have gaps between its positions. Then its last sequence number is looked up.
 _BROKEN_REQUESTS = f"""
 SELECT event_id, position, event_count FROM event_key AS key WHERE event_count IS NOT (
     SELECT sum(event_count) FROM event WHERE event.stream = key.stream
     AND event.position >= key.position AND event.position < key.position + key.event_count)
-AND NOT EXISTS ({_LAST_ROW_OF_KEY})
+AND NOT EXISTS (
+    SELECT * FROM event AS first, ({_INDEX}) AS last
+    WHERE first.position = (SELECT min(position) FROM event WHERE position >= key.position)
+    AND first.stream = key.stream AND first.position - first.event_count + 1 = key.position
+    AND last.stream = key.stream AND last.position >= key.position + key.event_count
+    AND last.sequence_number = first.sequence_number - first.event_count + key.event_count)
 """
 _SNAPSHOTS = f"""
 SELECT snapshot_id, sequence_number, type, schema_version, timestamp, payload, checksum, EXISTS (
     SELECT * FROM stream WHERE stream_id = snapshot_id) AND NOT EXISTS (
     SELECT * FROM stream WHERE stream_id = snapshot_id AND snapshot.sequence_number <= {HEAD_OF_STREAM})
+    AND snapshot_id NOT GLOB 'calliope:projection:*'
 FROM snapshot
 """
+"""The offset of a projection has the id of the stream with its parked events, but its number is a position."""
 
 
 def damaged_indexes(connection: apsw.Connection) -> Iterator[Damage]:

@@ -1,0 +1,39 @@
+from collections.abc import Callable, Iterator
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from tests import nats, postgres
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture(scope="package")
+def postgres_url() -> Iterator[str]:
+    with postgres.server(waits_for_disk=False) as url:
+        yield url
+
+
+@pytest.fixture(scope="package")
+def nats_url() -> Iterator[str]:
+    with nats.server() as url:
+        yield url
+
+
+@pytest.fixture
+def new_url(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[str], str]:
+    """Returns the URL of a journal that does not exist yet, for "sqlite", "postgres" or "nats"."""
+    numbers = count()
+
+    def new(store: str) -> str:
+        if store == "postgres":
+            return postgres.url_of_schema(request.getfixturevalue("postgres_url"), postgres.new_schema())
+        if store == "nats":
+            return nats.url_of_journal(request.getfixturevalue("nats_url"), nats.new_journal())
+        return str(tmp_path / f"journal-{next(numbers)}.db")
+
+    return new

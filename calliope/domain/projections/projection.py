@@ -298,7 +298,7 @@ class Projection(Generic[View]):
     async def status(self) -> ProjectionStatus:
         """Return what the projection is doing and how far it is behind. If another process runs it, only the latter."""
         progress, parked = self._view.progress, self._view.progress.parked
-        if not self._run.is_running:
+        if not self._run.is_running or progress.state is ProjectionState.OUTDATED:
             await self._view.load()
             parked = await self._parked()
         state = ProjectionState.PARKED if parked else progress.state

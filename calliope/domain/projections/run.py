@@ -17,7 +17,6 @@ from calliope.domain.projections.errors import (
 )
 from calliope.domain.projections.feed import Feed
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.progress import ProjectionState
 from calliope.domain.projections.rebuild import Rebuild
 from calliope.domain.projections.reports import Reports
 from calliope.domain.projections.target import Exclusive
@@ -196,8 +195,7 @@ class ProjectionRun(Generic[View]):
     async def _stand_back(self, error: ProjectionOutdatedError) -> None:
         """Leave the view to newer code. The program continues, and can still read the view and wait for it."""
         parts = self._parts
-        if parts.view.progress.state is not ProjectionState.OUTDATED:
-            _logger.warning("%s", error)
+        _logger.warning("%s", error)
         parts.view.progress.stand_back()
         self.is_leading = False
         self.begun.set()

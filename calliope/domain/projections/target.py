@@ -11,7 +11,7 @@ from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 import anyio
 
-from calliope.domain.projections.errors import OffsetMovedError
+from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import Lineage, anchor_of
 from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queueing
 from calliope.domain.reacting.leader_election import Turn
@@ -161,12 +161,19 @@ class InMemory(Generic[View]):
 
     def __init__(self, make: Callable[[], View]) -> None:
         self._make = make
+        self._owner: str | None = None
         self._offset = 0
         self._lineage: str | None = None
         self.view = make()
 
     async def offset(self, name: str) -> int:
-        """Return the position up to which the view includes the journal."""
+        """Return the position up to which the view includes the journal.
+
+        Raises:
+            ProjectionError: another projection has filled the view.
+        """
+        if self._owner not in (None, name):
+            raise ProjectionError(name, f"cannot use the InMemory view of projection {self._owner!r}; give it its own")
         return self._offset
 
     async def lineage(self, name: str) -> str | None:
@@ -178,7 +185,7 @@ class InMemory(Generic[View]):
         """Provide the view. If a handler fails, the events before it count."""
         if offset != self._offset:
             raise OffsetMovedError(name, offset, self._offset)
-        transaction = Transaction(self.view, offset)
+        self._owner, transaction = name, Transaction(self.view, offset)
         try:
             yield transaction
         finally:
@@ -194,6 +201,7 @@ class InMemory(Generic[View]):
         offset = await rebuilt.offset(name)
         if not isinstance(rebuilt, InMemory) or offset < self._offset:
             return False
+        self._owner = name
         self.view, self._offset, self._lineage = rebuilt.view, offset, await rebuilt.lineage(name)
         return True
 

@@ -5,6 +5,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain.projections.errors import (
+    ProjectionError,
     ProjectionParkedError,
 )
 from calliope.domain.projections.offsets import JournalOffsets
@@ -115,6 +116,19 @@ async def test_a_rebuild_that_fails_leaves_the_old_view(journal):
     with pytest.raises(ProjectionParkedError):
         await broken.rebuild()
 
+    assert target.view == [1, 2]
+
+
+async def test_a_second_projection_of_a_view_in_memory_is_refused(journal):
+    projection, target = summing(journal)
+    await journal.event_stream("a", Happened).persist(counted(1, 2))
+    await projection.catch_up()
+    second = Projection("others", journal, target)
+    second.on(Counted)(lambda record, numbers: None)
+
+    for attempt in (second.catch_up, second.rebuild):
+        with pytest.raises(ProjectionError, match="view of projection 'numbers'"):
+            await attempt()
     assert target.view == [1, 2]
 
 

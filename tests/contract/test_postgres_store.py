@@ -1,3 +1,4 @@
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from tests.contract.deleted_states import DurablyDeletesStates
+from tests.pgbouncer import pgbouncer
 from tests.postgres import new_schema, url_of_schema
 
 
@@ -36,3 +38,21 @@ class TestPostgresStore(
     async def open_store(self, folder: Path) -> PostgresStore:
         schema = self._schemas.setdefault(folder, new_schema())
         return await PostgresStore.open(url_of_schema(self._url, schema))
+
+
+@pytest.fixture(scope="module")
+def pooled_url(postgres_url: str) -> Iterator[str]:
+    with pgbouncer(postgres_url) as url:
+        yield url
+
+
+class TestPostgresStoreBehindPooler(TestPostgresStore):
+    @pytest.fixture
+    def anyio_backend(self) -> str:
+        """The pooler concerns only worker threads, so one event loop is enough."""
+        return "asyncio"
+
+    @pytest.fixture(autouse=True)
+    def _a_schema_for_each_folder(self, pooled_url: str):
+        self._url = pooled_url
+        self._schemas = {}

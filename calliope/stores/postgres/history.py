@@ -16,7 +16,6 @@ from collections import deque
 from collections.abc import Sequence
 from weakref import WeakSet
 
-from calliope.stores.postgres.client.connection import is_to_standby
 from calliope.stores.postgres.client.rows import fetched
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import StoredRecord
@@ -103,7 +102,7 @@ def _newest(reader: PostgresReader, after: int, head: int, limit: int) -> list[M
 
 
 def _last_position_left(reader: PostgresReader, marks: list[Mark], known: int) -> int:
-    if is_to_standby(reader.connection):
+    if reader.connection.is_to_standby:
         return known  # a standby may only be a moment behind
     head = reader.head()
 

@@ -3,6 +3,8 @@
 Every commit notifies a channel (https://www.postgresql.org/docs/current/sql-notify.html). A notification only says that
 there was a commit; the listener then reads the new events from the journal. So after a lost connection it reads once,
 and has missed nothing. The store announces its own commits itself.
+
+A standby sends no notifications, and a pooler does not keep the session that listens. There the listener polls.
 """
 
 import logging
@@ -17,7 +19,6 @@ from psycopg.sql import SQL, Identifier
 from calliope.errors import CalliopeError
 from calliope.stores.lanes.event_loop import EventLoopEndedError
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.connection import is_to_standby
 from calliope.stores.postgres.reading.reader import Connection, PostgresReader
 
 _logger = logging.getLogger(__name__)
@@ -28,8 +29,8 @@ RETRY_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0, 2.0)
 LOOK_SECONDS = 20.0
 """How often to read without a notification, in case the connection was lost unnoticed."""
 
-STANDBY_SECONDS = 0.5
-"""How often to read from a standby, which sends no notifications."""
+POLL_SECONDS = 0.25
+"""How often to read where no notifications arrive."""
 
 
 class PostgresListener:
@@ -78,7 +79,7 @@ class PostgresListener:
         while not self._closing:
             try:
                 with self._address.connect() as connection:
-                    if not is_to_standby(connection):
+                    if _is_notified(connection):
                         connection.execute(SQL("LISTEN {}").format(Identifier(self._address.channel)))
                     pauses = iter(RETRY_SECONDS)
                     self._listen(connection)
@@ -92,10 +93,10 @@ class PostgresListener:
 
     def _listen(self, connection: Connection) -> None:
         reader = PostgresReader(connection)
-        on_standby = is_to_standby(connection)
-        seconds = STANDBY_SECONDS if on_standby else LOOK_SECONDS
+        is_notified = _is_notified(connection)
+        seconds = LOOK_SECONDS if is_notified else POLL_SECONDS
         self._look(reader)
-        while not self._closing and is_to_standby(connection) == on_standby:
+        while not self._closing and _is_notified(connection) == is_notified:
             is_busy = self._other_work(reader)
             # If notifications arrived with the answer to a query, `select` would not return for them.
             heard = [notify.payload for notify in connection.notifies(timeout=0)]
@@ -104,10 +105,14 @@ class PostgresListener:
                 if self._woken in ready:
                     os.read(self._woken, 1)
                     return
-                heard = [] if ready or is_busy else ["nothing for long"]
+                heard = [] if ready or (is_busy and is_notified) else ["nothing for long"]
             if not all(payload.startswith(self._own) for payload in heard):
                 self._look(reader)
 
     def _pause(self, seconds: float) -> None:
         if not self._closing and select.select([self._woken], [], [], seconds)[0]:
             os.read(self._woken, 1)
+
+
+def _is_notified(connection: Connection) -> bool:
+    return connection.keeps_session and not connection.is_to_standby

@@ -27,16 +27,14 @@ Text is compared by code point (`COLLATE "C"`), as in every store.
 """
 
 import secrets
-from collections.abc import Iterator
-from contextlib import contextmanager
 
-import psycopg
 from psycopg import errors
 from psycopg.sql import SQL, Identifier
 
 from calliope.errors import JournalFormatError
 from calliope.stores.postgres.additions import FORMAT_OF_NODE, add_tables, add_tables_if_allowed
 from calliope.stores.postgres.client.address import PostgresAddress
+from calliope.stores.postgres.client.rows import Connection
 from calliope.stores.postgres.replica.log import LOG_TABLES
 
 _TABLES = """
@@ -112,12 +110,12 @@ ENCODINGS = ("UTF8", "SQL_ASCII")
 """The encodings of databases that can store any text. SQL_ASCII stores the bytes that a client sends."""
 
 _MAKE = "INSERT INTO journal VALUES (0, %s, 0, 0, 0)"
-_LOCK = "SELECT pg_advisory_lock(hashtextextended(%s, %s))"
-_UNLOCK = "SELECT pg_advisory_unlock(hashtextextended(%s, %s))"
+_LOCK = "SELECT pg_advisory_xact_lock(hashtextextended(%s, %s))"
+_SCHEMA = "SELECT FROM pg_namespace WHERE nspname = %s"
 _LOCK_SEED = 0x43616C6C  # "Call"
 
 
-def create_or_check(connection: "psycopg.Connection[tuple[object, ...]]", address: PostgresAddress) -> str:
+def create_or_check(connection: Connection, address: PostgresAddress) -> str:
     """Create the journal if it does not exist, update it to the newest format, and return its id.
 
     Raises:
@@ -129,7 +127,7 @@ def create_or_check(connection: "psycopg.Connection[tuple[object, ...]]", addres
         _check_encoding(connection, address)
     if found is None or found[0] < FORMAT_VERSION:
         try:
-            with _locked(connection, address), connection.transaction():
+            with connection.transaction():
                 _migrate(connection, address)
         except errors.InsufficientPrivilege as error:
             raise JournalFormatError(
@@ -142,7 +140,7 @@ def create_or_check(connection: "psycopg.Connection[tuple[object, ...]]", addres
     return found[1]
 
 
-def _check_encoding(connection: "psycopg.Connection[tuple[object, ...]]", address: PostgresAddress) -> None:
+def _check_encoding(connection: Connection, address: PostgresAddress) -> None:
     """Raise an error if a new journal could not store every id, tag and name. Existing journals are opened anyway."""
     encoding = connection.info.parameter_status("server_encoding")
     if encoding not in ENCODINGS:
@@ -152,7 +150,7 @@ def _check_encoding(connection: "psycopg.Connection[tuple[object, ...]]", addres
         )
 
 
-def _found(connection: "psycopg.Connection[tuple[object, ...]]", address: PostgresAddress) -> tuple[int, str] | None:
+def _found(connection: Connection, address: PostgresAddress) -> tuple[int, str] | None:
     """Return the format and id of the existing journal, or None."""
     exists = connection.execute("SELECT to_regclass(%s)", (f"{_quoted(address.schema)}.journal",)).fetchone()
     if exists == (None,):
@@ -173,31 +171,22 @@ def _found(connection: "psycopg.Connection[tuple[object, ...]]", address: Postgr
     return version, str(journal_id)
 
 
-@contextmanager
-def _locked(connection: "psycopg.Connection[tuple[object, ...]]", address: PostgresAddress) -> Iterator[None]:
-    """Hold the lock for changes of a schema.
-
-    It is taken before the transaction starts: a session that waits inside its transaction would not see the schema that
-    another session created meanwhile.
-    """
-    name = (address.schema, _LOCK_SEED)
-    connection.execute(_LOCK, name)
-    try:
-        yield
-    finally:
-        if not connection.broken:
-            connection.execute(_UNLOCK, name)
+def lock_schema(connection: Connection, schema: str, seed: int) -> bool:
+    """Take the lock for changes of a schema until the transaction ends. Return whether the schema exists."""
+    connection.execute(_LOCK, (schema, seed))
+    # A session refreshes its cache of names when it locks a table, not after an advisory lock. Without this query it
+    # would not find what another session has created during the wait.
+    return connection.execute(_SCHEMA, (schema,)).fetchone() is not None
 
 
-def _migrate(connection: "psycopg.Connection[tuple[object, ...]]", address: PostgresAddress) -> None:
-    """Execute the missing steps. The caller holds the lock and has started a transaction."""
+def _migrate(connection: Connection, address: PostgresAddress) -> None:
+    """Execute the missing steps. The caller has started a transaction."""
+    has_schema = lock_schema(connection, address.schema, _LOCK_SEED)
     if not address.durable:  # a crash may lose the last events of a relaxed journal, but not its tables
         connection.execute("SET LOCAL synchronous_commit TO local")
     found = _found(connection, address)
     version = 0 if found is None else found[0]
-    if found is None and connection.execute("SELECT to_regnamespace(%s)", (_quoted(address.schema),)).fetchone() == (
-        None,
-    ):
+    if not has_schema:
         connection.execute(SQL("CREATE SCHEMA {}").format(Identifier(address.schema)))
     for step in STEPS[version:]:
         connection.execute(step.encode())

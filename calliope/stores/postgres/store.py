@@ -24,7 +24,6 @@ from calliope.stores.log_tail import LogTail
 from calliope.stores.postgres.additions import allow_node, allow_removals
 from calliope.stores.postgres.advance import Advance, advanced
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.connection import AnsweringConnection
 from calliope.stores.postgres.client.errors import is_lost, translated
 from calliope.stores.postgres.client.rows import Connection
 from calliope.stores.postgres.listener import PostgresListener
@@ -335,7 +334,7 @@ def _opened(address: PostgresAddress) -> tuple[PostgresAddress, str, PostgresWri
         raise
 
 
-def _connected(address: PostgresAddress) -> tuple[PostgresAddress, AnsweringConnection]:
+def _connected(address: PostgresAddress) -> tuple[PostgresAddress, Connection]:
     """Connect to the primary if the URL names several servers; connect to a standby only if there is no primary.
 
     A standby is a moment behind, so a query there could miss an event that was already acknowledged.

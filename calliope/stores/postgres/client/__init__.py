@@ -1,1 +1,1 @@
-"""Talks to a server: addresses, connections, errors, and rows sent as arrays. Start at `address.py`."""
+"""Talks to a server: addresses, connections, poolers, errors, and rows sent as arrays. Start at `address.py`."""

@@ -1,14 +1,16 @@
 """`PostgresAddress`: the server and schema of a journal, and the settings of its connections."""
 
 from dataclasses import dataclass, replace
+from typing import cast, get_args
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.pq import PGconn, Ping
-from psycopg.sql import Identifier
+from psycopg.sql import SQL, Composable, Identifier, Literal
 
 from calliope.errors import JournalFormatError, StorageError
-from calliope.stores.postgres.client.connection import MARGIN_SECONDS, AnsweringConnection
+from calliope.stores.postgres.client.connection import MARGIN_SECONDS
+from calliope.stores.postgres.client.settings import ConfiguredConnection, PoolMode
 from calliope.stores.postgres.client.url import split_url
 from calliope.stores.shown_url import without_password
 
@@ -65,6 +67,7 @@ class PostgresAddress:
         statement_timeout: how long one statement may take, in seconds.
         durable: whether a commit waits for the disk.
         read_only: whether the server rejects all writes of these connections.
+        pool_mode: the mode of a pooler in front of the server, if the URL states it.
     """
 
     conninfo: str
@@ -75,13 +78,14 @@ class PostgresAddress:
     statement_timeout: float
     durable: bool
     read_only: bool = False
+    pool_mode: PoolMode | None = None
 
     @classmethod
     def parse(cls, url: str, *, durable: bool = True, read_only: bool = False) -> "PostgresAddress":
         """Return the address in a libpq URL.
 
-        In addition to libpq's parameters the URL may have `schema`, `readers`, and `timeout` and `statement_timeout` in
-        seconds.
+        In addition to libpq's parameters the URL may have `schema`, `readers`, `pooler`, and `timeout` and
+        `statement_timeout` in seconds.
 
         Raises:
             ValueError: the URL is invalid.
@@ -95,6 +99,9 @@ class PostgresAddress:
             raise ValueError(f"readers must be from 1 to {READERS_MAX}, not {readers!r}")
         timeout = _seconds(parameters, "timeout", PATIENCE_SECONDS)
         statement_timeout = _seconds(parameters, "statement_timeout", STATEMENT_SECONDS)
+        pool_mode = cast(PoolMode | None, parameters.pop("pooler", None))
+        if pool_mode not in (None, *get_args(PoolMode)):
+            raise ValueError(f"pooler must be 'session' or 'transaction', not {pool_mode!r}")
         shown = without_password(url)
         try:
             given = conninfo_to_dict(of_libpq)
@@ -104,7 +111,7 @@ class PostgresAddress:
         defaults = {"connect_timeout": f"{CONNECT_SECONDS}", **SIGN_OF_LIFE}
         settings = {**defaults, **given, "client_encoding": "UTF8"}
         conninfo = make_conninfo("", **settings)
-        return cls(conninfo, shown, schema, int(readers), timeout, statement_timeout, durable, read_only)
+        return cls(conninfo, shown, schema, int(readers), timeout, statement_timeout, durable, read_only, pool_mode)
 
     @property
     def channel(self) -> str:
@@ -122,7 +129,7 @@ class PostgresAddress:
         """Return the same address, limited to those servers in the URL that accept writes."""
         return replace(self, conninfo=make_conninfo(self.conninfo, target_session_attrs="read-write"))
 
-    def connect(self) -> AnsweringConnection:
+    def connect(self) -> ConfiguredConnection:
         """Return a new connection in which each statement is its own transaction.
 
         Raises:
@@ -130,13 +137,13 @@ class PostgresAddress:
             JournalFormatError: the server is too old.
         """
         try:
-            connection = AnsweringConnection.connect(
+            connection = ConfiguredConnection.connect(
                 self.conninfo, autocommit=True, fallback_application_name="calliope"
             )
             connection.answer_seconds = self.statement_timeout + MARGIN_SECONDS
             try:
                 self._check(connection)
-                self._set_up(connection)
+                connection.configure(self._settings(connection), read_only=self.read_only, pool_mode=self.pool_mode)
             except BaseException:
                 connection.close()
                 raise
@@ -149,7 +156,7 @@ class PostgresAddress:
         """Return whether a server accepts connections, whatever the password. One that is starting does not yet."""
         return PGconn.ping(self.conninfo.encode()) == Ping.OK
 
-    def _check(self, connection: "psycopg.Connection[tuple[object, ...]]") -> None:
+    def _check(self, connection: ConfiguredConnection) -> None:
         version = connection.info.server_version
         if version < SERVER_VERSION_MIN:
             raise JournalFormatError(
@@ -157,30 +164,24 @@ class PostgresAddress:
                 f" {SERVER_VERSION_MIN // 10_000} or newer"
             )
 
-    def _set_up(self, connection: "psycopg.Connection[tuple[object, ...]]") -> None:
-        """Replace defaults of the server, the database and the role that would break a journal.
-
-        All settings take one round trip.
-        """
-        settings = {
-            "search_path": Identifier(self.schema).as_string(connection),
-            "default_transaction_isolation": "read committed",  # `at_once.py` explains why
+    def _settings(self, connection: ConfiguredConnection) -> dict[str, Composable]:
+        """Return what replaces the defaults of the server, the database and the role that would break a journal."""
+        values = {
+            # Unless it is named, pg_temp comes first, and another client of a pooler may have left tables there.
+            "search_path": f"{Identifier(self.schema).as_string(connection)}, pg_temp",
             "statement_timeout": _milliseconds(self.statement_timeout),
             "lock_timeout": _milliseconds(LOCK_SECONDS),
             "idle_in_transaction_session_timeout": _milliseconds(STATEMENT_SECONDS),
             "idle_session_timeout": "0",  # a listener has nothing to do until another process commits
         }
-        if self.read_only:
-            settings["default_transaction_read_only"] = "on"
         if connection.info.server_version >= VERSION_WITH_TRANSACTION_TIMEOUT:
-            settings["transaction_timeout"] = "0"
-        calls = [f"set_config('{name}', %s, false)" for name in settings]
-        calls.append(f"set_config('synchronous_commit', {_DURABLE if self.durable else _RELAXED}, false)")
-        connection.execute(f"SELECT {', '.join(calls)}".encode(), tuple(settings.values()))
+            values["transaction_timeout"] = "0"
+        settings = {name: Literal(value) for name, value in values.items()}
+        return {**settings, "synchronous_commit": _DURABLE if self.durable else _RELAXED}
 
 
-_RELAXED = "'off'"
-_DURABLE = (
+_RELAXED = Literal("off")
+_DURABLE = SQL(
     "CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN 'on'"
     " ELSE current_setting('synchronous_commit') END"
 )

@@ -24,11 +24,6 @@ RETRY_SECONDS = (0.02, 0.05, 0.1, 0.2, 0.5)
 """The pauses of readers and writers between attempts to reach a server; the last one repeats."""
 
 
-def is_to_standby(connection: psycopg.Connection[Any]) -> bool:
-    """Return whether a server was a standby when it last reported that; it reports every change."""
-    return connection.info.parameter_status("in_hot_standby") == "on"
-
-
 class AnsweringConnection(psycopg.Connection[tuple[object, ...]]):
     """A connection that closes itself when the server does not answer.
 

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import psycopg
+from calliope.stores.postgres.client.settings import ConfiguredConnection
 
-Connection = psycopg.Connection[tuple[object, ...]]
+Connection = ConfiguredConnection
 
 
 def insert_statement(table: str, *types: str, given: str = "") -> bytes:

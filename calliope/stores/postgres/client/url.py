@@ -6,7 +6,7 @@ URL may name several hosts or none, and a plus sign is not a space. So libpq get
 
 from urllib.parse import unquote, unquote_plus
 
-OUR_PARAMETERS = frozenset({"schema", "readers", "timeout", "statement_timeout"})
+OUR_PARAMETERS = frozenset({"schema", "readers", "timeout", "statement_timeout", "pooler"})
 """The parameters that libpq does not know."""
 
 

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 import msgspec
-import psycopg
 
 from calliope.errors import CorruptRecordError, EventsRemovedError
+from calliope.stores.postgres.client.rows import Connection as Connection
 from calliope.stores.postgres.client.rows import fetched
 from calliope.stores.postgres.reading.ranges import SearchRanges
 from calliope.stores.postgres.reading.search import PostgresSearch
@@ -23,8 +23,6 @@ from calliope.stores.rows.row_pages import cut, whole
 from calliope.stores.rows.snapshot_rows import snapshot_checksum
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
-
-Connection = psycopg.Connection[tuple[object, ...]]
 
 HEAD_OF_STREAM = "coalesce((SELECT max(sequence_number) FROM event WHERE stream = stream.id), 0)"
 """The sequence number of a stream's last event, as an expression over the stream table."""

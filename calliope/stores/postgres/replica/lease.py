@@ -7,6 +7,8 @@
    previous one cannot write.
 3. A node that lost the connection takes the lock again if no other node was named meanwhile. Otherwise it ends.
 
+A pooler in transaction mode would give the session with the lock to other clients, so a node does not start there.
+
 Ordinary writers of replicated streams need no lease: their events are numbered under the journal's lock.
 """
 
@@ -30,7 +32,8 @@ _TAKE = "SELECT pg_try_advisory_lock(hashtextextended(%s, %s))"
 _SEED = 0x4E6F6465  # "Node"
 _HOLDER = "SELECT holder FROM replica"
 _KEEPALIVES = (
-    "SET tcp_keepalives_idle TO 10; SET tcp_keepalives_interval TO 5; SET tcp_keepalives_count TO 4"  # default: hours
+    "SELECT set_config('tcp_keepalives_idle', '10', false), set_config('tcp_keepalives_interval', '5', false),"
+    " set_config('tcp_keepalives_count', '4', false)"  # default: hours
 )
 
 
@@ -56,7 +59,7 @@ class PostgresLease:
 
         Raises:
             JournalBusyError: another node has the lock.
-            StorageError: the server cannot be reached.
+            StorageError: the server cannot be reached, or only through a pooler that may not keep the session.
         """
         try:
             for pause_seconds in TAKE_PAUSES_SECONDS:
@@ -95,6 +98,12 @@ class PostgresLease:
     def _taken(self) -> bool:
         connection = self._address.connect()
         try:
+            if not connection.keeps_session:
+                raise StorageError(
+                    f"{self._address.shown} leads to a pooler, but a node needs a session of its own for its lock;"
+                    " connect the node directly to PostgreSQL, or add pooler=session to the URL if the pooler keeps"
+                    " one session for each client"
+                )
             connection.execute(_KEEPALIVES)
             if connection.execute(_TAKE, (self._journal_id, _SEED)).fetchone() == (True,):
                 self._connection = connection

@@ -28,6 +28,7 @@ from typing import Any, cast
 
 import psycopg
 
+from calliope.stores.postgres.client.rows import Connection as Connection
 from calliope.stores.postgres.client.rows import insert_statement, inserted
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.log_pages import LOG_PAGE_ENTRIES_MAX
@@ -85,8 +86,6 @@ CREATE TABLE replica_fact (
     value bytea NOT NULL
 );
 """
-
-Connection = psycopg.Connection[tuple[object, ...]]
 
 LOG = (
     "SELECT replica.version, log, first_log, log_position, checkpoint, forgotten_through, lineage, holder,"
@@ -197,7 +196,7 @@ def lineage_of(connection: Connection) -> str:
     try:
         row = connection.execute(_LINEAGE).fetchone()
     except psycopg.DatabaseError:
-        if connection.broken:
+        if connection.closed:
             raise
         return ""
     return "" if row is None else str(row[0])

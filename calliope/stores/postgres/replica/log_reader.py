@@ -121,7 +121,7 @@ class PostgresLogReader:
 
     def _several(self, *statements: tuple[str, Sequence[object]]) -> list[Sequence[tuple[Any, ...]]]:
         """Execute several statements in order, in one round trip; return their results."""
-        with self._connection.pipeline():
+        with self._connection.together():
             cursors = [
                 self._connection.cursor(binary=True).execute(statement.encode(), asked)
                 for statement, asked in statements

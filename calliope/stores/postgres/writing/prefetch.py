@@ -72,10 +72,10 @@ class Wanted:
                 self._receive(request)
             self.concerns_log = self.concerns_log or not callable(request)
 
-    def ask(self, connection: Connection, begin: Sequence[str], streams: PostgresStreams) -> Rows:
-        """Execute `begin` and read everything in one round trip; return the result of the last statement in `begin`."""
+    def ask(self, connection: Connection, lock: str, streams: PostgresStreams) -> Rows:
+        """Begin a transaction, execute `lock` and read everything in one round trip; return the result of `lock`."""
         unknown = streams.unknown(self.stream_ids)
-        asked: list[tuple[str, tuple[object, ...]]] = [(statement, ()) for statement in begin]
+        asked: list[tuple[str, tuple[object, ...]]] = [(lock, ())]
         if unknown:
             asked.append((STREAMS, (unknown,)))
         without_versions = streams.without_versions(self.replicated)
@@ -90,15 +90,13 @@ class Wanted:
             ]
         if self._held:
             asked.append((HELD_ENTRIES, tuple(map(list, zip(*self._held, strict=True)))))
-        with connection.pipeline():
+        with connection.beginning():
             cursors = [
                 (statement, connection.cursor(binary=True).execute(statement.encode(), parameters))
                 for statement, parameters in asked
             ]
-        self._answers = {
-            statement: cursor.fetchall() for statement, cursor in cursors if cursor.description is not None
-        }
-        return self._answers[begin[-1]]
+        self._answers = {statement: cursor.fetchall() for statement, cursor in cursors}
+        return self._answers[lock]
 
     def learn(self, connection: Connection, streams: PostgresStreams, *, others_wrote: bool) -> None:
         """Let `streams` remember the results. If another process has written, first read the known streams again."""

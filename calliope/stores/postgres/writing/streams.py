@@ -90,7 +90,7 @@ class PostgresStreams:
     def read(self, connection: Connection, stream_ids: Sequence[str], replicated: Sequence[str]) -> None:
         """Read streams, and the writers of the replicated ones, and remember them."""
         if stream_ids:
-            with connection.pipeline():
+            with connection.together():
                 streams = connection.execute(STREAMS.encode(), (list(stream_ids),))
                 versions = connection.cursor(binary=True).execute(STREAM_VERSIONS.encode(), (list(replicated),))
             self.learn(streams.fetchall(), versions.fetchall())

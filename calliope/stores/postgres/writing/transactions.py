@@ -137,7 +137,7 @@ class Transactions:
             self._streams.forget_streams()
         self._streams.forget_oldest()
         wanted = Wanted(batch, self.log)
-        ((head, stream_count, type_count),) = wanted.ask(connection, ("BEGIN", LOCK_JOURNAL), self._streams)
+        ((head, stream_count, type_count),) = wanted.ask(connection, LOCK_JOURNAL, self._streams)
         if head < self.head:
             raise CorruptJournalError(f"position {self.head} was acknowledged, but the journal ends at {head}")
         advance = Advance([])
@@ -168,7 +168,7 @@ class Transactions:
             staged: the result of `prepared`.
             noted: the writer and the number of the batch.
         """
-        with connection.pipeline():
+        with connection.committing():
             staged.insert(connection)
             log_changed = staged.insert_log(self._lineage)
             if staged.records:
@@ -176,7 +176,6 @@ class Transactions:
             if staged.records or log_changed:
                 connection.execute("SELECT pg_notify(%s, %s)", (self._address.channel, f"{noted[0]} {staged.head}"))
             connection.execute(_NOTE_BATCH, noted)
-            connection.execute("COMMIT")
 
     def committed(self, staged: Staged) -> Advance:
         """Return what readers may see now: the events of other processes, read without the lock, and the batch."""

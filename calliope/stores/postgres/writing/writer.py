@@ -17,7 +17,7 @@ import psycopg
 from calliope.errors import StorageError
 from calliope.stores.postgres.advance import Advance
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.connection import RETRY_SECONDS, AnsweringConnection, Patience, is_to_standby
+from calliope.stores.postgres.client.connection import RETRY_SECONDS, Patience
 from calliope.stores.postgres.client.errors import is_about_content, is_lost, is_read_only, may_pass, translated
 from calliope.stores.postgres.history import PostgresHistory
 from calliope.stores.postgres.reading.reader import Connection
@@ -50,16 +50,16 @@ class PostgresWriter:
         when_moved: called when the server no longer accepts writes, so another one must be the primary.
     """
 
-    def __init__(self, address: PostgresAddress, journal_id: str, connection: AnsweringConnection) -> None:
+    def __init__(self, address: PostgresAddress, journal_id: str, connection: Connection) -> None:
         self.writer_id = secrets.token_hex(8)
         self.when_moved: Callable[[], None] = lambda: None
         self._address = address
-        self._connection: AnsweringConnection | None = connection
+        self._connection: Connection | None = connection
         self._transactions = Transactions(address, journal_id, connection)
         self.authorship = self._transactions.authorship
         self._batch = 0
         self._in_doubt: Staged | None = None
-        self._began_on_standby = is_to_standby(connection)
+        self._began_on_standby = connection.is_to_standby
         self._closing = False
 
     @property
@@ -143,7 +143,7 @@ class PostgresWriter:
                 self._connection.execute(_FORGET_WRITERS, (self.writer_id,))
             self._connection.close()
 
-    def _connected(self) -> AnsweringConnection:
+    def _connected(self) -> Connection:
         if self._began_on_standby and self._connection is not None:
             self._address, self._began_on_standby = self._address.of_writable_server(), False
             self._undo(lost=True)  # a standby accepts no writes; if it was promoted since, it has another lineage

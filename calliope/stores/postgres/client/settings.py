@@ -1,0 +1,162 @@
+"""`ConfiguredConnection`: runs every statement with our settings, also behind a pooler.
+
+A pooler in transaction mode lends a session of the server for one transaction at a time. Whatever stays in that session
+reaches other clients, and is missing in our next transaction. So behind a pooler each transaction makes the settings
+for itself, and no statement is prepared. A connection with a session of its own makes the settings once.
+
+A pooler cannot tell a client the process id of a session that it has not chosen yet, so it invents one. Comparing that
+id with `pg_backend_pid()` reveals the pooler, whichever session answers. It does not reveal the pooler's mode.
+
+A pooler also hides a crash or a failover from its idle clients, but the store looks for lost commits only on new
+connections (`history.py`). So each transaction reads which server answers. If that has changed, the connection closes
+before it commits or returns anything.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Literal, Self
+
+import psycopg
+from psycopg.pq import PipelineStatus, TransactionStatus
+from psycopg.sql import SQL, Composable, Composed
+
+from calliope.stores.postgres.client.connection import AnsweringConnection
+
+PoolMode = Literal["session", "transaction"]
+
+_SERVER = SQL(
+    "CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()),"
+    " pg_last_wal_replay_lsn(), (SELECT oid FROM pg_database WHERE datname = current_database())) END"
+)
+"""Changes whenever commits may have been lost. If only one process crashes, the server keeps its start time, but it
+replays its write-ahead log. Standbys count as one server, because they are not checked for losses."""
+
+
+class ConfiguredConnection(AnsweringConnection):
+    """A connection in which each statement is its own transaction, unless one was begun. Call `configure` first.
+
+    Attributes:
+        keeps_session: whether all transactions run in one session, as LISTEN and session locks require.
+    """
+
+    keeps_session = True
+    _begin = b"BEGIN"
+    _local_settings: bytes | None = None
+    _server: object = None
+
+    def configure(self, settings: Mapping[str, Composable], *, read_only: bool, pool_mode: PoolMode | None) -> None:
+        """Find out whether there is a pooler; if there is none, make the settings in the same round trip.
+
+        Args:
+            settings: an SQL expression for each setting.
+            read_only: whether the server rejects all writes.
+            pool_mode: the mode of the pooler, if the URL states it. Even if it is wrong, no setting stays in a session.
+        """
+        defaults = {"default_transaction_isolation": SQL("'read committed'")}  # `at_once.py` explains why
+        if read_only:
+            defaults["default_transaction_read_only"] = SQL("'on'")
+        is_pooled = SQL("{} OR pg_backend_pid() <> {}").format(pool_mode is not None, self.info.backend_pid)
+        [(self._server, pooled, *_)] = self.execute(_setting({**settings, **defaults}, is_pooled)).fetchall()
+        if pooled:
+            self.keeps_session = pool_mode == "session"
+            self.prepare_threshold = None
+            self.isolation_level, self.read_only = psycopg.IsolationLevel.READ_COMMITTED, read_only or None
+            self._begin = b"BEGIN ISOLATION LEVEL READ COMMITTED" + (b" READ ONLY" if read_only else b"")
+            self._local_settings = _setting(settings, SQL("true")).as_bytes(self)
+            self.cursor_factory = _PooledCursor
+            with self.transaction():
+                pass  # a pooler that allows no transactions says so here; in a pipeline its reason would get lost
+
+    @property
+    def is_to_standby(self) -> bool:
+        """Whether the server is a standby. A server reports every change, but a pooler repeats an old report."""
+        if self._local_settings is None:
+            return self.info.parameter_status("in_hot_standby") == "on"
+        return self._server == "standby"
+
+    @contextmanager
+    def beginning(self) -> Iterator[None]:
+        """Begin a transaction and send the statements of the block, in one round trip. The transaction stays open."""
+        answer = None
+        try:
+            with self.pipeline():
+                self.execute(self._begin)
+                if self._local_settings is not None:
+                    answer = self.execute(self._local_settings)
+                yield
+        finally:  # also after an error, because another server may be its cause
+            if answer is not None and answer.pgresult is not None and not self.closed:
+                self._check_server(answer)
+
+    @contextmanager
+    def committing(self) -> Iterator[None]:
+        """Send the statements of the block and commit: in one round trip, or in two behind a pooler."""
+        with self.pipeline():
+            yield
+            if self._local_settings is None:
+                self.execute("COMMIT")
+        if self._local_settings is not None:
+            # psycopg ends a pipeline with a Flush message. After a COMMIT, PgBouncer would lend a session for that
+            # message, and would not take it back until our next transaction ends.
+            self.commit()
+
+    def together(self) -> AbstractContextManager[object]:
+        """Send the statements of the block without waiting for each answer. Use this instead of `pipeline`."""
+        return self._in_own_transaction() if self.lacks_settings else self.pipeline()
+
+    @contextmanager
+    def transaction(self, *args: Any, **kwargs: Any) -> Iterator[psycopg.Transaction]:
+        """Run the block in a transaction, or in a savepoint if a transaction is open."""
+        settings = self._local_settings if self.lacks_settings else None
+        with super().transaction(*args, **kwargs) as transaction:
+            if settings is not None:
+                self._check_server(self.execute(settings))
+            yield transaction
+
+    def execute_without_transaction(self, statement: Composable) -> None:
+        """Execute a statement such as VACUUM. Behind a pooler it lacks our settings, so it must name the schema."""
+        psycopg.Cursor(self).execute(statement.as_bytes(self))
+
+    @property
+    def lacks_settings(self) -> bool:
+        """Whether a statement that is sent now would run without the settings."""
+        return (
+            self._local_settings is not None
+            and self.pgconn.transaction_status == TransactionStatus.IDLE
+            and self.pgconn.pipeline_status == PipelineStatus.OFF
+        )
+
+    @contextmanager
+    def _in_own_transaction(self) -> Iterator[None]:
+        try:
+            with self.beginning():
+                yield
+        except BaseException:
+            if not self.closed:
+                self.rollback()
+            raise
+        self.commit()
+
+    def _check_server(self, answer: psycopg.Cursor[tuple[object, ...]]) -> None:
+        if answer.fetchall()[0][0] != self._server:
+            self.close()  # the pooler ends the open transaction
+            raise psycopg.OperationalError("the server behind the pooler was restarted or replaced")
+
+
+class _PooledCursor(psycopg.Cursor[Any]):
+    """Gives a statement outside a transaction a transaction with the settings."""
+
+    def execute(self, *args: Any, **kwargs: Any) -> Self:
+        connection = self.connection
+        if not (isinstance(connection, ConfiguredConnection) and connection.lacks_settings):
+            return super().execute(*args, **kwargs)
+        with connection.together():
+            return super().execute(*args, **kwargs)
+
+
+def _setting(settings: Mapping[str, Composable], is_local: Composable) -> Composed:
+    """Return the statement that makes settings. Its row begins with the server and with `is_local`."""
+    calls = [SQL("set_config({}, {}, is_local)").format(name, value) for name, value in settings.items()]
+    return SQL("SELECT {}, is_local, {} FROM (SELECT {} AS is_local) AS scope").format(
+        _SERVER, SQL(", ").join(calls), is_local
+    )

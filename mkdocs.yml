@@ -87,6 +87,7 @@ nav:
       - stores/performance.md
   - Run in production:
       - production/backup.md
+      - production/restarts.md
       - production/upgrading.md
       - production/monitoring.md
       - production/web-page.md

@@ -109,6 +109,7 @@ class ReplicatedEventStream(Generic[E]):
 
         Raises:
             ReplicaIdInUseError: another handle has written with this replica id in the meantime; nothing was written.
+                In a node's journal this counts only handles of this process; others are concurrent writers.
             ExpectedVersionError: the stream has another version; nothing was written.
             EventEncodingError: an event cannot be stored; nothing was written.
             StreamKindError: the stream is a plain one; nothing was written.

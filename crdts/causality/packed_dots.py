@@ -44,14 +44,16 @@ class ReplicaTable:
             except while an operation of another replica or of a copy takes effect.
         stable: The version that `Crdt.stabilize` was given so far.
         owners: Which of the ids belong to one replica.
+        spent_twice: Rights that operations took over although they were gone here. It is not part of the state.
     """
 
-    __slots__ = ("_index", "dot", "owners", "replica_ids", "seen", "stable")
+    __slots__ = ("_index", "dot", "owners", "replica_ids", "seen", "spent_twice", "stable")
 
     def __init__(self, replica_id: str) -> None:
         self.dot = 0
         self.owners = ONE_ID_EACH
         self.seen = EVERYTHING
+        self.spent_twice = 0
         self.stable = NOTHING_SEEN
         self.replica_ids = [replica_id]
         self._index = {replica_id: 0}

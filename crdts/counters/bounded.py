@@ -10,7 +10,8 @@ takes the maximum. A credit that is spent is removed: a state whose version cove
 contain the credit, tells other replicas that it is spent.
 
 `take_over` replaces credits of an owner that no longer writes by one new credit. It removes them as a whole, so
-replicas agree even if that owner spends from them concurrently; but these rights are then spent twice.
+replicas agree even if that owner spends from them concurrently; but these rights are then spent twice. The value
+does not show that, so a replica that had seen the spending counts it (`take_spent_twice`).
 
 A thorough `tidy` sums up the credits that one writer gave to the owner (`crdts.counters.credits`).
 
@@ -163,7 +164,8 @@ class BoundedCounter(Crdt):
             return
         if action == "take_over":
             for replica_id, counter, owner, left in argument:
-                self._credits.pop((self._clock.table.pack_dot(replica_id, counter), owner), None)
+                amount, spent = self._credits.pop((self._clock.table.pack_dot(replica_id, counter), owner), (0, 0))
+                self._clock.table.spent_twice += max(0, decode_integer(left) - (amount - spent))
                 self._credit(decode_integer(left), operation.replica_id)
             return
         for replica_id, counter, part in argument[1]:
@@ -238,3 +240,10 @@ class BoundedCounter(Crdt):
             keys = [(pack(source, renumber(n) if source == own else n), owner) for source, n, owner, _ in argument]
             argument = self._described([key for key in keys if key in self._credits])
         return super()._adopt_action(action, argument, operation, renumber)
+
+
+def take_spent_twice(value: Crdt) -> int:
+    """Return how many rights in a value were taken over although they were gone here, since the last call."""
+    table = value._clock.table  # noqa: SLF001 - all counters inside a value share its table
+    amount, table.spent_twice = table.spent_twice, 0
+    return amount

@@ -46,7 +46,7 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
     help="The permanent id of this replica.  [default: its earlier id; at first the name of FILE and a random number]",
 )
 @click.option(
-    "--mark-file", metavar="FILE", help="Lets the replica keep its log over all restarts. Never restore this file."
+    "--mark-file", metavar="FILE", help="Lets the replica keep its log over reboots. Never restore this file."
 )
 @click.option("--listen", metavar="HOST:PORT", help="Where other replicas can connect; port 0: any free port.")
 @click.option("--peer", "peers", metavar="HOST:PORT", multiple=True, help="Where another replica listens; repeatable.")

@@ -29,6 +29,7 @@ from replication.keys.log_stretches import LogStretches
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX, Behind, OperationsBehind
 from replication.keys.quarantine import Quarantine
 from replication.keys.shared_time import SharedTime
+from replication.keys.spent_twice import report_spent_twice
 from replication.keys.states.cache import KeyCache
 from replication.keys.states.endings import FORGETS, RETIRES, endings_in, forgets_itself, forgetting_in
 from replication.keys.states.held_back import HELD_BACK, HeldBack
@@ -311,6 +312,7 @@ class KeySpace:
             state.apply(behind.change, behind.log_id, behind.number)
         except CrdtError as error:
             self.quarantine.add(behind.log_id, behind.number, state.key, error)
+        report_spent_twice(state, behind.log_id)
 
     @property
     def _is_full(self) -> bool:

@@ -6,12 +6,14 @@ import anyio
 import pytest
 from aiohttp import ClientSession
 
+from calliope import Journal
 from crdts import ORSet
 from replication import Node, QuorumTimeoutError
 from replication.core.forks.checksums import Checksums
 from replication.core.settings import Settings
 from replication.http_api.server import serving
 from replication.transports.memory import MemoryNetwork
+from tests.unit.replication.nodes.test_restored import Noted
 
 pytestmark = pytest.mark.anyio
 
@@ -121,6 +123,20 @@ async def test_a_mark_that_was_rolled_back_is_harmless_if_the_replica_catches_up
         await sell(till, "x", replicas=2)
         assert await sold(server) == await sold(till) == {"tea", *"abcx"}
         assert server.forks == till.forks == []
+
+
+async def test_a_fork_of_the_log_from_before_the_first_node_is_reported(opened, tmp_path):
+    async def write(folder, text):
+        (tmp_path / folder).mkdir(exist_ok=True)
+        async with Journal.open(tmp_path / folder / "journal.db") as journal:
+            await journal.replicated_event_stream("notes", Noted, replica_id="writer").persist(Noted(text))
+
+    await write("one", "a")
+    shutil.copytree(tmp_path / "one", tmp_path / "other")
+    for folder, text in (("one", "b"), ("one", "c"), ("other", "x")):
+        await write(folder, text)
+    async with opened("one") as one, opened("other", "one") as other:
+        await until(lambda: one.forks and other.forks)
 
 
 async def test_the_health_check_fails_until_the_operator_has_replaced_one_side(opened, fork):

@@ -1,5 +1,6 @@
 """The rights of a `BoundedCounter` belong to a replica, whichever log it writes, and are never spent twice."""
 
+import re
 from contextlib import asynccontextmanager, nullcontext
 from operator import methodcaller
 
@@ -187,8 +188,8 @@ async def test_rights_for_an_absent_replica_can_be_spent_while_another_member_is
 
 
 @pytest.mark.parametrize("precaution", ["none", "delete the mark file", "read at all"])
-async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tmp_path, precaution):
-    """The first host sees the same journal and mark as without the failover. The documentation states this limit."""
+async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tmp_path, caplog, precaution):
+    """The first host sees the same journal and mark as without the failover. It reports what it has spent twice."""
 
     def opened(host, *peers):
         transport = network.transport("till", address="till")
@@ -208,3 +209,8 @@ async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tm
             await node.replicator.get("stock", BoundedCounter, "all", LONG)
         with nullcontext() if precaution == "none" else pytest.raises(InsufficientRightsError):
             await do(node, "decrement", 10, replicas=1, timeout=0)
+    async with opened("first", "office") as node:
+        assert (await node.replicator.get("stock", BoundedCounter, "all", LONG)).value == 0
+    reports = [record.getMessage() for record in caplog.records if "below zero" in record.getMessage()]
+    assert len(reports) == (precaution == "none")
+    assert all(re.match("key 'stock': log 'till~.*' took over rights to 10 ", report) for report in reports)

@@ -127,6 +127,7 @@ MOVED = {
     "calliope.stores.nats_claims": "calliope.stores.nats.claims",
     "calliope.stores.nats_commit": "calliope.stores.nats.replica.commit",
     "calliope.stores.nats_commits": "calliope.stores.nats.replica.commits",
+    "calliope.stores.nats.client.pauses": "calliope.stores.retry",
     "calliope.stores.nats_connection": "calliope.stores.nats.client.connection",
     "calliope.stores.nats_crossing": "calliope.stores.nats.client.thread_calls",
     "calliope.stores.nats_errors": "calliope.stores.nats.client.errors",

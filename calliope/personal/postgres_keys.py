@@ -7,6 +7,7 @@ Leave the schema out of the dumps of the journal: `pg_dump --exclude-schema=call
 row in its files until it reuses the place, and in its write-ahead log; physical backups have both.
 """
 
+import logging
 import secrets
 import threading
 from collections.abc import Callable, Collection, Mapping
@@ -17,12 +18,15 @@ from typing import Any, TypeVar
 from psycopg import errors
 from psycopg.sql import SQL, Identifier
 
-from calliope.errors import CalliopeError, KeyStoreError
+from calliope.errors import CalliopeError, KeyStoreError, StorageError
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.connection import AnsweringConnection
-from calliope.stores.postgres.client.errors import is_lost, translated
+from calliope.stores.postgres.client.errors import is_read_only, translated
+from calliope.stores.postgres.client.rows import Connection
 from calliope.stores.postgres.client.url import split_url
+from calliope.stores.postgres.reading.readers import may_repeat
+from calliope.stores.postgres.schema import lock_schema
+from calliope.stores.retry import Pauses
 
 T = TypeVar("T")
 
@@ -34,6 +38,8 @@ STATEMENT_SECONDS = 5.0
 
 FORMAT_VERSION = 1
 
+_logger = logging.getLogger(__name__)
+
 _TABLES = """
 CREATE TABLE IF NOT EXISTS format (version integer NOT NULL);
 INSERT INTO format SELECT 1 WHERE NOT EXISTS (SELECT FROM format);
@@ -44,6 +50,20 @@ CREATE TABLE IF NOT EXISTS key (
 );
 CREATE INDEX IF NOT EXISTS destroyed_key ON key (id) WHERE secret IS NULL;
 """
+
+# ANALYZE copies values into statistics that outlive their rows. Setting a column's type deletes its statistics, even if
+# the type stays the same.
+_END_SAMPLING = """
+ALTER TABLE key ALTER subject TYPE text COLLATE "C", ALTER secret TYPE bytea;
+ALTER TABLE key ALTER subject SET STATISTICS 0, ALTER secret SET STATISTICS 0;
+"""
+
+_SAMPLED = """
+SELECT pg_has_role(relowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
+FROM pg_class JOIN pg_attribute ON attrelid = pg_class.oid
+WHERE pg_class.oid = 'key'::regclass AND attname IN ('subject', 'secret') AND attstattarget IS DISTINCT FROM 0 LIMIT 1
+"""
+"""Returns a row if ANALYZE samples subjects or secrets. It says whether this session may change that."""
 
 _ADD = """
 INSERT INTO key SELECT * FROM unnest(%s::bytea[], %s::text[], %s::bytea[]) ON CONFLICT (subject) DO NOTHING
@@ -76,8 +96,10 @@ class PostgresKeys:
         schema = address.schema if "schema" in split_url(url)[1] else SCHEMA
         self._address = replace(address, schema=schema, statement_timeout=STATEMENT_SECONDS)
         self._lock = threading.Lock()
-        self._connection: AnsweringConnection | None = None
+        self._connection: Connection | None = None
+        self._closed = False
         try:
+            self._address, self._connection = self._address.connect_to_primary()  # like a journal, without waiting
             self._run(self._create)
         except BaseException:
             self.close()
@@ -118,7 +140,8 @@ class PostgresKeys:
         """Erase keys; see `KeyStore.destroy`."""
         self._run(lambda connection: connection.execute(_ERASE, (list(key_ids),)))
         with suppress(CalliopeError):  # the server does it by itself later
-            self._run(lambda connection: connection.execute("VACUUM key"))
+            vacuum = SQL("VACUUM (SKIP_LOCKED) {}").format(Identifier(self._address.schema, "key"))
+            self._run(lambda connection: connection.execute_without_transaction(vacuum))
 
     def destroyed_count(self) -> int:
         """Return how many keys were destroyed."""
@@ -131,6 +154,7 @@ class PostgresKeys:
 
     def close(self) -> None:
         """Close the connection. Closing twice does nothing."""
+        self._closed = True  # ends the wait for a server, which holds the lock
         with self._lock:
             self._disconnect()
 
@@ -144,32 +168,44 @@ class PostgresKeys:
     def _rows(self, query: str, *values: object) -> list[Any]:
         return self._run(lambda connection: connection.execute(query.encode(), values).fetchall())
 
-    def _create(self, connection: AnsweringConnection) -> None:
+    def _create(self, connection: Connection) -> None:
         schema = self._address.schema
         with connection.transaction():
-            connection.execute("SELECT pg_advisory_xact_lock(hashtextextended(%s, 0))", (schema,))
+            has_schema = lock_schema(connection, schema, 0)
             if connection.execute("SELECT to_regclass('format')").fetchall() == [(None,)]:
-                connection.execute(SQL("CREATE SCHEMA IF NOT EXISTS {}").format(Identifier(schema)))
+                if not has_schema:
+                    connection.execute(SQL("CREATE SCHEMA {}").format(Identifier(schema)))
                 connection.execute(_TABLES)
             [(version,)] = connection.execute("SELECT version FROM format").fetchall()
-        if version != FORMAT_VERSION:
-            raise KeyStoreError(f"{self} has format {version}; this release knows {FORMAT_VERSION}")
+            if version != FORMAT_VERSION:
+                raise KeyStoreError(f"{self} has format {version}; this release knows {FORMAT_VERSION}")
+            may_end_sampling = connection.execute(_SAMPLED).fetchone()
+            if may_end_sampling == (True,):
+                connection.execute(_END_SAMPLING)
+            elif may_end_sampling is not None:
+                _logger.warning(
+                    "%s: pg_stats can show forgotten keys until the owner of the tables opens them once on the primary",
+                    self,
+                )
 
-    def _run(self, work: Callable[[AnsweringConnection], T]) -> T:
-        """Do some work that can be repeated; once more with a new connection if the old one was lost."""
+    def _run(self, work: Callable[[Connection], T]) -> T:
+        """Do work that can be repeated. Like a journal, wait for an absent server, and follow a failover."""
+        pauses = Pauses(self._address.timeout)  # the wait for the lock counts, so that callers do not wait in turn
         with self._lock:
-            for is_last in (False, True):
+            while True:
                 try:
                     self._connection = self._connection or self._address.connect()
                     return work(self._connection)
                 except errors.InsufficientPrivilege as error:
                     raise KeyStoreError(f"{self} cannot be used: {error}") from error
-                except Exception as error:
-                    if is_lost(error):
-                        self._disconnect()
-                    if is_last or not is_lost(error):
+                except (errors.Error, StorageError) as error:
+                    self._disconnect()
+                    if is_read_only(error):
+                        self._address = self._address.of_writable_server()
+                    if self._closed or not (
+                        pauses.allows_another() if is_read_only(error) else may_repeat(error, self._address, pauses)
+                    ):
                         raise translated(error, self._address.shown) from error
-            raise AssertionError("unreachable")
 
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None

@@ -23,7 +23,6 @@ import msgspec
 
 from calliope.errors import CorruptJournalError, CorruptRecordError
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import Message, MessageRows, sequence_of
@@ -31,6 +30,7 @@ from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StoredRecord, StreamKind, decode_attributes, position_of_minted_id
+from calliope.stores.retry import Pauses
 
 
 class StaleEndError(Exception):

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from calliope.errors import CorruptJournalError, CorruptRecordError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import ANSWER_MESSAGES_MAX, NatsLog, Raw
 from calliope.stores.nats.message import position_of
 from calliope.stores.nats.publishing import Publisher
@@ -20,6 +19,7 @@ from calliope.stores.nats.streams import (
 )
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StreamKind
+from calliope.stores.retry import Pauses
 
 T = TypeVar("T")
 

@@ -24,9 +24,9 @@ from nats.aio.msg import Msg
 from calliope.errors import CorruptJournalError, StorageError
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.client.errors import MESSAGE_NOT_FOUND, ServerError, refusal
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.message import Message
 from calliope.stores.nats.stream_info import StreamInfo, asked_of_jetstream, stream_info
+from calliope.stores.retry import Pauses
 from crdts.old_paths import names_moved
 
 EXPECTED_LAST = "Nats-Expected-Last-Subject-Sequence"

@@ -21,10 +21,10 @@ import msgspec
 from calliope.errors import CalliopeError, CorruptJournalError
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.stream_info import StreamState
+from calliope.stores.retry import Pauses
 
 MARK_SECONDS = 0.2
 """How soon after an acknowledgement the note is written."""

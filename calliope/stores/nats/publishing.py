@@ -17,8 +17,8 @@ from nats.aio.msg import Msg
 from calliope.errors import StorageError
 from calliope.stores.nats.client.connection import NatsConnection, Published
 from calliope.stores.nats.client.errors import WRONG_LAST_SEQUENCE, ServerError, refusal
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import EXPECTED_LAST
+from calliope.stores.retry import Pauses
 
 BATCH_MESSAGES_MAX = 1_000
 """The maximum number of messages in an atomic batch."""

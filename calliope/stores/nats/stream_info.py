@@ -12,7 +12,7 @@ import msgspec
 
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.client.errors import STREAM_NOT_FOUND, ServerError, refusal
-from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.retry import Pauses
 
 
 class StreamConfig(msgspec.Struct):

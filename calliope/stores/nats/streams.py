@@ -30,9 +30,9 @@ from calliope.stores.nats.client.errors import (
     ServerError,
     refusal,
 )
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.stream_info import StreamConfig, StreamInfo, asked_of_jetstream, decode_info, stream_info
 from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.retry import Pauses
 
 FORMAT_VERSION = 1
 """The format of a journal until its first removal."""

@@ -23,7 +23,6 @@ from calliope.errors import CalliopeError, JournalBusyError
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims, StaleEndError
 from calliope.stores.nats.client.errors import NoAnswerError, translated
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.mark import BEHIND_SECONDS
@@ -32,6 +31,7 @@ from calliope.stores.nats.publishing import Publisher, Single
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord, StreamKind
+from calliope.stores.retry import Pauses
 from calliope.stores.rows.placing import NEEDS_WRITER, check_may_follow
 
 STREAMS_REMEMBERED_MAX = 65_536

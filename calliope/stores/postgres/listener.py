@@ -8,6 +8,7 @@ A standby sends no notifications, and a pooler does not keep the session that li
 """
 
 import logging
+import math
 import os
 import select
 import threading
@@ -20,11 +21,12 @@ from calliope.errors import CalliopeError
 from calliope.stores.lanes.event_loop import EventLoopEndedError
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.reading.reader import Connection, PostgresReader
+from calliope.stores.retry import Pauses
 
 _logger = logging.getLogger(__name__)
 
-RETRY_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0, 2.0)
-"""The pauses between attempts to connect; the last one repeats."""
+FAILED_SECONDS = 2.0
+"""The pause after an unexpected error, which is logged."""
 
 LOOK_SECONDS = 20.0
 """How often to read without a notification, in case the connection was lost unnoticed."""
@@ -75,21 +77,21 @@ class PostgresListener:
         os.write(self._waking, b"\0")
 
     def _work(self) -> None:
-        pauses = iter(RETRY_SECONDS)
+        pauses = Pauses(math.inf)
         while not self._closing:
             try:
                 with self._address.connect() as connection:
                     if _is_notified(connection):
                         connection.execute(SQL("LISTEN {}").format(Identifier(self._address.channel)))
-                    pauses = iter(RETRY_SECONDS)
+                    pauses = Pauses(math.inf)
                     self._listen(connection)
             except EventLoopEndedError:
                 return
             except (psycopg.Error, CalliopeError, OSError):
-                self._pause(next(pauses, RETRY_SECONDS[-1]))  # not logged: readers and writers raise the error
+                self._pause(pauses.next_seconds())  # not logged: readers and writers raise the error
             except Exception:  # without this thread, live queries would wait forever
                 _logger.exception("%s: the listener failed and will try again", self._address.shown)
-                self._pause(RETRY_SECONDS[-1])
+                self._pause(FAILED_SECONDS)
 
     def _listen(self, connection: Connection) -> None:
         reader = PostgresReader(connection)

@@ -7,7 +7,7 @@ thread listens for the commits of other processes. This module combines `writer.
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, TypeVar, cast
 
@@ -15,7 +15,7 @@ import anyio
 import anyio.to_thread
 import psycopg
 
-from calliope.errors import JournalClosedError, StorageError
+from calliope.errors import JournalClosedError
 from calliope.limits import POSITION_MAX
 from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.lanes.forks import fork_count
@@ -323,7 +323,7 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
 
 def _opened(address: PostgresAddress) -> tuple[PostgresAddress, str, PostgresWriter]:
     """Return the address of the journal, its id and its writer. The journal is created if it does not exist."""
-    address, connection = _connected(address)
+    address, connection = address.connect_to_primary()
     try:
         journal_id = create_or_check(connection, address)
         return address, journal_id, PostgresWriter(address, journal_id, connection)
@@ -332,15 +332,3 @@ def _opened(address: PostgresAddress) -> tuple[PostgresAddress, str, PostgresWri
         if isinstance(error, psycopg.Error):
             raise translated(error, address.shown) from error
         raise
-
-
-def _connected(address: PostgresAddress) -> tuple[PostgresAddress, Connection]:
-    """Connect to the primary if the URL names several servers; connect to a standby only if there is no primary.
-
-    A standby is a moment behind, so a query there could miss an event that was already acknowledged.
-    """
-    if address.names_any_of_several:
-        primary = address.of_writable_server()
-        with suppress(StorageError):
-            return primary, primary.connect()
-    return address, address.connect()

@@ -1,8 +1,11 @@
 """Keys in a schema of PostgreSQL: the same for all processes, also when the server restarts."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
+import psycopg
 import pytest
+from psycopg.conninfo import conninfo_to_dict
 
 from calliope import Journal, KeyStoreError, StorageError
 from calliope.personal.postgres_keys import PostgresKeys
@@ -56,16 +59,62 @@ async def test_a_journal_uses_keys_in_postgres(postgres_url, tmp_path):
 
 def test_the_store_works_again_after_the_server_did_not(tmp_path):
     with postgres.own_server() as server:
-        keys = PostgresKeys(server.url)
+        keys, impatient = PostgresKeys(f"{server.url}&timeout=300"), PostgresKeys(f"{server.url}&timeout=0.05")
         key = keys.keys_of(["ada"])["ada"]
         server.kill()
         with pytest.raises(StorageError):
-            keys.find([key.id])
-        server.start()
-        assert keys.find([key.id]) == {key.id: key.secret}
+            impatient.find([key.id])
+        with ThreadPoolExecutor(1) as thread:
+            waiting = thread.submit(keys.find, [key.id])
+            server.start()
+        assert waiting.result() == impatient.find([key.id]) == {key.id: key.secret}
+        impatient.close()
         keys.close()
         newer = PostgresKeys(server.url)
         newer._run(lambda connection: connection.execute("UPDATE format SET version = 2"))
         newer.close()
         with pytest.raises(KeyStoreError, match="has format 2"):
             PostgresKeys(server.url)
+
+
+@pytest.mark.parametrize("was_sampled", [False, True], ids=["new tables", "tables with statistics"])
+def test_sql_finds_no_copy_of_a_destroyed_key(postgres_url, was_sampled):
+    schema = postgres.new_schema()
+    url = postgres.url_of_schema(postgres_url, schema)
+    with psycopg.connect(postgres_url, autocommit=True) as sql:
+
+        def copies() -> str:
+            sampled = sql.execute("SELECT pg_stats::text FROM pg_stats WHERE schemaname = %s", (schema,)).fetchall()
+            return str(sampled + sql.execute("SELECT query FROM pg_stat_activity").fetchall())
+
+        with closing(PostgresKeys(url)) as keys:
+            key = keys.keys_of([f"person-{number}" for number in range(50)])["person-17"]
+        if was_sampled:
+            sql.execute(f"ALTER TABLE {schema}.key ALTER subject SET STATISTICS -1, ALTER secret SET STATISTICS -1")
+        sql.execute(f"ANALYZE {schema}.key")
+        assert (key.secret.hex() in copies()) == ("person-17" in copies()) == was_sampled
+        with closing(PostgresKeys(url)) as keys:
+            sql.execute(f"ANALYZE {schema}.key")
+            keys.destroy(keys.ids_of(["person-17"]))
+            assert key.secret.hex() not in copies()
+            assert "person-17" not in copies()
+            assert len(keys.subjects()) == 49
+
+
+def test_keys_use_the_primary_and_follow_a_failover(running):
+    schema, role = postgres.new_schema(), postgres.new_schema()
+    with postgres.own_server() as other:
+        for server in (running, other):
+            with psycopg.connect(server.url, autocommit=True) as sql:
+                sql.execute(f"CREATE ROLE {role} LOGIN SUPERUSER")
+                sql.execute(f"ALTER ROLE {role} SET default_transaction_read_only TO {server is running}")
+            PostgresKeys(postgres.url_of_schema(server.url, schema)).close()
+        hosts = ",".join(conninfo_to_dict(server.url)["host"] for server in (running, other))
+        with closing(PostgresKeys(f"postgresql:///postgres?user={role}&host={hosts}&schema={schema}")) as keys:
+            keys.keys_of(["ada"])
+            keys._run(lambda connection: connection.execute("SET default_transaction_read_only TO on"))
+            with psycopg.connect(running.url, autocommit=True) as sql:
+                assert sql.execute(f"SELECT subject FROM {schema}.key").fetchall() == []
+                sql.execute(f"ALTER ROLE {role} RESET ALL")
+                keys.keys_of(["grace"])
+                assert sql.execute(f"SELECT subject FROM {schema}.key").fetchall() == [("grace",)]

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import nats.errors
 from nats.aio.msg import Msg
 
-from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.retry import Pauses
 
 
 class Answer:

@@ -34,8 +34,8 @@ from calliope.errors import JournalFormatError, StorageError
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.answer import Answer
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.client.traffic import SilentServerError, settled
+from calliope.stores.retry import Pauses
 from crdts.old_paths import names_moved
 
 SERVER_VERSION_MIN = (2, 12)
@@ -73,7 +73,7 @@ PING_SECONDS = 2
 PARTS_BYTES_MAX = 256 * 1024 * 1024
 """How many bytes may wait to be read from the connection. Concurrent requests are limited to much less."""
 
-__getattr__ = names_moved("calliope.stores.nats.client.connection", "calliope.stores.nats.client.pauses")
+__getattr__ = names_moved("calliope.stores.nats.client.connection", "calliope.stores.retry")
 
 _OF_LEADER = "$JS.API.STREAM.MSG.GET."
 """The subjects of requests for one message start like this. Only a stream's leader answers them, at a low cost."""

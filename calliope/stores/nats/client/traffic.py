@@ -14,7 +14,7 @@ import nats.errors
 from nats.aio.client import Client
 
 from calliope.stores.nats.client.one_connection_loop import OneConnectionLoop
-from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.retry import Pauses
 
 HANG_SECONDS = 4.0
 """How long no data may move before the server counts as hanging."""

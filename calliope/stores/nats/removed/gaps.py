@@ -13,10 +13,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from calliope.errors import JournalBusyError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.retry import Pauses
 
 BLOCK_MESSAGES = 1_024
 """The number of messages in a block, and of bits in a note. This is part of the stored format."""

@@ -11,7 +11,6 @@ import msgspec
 
 from calliope.errors import CorruptJournalError
 from calliope.stores.nats.client.errors import ServerError, refusal
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import NatsLog, Raw
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commit import NO_COMMIT, Commit, joined, messages_of, part_of
@@ -20,6 +19,7 @@ from calliope.stores.nats.stream_info import asked_of_jetstream
 from calliope.stores.nats.streams import log_of
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.archiving import ARCHIVED_FACT, archived_log
+from calliope.stores.retry import Pauses
 from calliope.stores.versioned import LogEntry
 
 READ_MESSAGES_MAX = 256

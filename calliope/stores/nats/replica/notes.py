@@ -21,13 +21,13 @@ import msgspec
 
 from calliope.errors import CorruptJournalError
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import CHECKSUM_BYTES
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.stream_versions import StreamVersions, WriterVersion
 from calliope.stores.replica_store import ABSENT, StoredState
+from calliope.stores.retry import Pauses
 from calliope.stores.rows.state_rows import checked_state
 
 PART_BYTES = 900 * 1024

@@ -20,7 +20,6 @@ from itertools import groupby
 from calliope.errors import CorruptJournalError
 from calliope.stores.nats.arrivals import Arrivals
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import Composition
 from calliope.stores.nats.publishing import Publisher
@@ -32,6 +31,7 @@ from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord
 from calliope.stores.replica.entry_checks import checked_changes
 from calliope.stores.replica.stream_versions import StreamVersions, decode_observed, new_events
+from calliope.stores.retry import Pauses
 from calliope.stores.versioned import Versioned
 
 BATCH_MESSAGES_MAX = 256

@@ -38,7 +38,6 @@ from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.nats.arrivals import Arrivals
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.errors import NoAnswerError, translated
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.message import sequence_of
 from calliope.stores.nats.replica.commit import Commit, fields_of, new_name
@@ -52,6 +51,7 @@ from calliope.stores.replica.log_batch import LogBatch, Receive, ReplicatedAppen
 from calliope.stores.replica.replica_backed import LogRequest
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
 from calliope.stores.replica_store import Appended
+from calliope.stores.retry import Pauses
 from calliope.stores.versioned import LogEntry
 
 FOREIGN_LOG_BYTES_MAX = 1024 * 1024

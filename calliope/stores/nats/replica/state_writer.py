@@ -22,7 +22,6 @@ from random import uniform
 import msgspec
 
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.notes import (
@@ -38,6 +37,7 @@ from calliope.stores.nats.replica.notes import (
 from calliope.stores.nats.streams import subjects_of
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica_store import StoredState
+from calliope.stores.retry import Pauses
 from calliope.stores.rows.state_rows import state_checksum
 
 _NO_DELETION = DeletionNote(0, is_complete=True)

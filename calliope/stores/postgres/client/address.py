@@ -1,5 +1,6 @@
 """`PostgresAddress`: the server and schema of a journal, and the settings of its connections."""
 
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import cast, get_args
 
@@ -151,6 +152,20 @@ class PostgresAddress:
             described = " ".join(str(error).split())
             raise StorageError(f"cannot connect to {self.shown}; nothing was written: {described}") from error
         return connection
+
+    def connect_to_primary(self) -> tuple["PostgresAddress", ConfiguredConnection]:
+        """Connect to the primary if the URL names several servers; connect to a standby only if there is no primary.
+
+        A standby is a moment behind, so a query there could miss a write that was already acknowledged.
+
+        Returns:
+            The address for further connections, and the connection.
+        """
+        if self.names_any_of_several:
+            primary = self.of_writable_server()
+            with suppress(StorageError):
+                return primary, primary.connect()
+        return self, self.connect()
 
     def is_answered(self) -> bool:
         """Return whether a server accepts connections, whatever the password. One that is starting does not yet."""

@@ -1,4 +1,4 @@
-"""How long to wait for a server that hangs (`AnsweringConnection`) or cannot be reached (`Patience`).
+"""`AnsweringConnection`: limits the wait for a server that hangs.
 
 The server itself ends statements that take too long, and TCP detects a machine that is gone. Neither helps if the
 server process is stopped or its disk hangs: the machine responds, but the server does not. So the client also limits
@@ -7,8 +7,7 @@ lost.
 """
 
 import time
-from collections.abc import Callable, Generator, Sequence
-from itertools import chain, repeat
+from collections.abc import Callable, Generator
 from typing import Any, TypeVar
 
 import psycopg
@@ -19,9 +18,6 @@ RV = TypeVar("RV")
 
 MARGIN_SECONDS = 10.0
 """How long after the server's own time limit a statement is given up."""
-
-RETRY_SECONDS = (0.02, 0.05, 0.1, 0.2, 0.5)
-"""The pauses of readers and writers between attempts to reach a server; the last one repeats."""
 
 
 class AnsweringConnection(psycopg.Connection[tuple[object, ...]]):
@@ -70,30 +66,3 @@ class AnsweringConnection(psycopg.Connection[tuple[object, ...]]):
 
 class _SilentServerError(Exception):
     """The server did not answer in time."""
-
-
-class Patience:
-    """The time that one call may spend on attempts. It starts now.
-
-    Args:
-        seconds: how long to continue trying.
-        pauses_seconds: the pauses between attempts; the last one repeats.
-        is_closing: tells whether the journal is being closed; then the next failure is final.
-    """
-
-    def __init__(self, seconds: float, pauses_seconds: Sequence[float], is_closing: Callable[[], bool]) -> None:
-        self._seconds = seconds
-        self._began = time.monotonic()
-        self._is_closing = is_closing
-        self._pauses = chain(pauses_seconds, repeat(pauses_seconds[-1]))
-
-    def allows_another(self, seconds_at_most: float = float("inf")) -> bool:
-        """Return whether there is time for another attempt. If so, pause before returning.
-
-        Args:
-            seconds_at_most: a shorter limit for failures that do not justify the whole time.
-        """
-        if time.monotonic() - self._began >= min(self._seconds, seconds_at_most) or self._is_closing():
-            return False
-        time.sleep(next(self._pauses))
-        return True

@@ -12,14 +12,21 @@ import psycopg
 
 from calliope.errors import StorageError
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.connection import RETRY_SECONDS, Patience
 from calliope.stores.postgres.client.errors import is_lost, may_pass, translated
 from calliope.stores.postgres.reading.reader import PostgresReader
+from calliope.stores.retry import Pauses
 
 T = TypeVar("T")
 
 REFUSED_SECONDS = 5.0
 """How long to try again if the server responds but rejects the connection: it may have no free connection just now."""
+
+
+def may_repeat(error: BaseException, address: PostgresAddress, pauses: Pauses) -> bool:
+    """Return whether to try again after an error of work that can be repeated safely. If so, pause first."""
+    if isinstance(error, StorageError) and pauses.passed >= REFUSED_SECONDS and address.is_answered():
+        return False
+    return (is_lost(error) or may_pass(error)) and pauses.allows_another()
 
 
 class PostgresReaders:
@@ -42,7 +49,7 @@ class PostgresReaders:
         Raises:
             StorageError: the server was unreachable for longer than the address allows.
         """
-        patience = Patience(self._address.timeout, RETRY_SECONDS, lambda: self._closed)
+        pauses = Pauses(self._address.timeout)
         while True:
             moves, reader = self._moves, self._taken()
             try:
@@ -52,7 +59,7 @@ class PostgresReaders:
                 if reader is not None:
                     self._forget(reader, alone=not is_lost(error))
                     reader = None
-                if not self._may_repeat(error, patience):
+                if self._closed or not may_repeat(error, self._address, pauses):
                     raise translated(error, self._address.shown) from error
             finally:
                 self._give_back(reader, moves)
@@ -66,11 +73,6 @@ class PostgresReaders:
         """Close all connections and end the waits for a server. Connections in use close when they are returned."""
         self._closed = True
         self._close_idle()
-
-    def _may_repeat(self, error: BaseException, patience: Patience) -> bool:
-        if isinstance(error, StorageError):  # no connection could be opened
-            return patience.allows_another(REFUSED_SECONDS if self._address.is_answered() else float("inf"))
-        return (is_lost(error) or may_pass(error)) and patience.allows_another()
 
     def _taken(self) -> PostgresReader | None:
         with self._lock:

@@ -17,7 +17,6 @@ import psycopg
 from calliope.errors import StorageError
 from calliope.stores.postgres.advance import Advance
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.connection import RETRY_SECONDS, Patience
 from calliope.stores.postgres.client.errors import is_about_content, is_lost, is_read_only, may_pass, translated
 from calliope.stores.postgres.history import PostgresHistory
 from calliope.stores.postgres.reading.reader import Connection
@@ -31,6 +30,7 @@ from calliope.stores.postgres.writing.batches import Requests, transactions_of
 from calliope.stores.postgres.writing.batches import Write as Write
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.postgres.writing.transactions import LOCK_JOURNAL, Transactions
+from calliope.stores.retry import Pauses
 
 _BATCH = "SELECT batch FROM writer WHERE writer_id = %s"
 _FORGET_WRITERS = "DELETE FROM writer WHERE writer_id = %s OR committed < now() - interval '7 days'"
@@ -106,7 +106,7 @@ class PostgresWriter:
         """Commit requests in one transaction."""
         self._batch += 1
         self._in_doubt = None
-        patience = Patience(self._address.timeout, RETRY_SECONDS, lambda: self._closing)
+        pauses = Pauses(self._address.timeout)
         while True:
             asked = self._in_doubt
             try:
@@ -125,7 +125,7 @@ class PostgresWriter:
                     self.when_moved()
                 self._undo(lost=lost or read_only)
                 retry = lost or in_doubt or read_only or may_pass(error)
-                if retry and patience.allows_another():
+                if retry and not self._closing and pauses.allows_another():
                     continue
                 if len(batch) > 1 and not in_doubt and is_about_content(error):
                     half = len(batch) // 2  # repeated halving isolates the request that the server rejects

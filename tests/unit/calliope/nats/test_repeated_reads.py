@@ -9,7 +9,7 @@ import pytest
 
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.connection import ANSWERS_TOGETHER_MAX, NatsConnection
-from calliope.stores.nats.client.pauses import Pauses
+from calliope.stores.retry import Pauses
 
 REQUESTS = 5 * ANSWERS_TOGETHER_MAX
 

@@ -8,8 +8,8 @@ import pytest
 from nats.aio.client import Client
 
 from calliope.stores.nats.client import traffic
-from calliope.stores.nats.client.pauses import Pauses
 from calliope.stores.nats.client.traffic import SilentServerError, settled
+from calliope.stores.retry import Pauses
 
 
 class Connection:

@@ -1,4 +1,4 @@
-"""`Pauses`: how often to repeat a request, and when to give up."""
+"""`Pauses`: how often the stores on servers repeat a request, and when to give up."""
 
 import asyncio
 import time
@@ -39,6 +39,17 @@ class Pauses:
         """Restart the time, because there was progress."""
         self._give_up_at = time.monotonic() + self._seconds
 
+    def next_seconds(self) -> float:
+        """Return the length of the next pause: longer each time, but not beyond the time that is left."""
+        return min(next(self._pauses, RETRY_SECONDS[-1]), self.left)
+
     async def pause(self) -> None:
-        """Wait a little, longer each time."""
-        await asyncio.sleep(min(next(self._pauses, RETRY_SECONDS[-1]), self.left))
+        """Wait for the next pause to pass."""
+        await asyncio.sleep(self.next_seconds())
+
+    def allows_another(self) -> bool:
+        """Return whether there is time for another attempt. If so, block the thread for the next pause first."""
+        if self.over:
+            return False
+        time.sleep(self.next_seconds())
+        return True

@@ -14,6 +14,9 @@ from calliope.domain import Projection, ProjectionError
 from calliope.domain.projections.sql.postgres import schema_beside
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
+from tests.integration.postgres.test_pooler import LEFT_IN_SESSION, SESSIONS
+from tests.integration.postgres.test_settings import database
+from tests.pgbouncer import in_each_session, pgbouncer
 from tests.postgres import new_schema
 
 pytestmark = pytest.mark.anyio
@@ -100,6 +103,23 @@ async def test_several_sessions_make_the_same_view_at_once(engine: AsyncEngine) 
     async with anyio.create_task_group() as tasks:
         for _ in range(8):
             tasks.start_soon(define)
+
+
+async def test_a_view_is_filled_and_rebuilt_behind_a_pooler(postgres_url: str, journal: Journal) -> None:
+    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=SESSIONS) as pooled:
+        engine = create_async_engine(make_url(pooled).set(drivername="postgresql+psycopg"))
+        try:
+            async with SqlView(engine, NUMBER) as view:
+                projection = inserting(journal, view, batch=2)
+                async with projection.running():
+                    await projection.wait_for(await persist(journal, *range(20)), timeout=PATIENCE_SECONDS)
+                    await projection.rebuild()
+                    await projection.wait_for(await persist(journal, 20), timeout=PATIENCE_SECONDS)
+                for _ in range(8):  # psycopg would prepare the query after five uses
+                    assert await numbers(view) == list(range(21))
+                assert in_each_session(pooled, SESSIONS, LEFT_IN_SESSION) == [[]] * SESSIONS
+        finally:
+            await engine.dispose()
 
 
 async def test_two_runners_of_one_projection_count_each_event_once(engine: AsyncEngine, journal: Journal) -> None:

@@ -15,6 +15,8 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_en
 BUSY_SECONDS = 10
 """How long a transaction waits for the write lock while another process writes to the file."""
 
+_CHECKED = "calliope_checked_for_pooler"
+
 
 def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = MappingProxyType({})) -> AsyncEngine:
     """Return an engine for a file in WAL mode: readers see the last commit and block no other connection.
@@ -76,6 +78,7 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
             # Rows and offset must change together, which AUTOCOMMIT would prevent. A stricter level than this would
             # reject the second of two processes that run the same projection, but it should only wait.
             await connection.execution_options(isolation_level="AUTOCOMMIT" if autocommit else "READ COMMITTED")
+            await _prepare_nothing_behind_pooler(connection)
         await connection.begin()
         yield connection
         with anyio.CancelScope(shield=True):
@@ -83,6 +86,19 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
     finally:
         with anyio.CancelScope(shield=True):
             await connection.close()
+
+
+async def _prepare_nothing_behind_pooler(connection: AsyncConnection) -> None:
+    """Stop psycopg from preparing statements in sessions that a pooler lends to other clients too.
+
+    A pooler invents the process id that it tells a client. Each connection is checked once.
+    """
+    if connection.dialect.driver == "psycopg" and not connection.info.get(_CHECKED):
+        driver: Any = (await connection.get_raw_connection()).driver_connection
+        if (await run_sql(connection, "SELECT pg_backend_pid()")).scalar_one() != driver.info.backend_pid:
+            driver.prepare_threshold = None
+        await connection.rollback()
+        connection.info[_CHECKED] = True
 
 
 async def run_sql(connection: AsyncConnection, statement: str) -> CursorResult[Any]:

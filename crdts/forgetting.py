@@ -1,4 +1,4 @@
-"""Removes whole writers from a state, so that a deleted value leaves nothing, and a living one no ended writers.
+"""Removes whole writers from a state, so that a deleted value leaves nothing.
 
 After `clear`, a state still names all of its writers: in its version, and a counter also in its totals. `forget`
 removes a writer's operations up to a counter, and then the writer itself. The state is then like one that has never
@@ -19,17 +19,15 @@ at `highest_clock` or above.
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from crdts.causality.operation import Operation
-from crdts.causality.packed_dots import INDEX_MASK, Dots, Encoder, Join, ReplicaTable, Stable, as_tuple
+from crdts.causality.packed_dots import Join, Stable
 from crdts.causality.version_vector import VersionVector
-from crdts.causality.wire import encode
-from crdts.counters.bounded import BoundedCounter
 from crdts.counters.plain import GCounter, PNCounter
 from crdts.counters.totals import Totals
-from crdts.crdt import TIDIED_MAX, Crdt
-from crdts.crdt_type import CrdtType, Thorough
+from crdts.crdt import Crdt
+from crdts.crdt_type import CrdtType
 from crdts.errors import CrdtError
 from crdts.maps import ORMap
 from crdts.or_list import ORList
@@ -54,60 +52,36 @@ def ending_of(value: Crdt, writer: str) -> Ending:
     return Ending(value._root.seen(writer), tuple([totals.of(writer, own) for totals in _totals_of(value)]))
 
 
-def endings_of(value: Crdt) -> dict[str, Ending]:
-    """Return how far each writer has come in a state."""
-    return {writer: ending_of(value, writer) for writer in value.version}
-
-
 def undone_of(value: Crdt, writer: str) -> tuple[int, ...]:
     """Return how much of a writer's totals in a counter is undone; see `Ending.totals`."""
     return tuple([totals.undone.get(writer, 0) for totals in _totals_of(value)])
 
 
 def can_forget(value: Crdt) -> bool:
-    """Return whether nothing is left of a state once all its writers are forgotten.
+    """Return whether a cleared state has nothing but the names of its writers, so that forgetting changes no value.
 
-    This is so for all types of this package, and for every other type that tags all of its state with dots.
+    A list or text keeps its writers, because the clocks of its elements count their operations.
     """
-    if not (value._keeps_dots or _totals_of(value)):
+    if isinstance(value, _Sequence | ORList):
         return False
-    copied, empty = value.copy(), type(value)(value.replica_id)
-    _remove(copied, endings_of(value))
-    for totals in _totals_of(copied):
-        totals.drop(value.version, value.replica_id)
+    if not value._keeps_dots:
+        return bool(_totals_of(value))
+    empty = type(value)(value.replica_id)
     empty._root.absorb(value.version)
-    return copied == empty
+    return value == empty
 
 
-def needs_thorough_tidy(value: Crdt, version: VersionVector) -> bool:
-    """Return whether a thorough `tidy` within a version would differ from a plain one."""
-    covers = Stable(value._root.table, version).covers
-    return bool(value._waste(Thorough(covers), TIDIED_MAX) != value._waste(covers, TIDIED_MAX))
+def join(value: Crdt, other: Crdt) -> None:
+    """Merge a state into another one, piece by piece. `merge` would trust that the higher version is the newer state.
 
-
-def writers_without_data(value: Crdt) -> set[str]:
-    """Return the writers that can be forgotten while the value lives on: the state has no dot of theirs.
-
-    No writer qualifies in a counter without dots, or in a state with a type of another package, which may depend on its
-    writers in other ways. Nor with a `BoundedCounter`: a forgotten operation can be applied again until the operation
-    that forgets it follows, and would spend another writer's rights twice.
+    Raises:
+        CausalityError: see `Crdt.merge`.
     """
-    kinds = {type(part) for part in _parts_of(value)}
-    if not value._keeps_dots or BoundedCounter in kinds or any(not k.__module__.startswith("crdts.") for k in kinds):
-        return set()
-    table = value._root.table
-    encoder = _NotingEncoder(table, value.version)
-    encode(value._dump(encoder))  # parts of a dump are converted only when they are encoded
-    return {*value.version} - {table.replica_ids[index] for index in encoder.indexes}
-
-
-def is_unchanged_without(value: Crdt, writers: Collection[str]) -> bool:
-    """Return whether forgetting some writers takes them out of the version, and changes nothing else."""
-    copied, version = value.copy(), value.version
-    forget(copied, {writer: Ending(version[writer]) for writer in writers})
-    are_gone = not any(writer in copied.version for writer in writers)
-    count_as_seen(copied, version)
-    return are_gone and copied == value
+    if value.stable_version or other.stable_version:  # folded pieces cannot be compared
+        value.merge(other)
+        return
+    value._join(other, Join(value._root.table, value.version, other._root.table, other.version))
+    value._root.absorb(other.version)
 
 
 def forget(value: Crdt, endings: Mapping[str, Ending]) -> None:
@@ -170,27 +144,6 @@ def having_seen(value: Crdt, forgotten: Mapping[str, int], operations: Collectio
         named = [writer for writer in absent if any(writer.encode() in payload for payload in payloads)]
         _drop(value, [writer for writer in absent if writer not in named])
         _release(value, named)
-
-
-class _NotingEncoder(Encoder):
-    """An encoder that notes the replicas of all dots, by their indexes."""
-
-    __slots__ = ("indexes",)
-
-    def __init__(self, table: ReplicaTable, version: VersionVector) -> None:
-        super().__init__(table, version)
-        self.indexes: set[int] = set()
-
-    def dots(self, dots: Dots) -> Dots:
-        self.indexes.update([dot & INDEX_MASK for dot in as_tuple(dots)])
-        return super().dots(dots)
-
-    def dots_of_keys(self, dots: Collection[Any]) -> list[Dots]:
-        return [self.dots(each) for each in dots]
-
-    @property
-    def single_dots(self) -> None:
-        return None
 
 
 def _parts_of(value: CrdtType) -> Iterator[CrdtType]:

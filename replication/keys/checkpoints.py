@@ -122,7 +122,7 @@ class Checkpoints:
         """Store the states of keys with newer operations. Cancellation leaves some of them stored.
 
         Args:
-            everything: also store large states with small changes, and states with late writers.
+            everything: also store large states with small changes.
             skips_large: whether large states with small changes can wait.
 
         Raises:
@@ -189,9 +189,7 @@ class Checkpoints:
         foldable = self._foldable()
         for key in due:
             state = await self._look(key)
-            if state is not None and state.late:  # the fact of late writers may be full, so its operations stay
-                self._note(state)
-            is_due = state is not None and not state.late and (not skips_large or self._is_due(state, left_bytes))
+            is_due = state is not None and (not skips_large or self._is_due(state, left_bytes))
             if state is None or not (everything or is_due):
                 left.append(key)
                 left_bytes += behind.bytes_of(key)

@@ -24,18 +24,18 @@ from crdts import CrdtError
 from crdts.causality.operation import action_of
 from crdts.causality.owners import ONE_ID_EACH
 from crdts.causality.version_vector import NOTHING_SEEN
-from replication.keys.forgotten import NOTICE, SECOND_NOTICE, Forgotten
+from replication.keys.forgotten import FORGOTTEN, Forgotten
 from replication.keys.log_stretches import LogStretches
+from replication.keys.old_forgetting import LATE, LateWriters
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX, Behind, OperationsBehind
 from replication.keys.quarantine import Quarantine
 from replication.keys.shared_time import SharedTime
 from replication.keys.spent_twice import report_spent_twice
 from replication.keys.states.cache import KeyCache
-from replication.keys.states.endings import FORGETS, RETIRES, endings_in, forgets_itself, forgetting_in
+from replication.keys.states.endings import FORGETS, endings_in, forgets_itself, forgetting_in
 from replication.keys.states.held_back import HELD_BACK, HeldBack
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import LARGE_BYTES, decoded
-from replication.keys.states.late_writers import LATE, LateWriters
 from replication.keys.states.loads import Loads
 from replication.keys.stored_keys import StoredKeys
 from replication.keys.watching import Watches
@@ -61,10 +61,10 @@ class KeySpace:
         quarantine: counts operations that cannot be read.
         behind_bytes_max: how many bytes of operations may wait for a checkpoint.
         time: learns from the changes whether the clock of this machine is ahead.
-        forgotten: knows whether keys were forgotten.
 
     Attributes:
         behind: the operations that stored states may lack.
+        forgotten: the counters that this replica had used in forgotten keys.
         held_back: the operations after the checkpoint that stored states are known to contain.
         late: the late writers of which other replicas must still be told.
         watches: notifies readers of changes.
@@ -85,11 +85,10 @@ class KeySpace:
         quarantine: Quarantine,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
         time: SharedTime | None = None,
-        forgotten: Forgotten | None = None,
     ) -> None:
         self.store = store
         self.cache = cache
-        self.forgotten = forgotten or Forgotten(store)
+        self.forgotten = Forgotten(store)
         self.behind = OperationsBehind()
         self.held_back = HeldBack(store)
         self.late = LateWriters(store)
@@ -130,9 +129,9 @@ class KeySpace:
 
     async def load_facts(self) -> None:
         """Read what earlier runs have stored about forgotten keys, unless that was done before."""
-        await self.forgotten.load()
         facts = {} if self._has_facts else await self.store.remembered()
         if not self._has_facts:  # another task may have read them meanwhile
+            self.forgotten.recall(facts.get(FORGOTTEN))
             self.held_back.recall(facts.get(HELD_BACK))
             self.late.recall(facts.get(LATE))
             self._has_facts = True
@@ -228,8 +227,7 @@ class KeySpace:
     def _caught_up(self, state: KeyState) -> KeyState:
         for behind in self.behind.of(state.key):
             self._apply(state, behind)
-        if self.forgotten.is_known:
-            state.expect_forgetting()
+        self.late.take_from(state)
         return state
 
     async def _follow_tail(self) -> None:
@@ -264,7 +262,7 @@ class KeySpace:
             self.quarantine.add(entry.log_id, entry.number, "", error)
             return
         for change in changes:
-            self._add(Behind(position, entry.log_id, entry.number, change, self.forgotten.is_known))
+            self._add(Behind(position, entry.log_id, entry.number, change))
         if changes:
             self.stirred.set()
         if self.behind.byte_count > self._behind_bytes_max:
@@ -287,32 +285,25 @@ class KeySpace:
         if self._time is not None:
             self._time.follow(behind.change, self.log_id, behind.number)
         key = behind.change.stream_id
-        if FORGETS in behind.change.metadata or key in (NOTICE, SECOND_NOTICE):
+        if FORGETS in behind.change.metadata:
             self.forgotten.follow(behind.change)
         if self.held_back.vector and self.held_back.is_stored(key, behind.log_id, behind.number):
             return
         self.behind.add(behind)
         state = self.cache.peek(key)
-        is_news = self.watches.has(key) and _changes_value(behind.change)
         if state is not None:
-            # An operation that retires logs looks like one that repeats a deletion. Only its effect tells them apart.
-            before = _values_of(state) if is_news and FORGETS in behind.change.metadata else None
             self._apply(state, behind)
             self.cache.changed(state)
-            is_news = is_news and (before is None or before != _values_of(state))
-        elif RETIRES in behind.change.metadata:
-            is_news = False
-        if is_news:
+        if self.watches.has(key) and _changes_value(behind.change):
             self.watches.notify(key, behind.log_id, behind.change.items[0].type_name)
 
     def _apply(self, state: KeyState, behind: Behind) -> None:
-        if behind.follows_forgetting and not state.expects_forgetting:
-            state.expect_forgetting()
         try:
             state.apply(behind.change, behind.log_id, behind.number)
         except CrdtError as error:
             self.quarantine.add(behind.log_id, behind.number, state.key, error)
         report_spent_twice(state, behind.log_id)
+        self.late.take_from(state)
 
     @property
     def _is_full(self) -> bool:
@@ -338,10 +329,6 @@ def _changes_value(change: Versioned) -> bool:
         return any(action_of(item.payload) != "tidy" for item in change.items)
     except CrdtError:  # it was set aside
         return True
-
-
-def _values_of(state: KeyState) -> tuple[str | None, dict[str, object]]:
-    return state.type_name, {name: typed.shown.copy().value for name, typed in state.types.items()}
 
 
 def _check(change: Versioned, log_id: str) -> None:

@@ -4,8 +4,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from calliope.stores.replica_store import ReplicaStore
-from replication.keys.forgotten import NOTICE, SECOND_NOTICE
 from replication.keys.key_space import KeySpace
+from replication.keys.old_forgetting import NOTICES
 from replication.keys.states.record import DELETED
 
 EXPIRY = "calliope:expiry:"
@@ -66,4 +66,4 @@ class KeyNames:
 
 def is_hidden(key: str, prefix: str) -> bool:
     """Return whether to leave out a key when the keys with a prefix are listed or followed."""
-    return key in (NOTICE, SECOND_NOTICE) or (key.startswith(EXPIRY) and not prefix.startswith(EXPIRY))
+    return key in NOTICES or (key.startswith(EXPIRY) and not prefix.startswith(EXPIRY))

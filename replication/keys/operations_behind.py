@@ -34,14 +34,12 @@ class Behind(msgspec.Struct, frozen=True, gc=False):
         log_id: the log that contains its entry.
         number: the number of the entry in that log.
         change: the change.
-        follows_forgetting: whether a key had been forgotten before this change arrived.
     """
 
     position: int
     log_id: str
     number: int
     change: Versioned
-    follows_forgetting: bool = False
 
     @property
     def byte_count(self) -> int:

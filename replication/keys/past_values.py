@@ -16,7 +16,7 @@ from calliope.stores.versioned import Versioned
 from crdts import CausalityError, Crdt, Dot, Operation, VersionVector, forgetting
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.errors import VersionNotKeptError
-from replication.keys.states.endings import ANEW, FORGETS, RETIRES, Endings, ending_before, endings_in, forgetting_in
+from replication.keys.states.endings import ANEW, FORGETS, RETIRES, ending_before, endings_in, forgetting_in
 from replication.keys.states.list_clocks import LIFT
 
 PAGE_BYTES = 1024 * 1024
@@ -27,9 +27,7 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 C = TypeVar("C", bound=Crdt)
 
 
-async def past_value(
-    store: ReplicaStore, key: str, current: C, until: VersionVector | datetime, *, has_forgotten_keys: bool = False
-) -> C:
+async def past_value(store: ReplicaStore, key: str, current: C, until: VersionVector | datetime) -> C:
     """Return the value that a key had at a version, or at a time.
 
     Args:
@@ -38,7 +36,6 @@ async def past_value(
         current: its current value.
         until: the `version` of an earlier value, or a time with an offset. The writers' clocks say when changes were
             made.
-        has_forgotten_keys: whether the key may have been deleted and forgotten.
 
     Raises:
         VersionNotKeptError: the log lacks some of the operations, or this replica has not received them yet.
@@ -46,17 +43,18 @@ async def past_value(
     async with aclosing(changes_of(store, key)) as logged:
         changes = [change async for change in logged if change.items[0].type_name == current.type_name]
     beginners = {change.writer for change in changes if change.counter == 1 or ANEW in change.metadata}
-    if not beginners.issuperset(_with_retired(changes, current.version)) or not _is_causal(changes):
+    is_retired = any(RETIRES in change.metadata for change in changes)  # the removals of such logs are in no version
+    if is_retired or not beginners.issuperset(current.version) or not _is_causal(changes):
         raise VersionNotKeptError(key)
     value = type(current)(current.replica_id)
     try:
         if isinstance(until, datetime):
             stamp = (until - EPOCH) // timedelta(microseconds=1)
             _replay_to_time(value, changes, stamp)
-            is_kept = not has_forgotten_keys or bool(value.version) or await _reaches_back(store, stamp)
+            is_kept = bool(value.version) or await _reaches_back(store, stamp)
         else:
             until = until.without(LIFT)
-            _replay_to_version(value, changes, until, has_forgotten_keys=has_forgotten_keys)
+            _replay_to_version(value, changes, until)
             is_kept = value.version == until
     except CausalityError as error:
         raise VersionNotKeptError(key) from error
@@ -82,53 +80,20 @@ def _replay_to_time(value: Crdt, changes: list[Versioned], stamp: int) -> None:
             _replay(value, change, operations_of(change, value.type_name), change.observed.keys() & {LIFT})
 
 
-def _replay_to_version(
-    value: Crdt, changes: list[Versioned], until: VersionVector, *, has_forgotten_keys: bool
-) -> None:
+def _replay_to_version(value: Crdt, changes: list[Versioned], until: VersionVector) -> None:
     """Apply the operations within a version. The clears that preceded forgetting are not within it any more."""
-    through, retired = _with_retired(changes, until), set[str]()
-    first = {c.writer: c.counter for c in changes if ANEW in c.metadata and c.counter <= through[c.writer]}
+    first = {c.writer: c.counter for c in changes if ANEW in c.metadata and c.counter <= until[c.writer]}
     for change in changes:
         if FORGETS in change.metadata:
-            if first.get(change.writer, 1) <= change.counter <= through[change.writer]:
-                _retire(value, {name: last for name, last in _retired_by(change).items() if name not in until}, retired)
             endings = endings_in(forgetting_in(change))
             if not any(0 < until[name] <= last.counter for name, last in endings.items()):  # else it came later
                 forgetting.forget(value, {name: last for name, last in endings.items() if name in until})
         if change.counter >= first.get(change.writer, 1):
-            wanted = [each for each in operations_of(change, value.type_name) if each.counter <= through[change.writer]]
-            if wanted and has_forgotten_keys and change.writer not in value.version and change.counter > 1:
+            wanted = [each for each in operations_of(change, value.type_name) if each.counter <= until[change.writer]]
+            if wanted and change.writer not in value.version and change.counter > 1:
                 _check_was_forgotten(change, changes)
                 forgetting.resume(value, change.writer, ending_before(change))
-            _replay(value, change, wanted, change.observed if has_forgotten_keys else ())
-
-
-def _with_retired(changes: list[Versioned], version: VersionVector) -> VersionVector:
-    """Return a version with the logs that its operations have retired. What these logs removed is still removed."""
-    through, begun = dict(version), set[str]()
-    for change in reversed(changes):
-        if change.writer not in begun and change.counter <= through.get(change.writer, 0):
-            for name, last in _retired_by(change).items():
-                if name not in version:
-                    through[name] = max(last.counter, through.get(name, 0))
-            if ANEW in change.metadata:
-                begun.add(change.writer)
-    return VersionVector(through)
-
-
-def _retired_by(change: Versioned) -> Endings:
-    """Return the logs that a change retires."""
-    return endings_in(forgetting_in(change)) if RETIRES in change.metadata else {}
-
-
-def _retire(value: Crdt, endings: Endings, retired: set[str]) -> None:
-    """Forget logs and add them to the retired ones. All of their operations must have been applied."""
-    missing = {name: last.counter for name, last in endings.items() if value.version[name] < last.counter}
-    if missing.keys() - retired:
-        raise CausalityError("operations of a retired log are missing", missing)
-    retired.update(endings)
-    if endings:
-        forgetting.forget(value, endings)
+            _replay(value, change, wanted, change.observed)
 
 
 def _check_was_forgotten(change: Versioned, changes: list[Versioned]) -> None:

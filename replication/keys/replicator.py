@@ -8,7 +8,6 @@ The replicator knows CRDTs. The store only knows bytes, and the core of replicat
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from datetime import datetime, timedelta
 from random import random
 from typing import Any, TypeVar, overload
@@ -24,7 +23,7 @@ from calliope.streams.event_stream import MicrosecondClock, system_clock
 from crdts import Crdt, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Agreement, Replicas
-from replication.core.forgetting import ForgettingCluster, NeverForgetting, RetiringCluster
+from replication.core.forgetting import ForgettingCluster, NeverForgetting
 from replication.core.quorums.quorum import checked_replicas
 from replication.keys.arguments import (
     check_change,
@@ -41,7 +40,6 @@ from replication.keys.changed_states import changed_states
 from replication.keys.checkpoints import Checkpoints
 from replication.keys.expiring import Expiring
 from replication.keys.following import Following
-from replication.keys.forgotten import Forgotten
 from replication.keys.key_space import KeySpace
 from replication.keys.log_stretches import LOG_KEPT_BYTES
 from replication.keys.names import KeyNames
@@ -59,15 +57,11 @@ from replication.keys.writes.committing import Committing
 from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.inheriting import Cluster, Inheriting
 from replication.keys.writes.local_changes import handed_out
-from replication.keys.writes.retiring import Retiring
 from replication.keys.writes.tidying import Tidying
 from replication.keys.writes.updating import Submitted, Updating
 
 FOLLOWING_AGAIN = Backoff(first_seconds=0.5, longest_seconds=10.0, jitter=0.5)
 """Pauses after the log could not be followed, for example because the disk is full."""
-
-NOTICES_SECONDS = 1.0
-"""How long a start waits at most for the log after the checkpoint to be read."""
 
 _log = logging.getLogger(__name__)
 
@@ -95,13 +89,13 @@ class Replicator:
             that only operations concurrent with that version need. By default they drop nothing. That all replicas hold
             an entry is not enough: an operation that was prepared on an older value, or while the entry arrived, has
             not seen it.
-        tidied: returns the version that all replicas hold, if all of them know `Crdt.tidy`. What was removed within
-            this version is forgotten. By default nothing is.
-        thorough: returns whether all replicas know a thorough `Crdt.tidy`. By default they do not.
+        tidied: returns the version that all replicas hold. What was removed within this version can be
+            forgotten. By default nothing is.
+        thorough: ignored; there is one kind of `Crdt.tidy`.
         cluster: knows the members, which can own rights of bounded counters. By default rights belong to single logs.
         forgetting: says when deleted keys can be forgotten, and which snapshot is being applied. By default this
-            replica forgets only the keys that another replica tells it to.
-        retiring: says when this replica can drop its ended logs from keys. By default it drops none.
+            replica never forgets itself.
+        retiring: ignored; ended logs stay in the keys that they have changed.
         cached_keys_max: how many keys stay in memory.
         cached_bytes_max: about how many bytes of states stay in memory.
         behind_bytes_max: about how many bytes of operations wait for a checkpoint.
@@ -118,10 +112,10 @@ class Replicator:
         wall_clock: MicrosecondClock = system_clock,
         foldable: Callable[[], VersionVector] = _nothing,
         tidied: Callable[[], VersionVector] = _nothing,
-        thorough: Callable[[], bool] = lambda: False,
+        thorough: object = None,
         cluster: Cluster | None = None,
         forgetting: ForgettingCluster | None = None,
-        retiring: RetiringCluster | None = None,
+        retiring: object = None,
         cached_keys_max: int = CACHED_KEYS_MAX,
         cached_bytes_max: int = CACHED_BYTES_MAX,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
@@ -135,30 +129,20 @@ class Replicator:
         self._quarantine = Quarantine(clock.now)
         self._time = SharedTime(wall_clock, clock.now, facts)
         others = forgetting or NeverForgetting()
-        retirers = retiring or NeverForgetting()
-        forgotten = Forgotten(store, others.refuse_old_releases, retirers.require_0_2_4)
-        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time, forgotten)
+        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time)
         self._committing = Committing(store, self._keys, wall_clock)
         self._updating = Updating(store, self._keys, self._committing, self._time, lambda: others.snapshot_cut)
         self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
-        self._tidying = Tidying(self._updating, clock, tidied, thorough)
+        self._tidying = Tidying(self._updating, clock, tidied)
         self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
-        self._retiring = Retiring(self._keys, self._updating, clock, lambda: retirers.retirable)
         self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
         self._keys.relief = self._checkpoints.checkpoint
         self._snapshots = KeySnapshots(
-            store,
-            self._keys,
-            self._checkpoints,
-            lambda: others.snapshot_cut,
-            self._forgetting.search,
-            self._forgetting.repeat,
+            store, self._keys, self._checkpoints, lambda: others.snapshot_cut, self._forgetting.search
         )
         self._following = Following(store, self._keys, self._time)
         self._expiring = Expiring(store, self._updating, self._following, self._time, clock, agreement, cluster)
-        self._upkeep = Upkeep(
-            self._keys, self._checkpoints, self._tidying, self._forgetting, self._expiring, clock, self._retiring
-        )
+        self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting, self._expiring, clock)
 
     # For users.
 
@@ -226,7 +210,7 @@ class Replicator:
         """
         checked_until(until)
         current = await self.get(key, crdt_type)
-        return await past_value(self._store, key, current, until, has_forgotten_keys=self._keys.forgotten.is_known)
+        return await past_value(self._store, key, current, until)
 
     @overload
     async def update(
@@ -297,8 +281,9 @@ class Replicator:
     async def delete(self, key: str, *, replicas: Replicas = 1, timeout: float = 5.0) -> VersionToken:
         """Clear everything that this replica knows of a key. `keys` lists the key again only after another update.
 
-        Concurrent updates survive on all replicas. Soon after all members hold the deletion, nothing is left of the
-        key. Until then it keeps its type.
+        Concurrent updates survive on all replicas. The next update can give the key another type. Soon after all
+        members hold the deletion, nothing is left of the key, except a small record if it is a text or a list, or if a
+        log that has ended had changed it.
 
         Raises:
             MalformedOperationError: this replica cannot read the value, for example because its type is unknown here.
@@ -416,14 +401,6 @@ class Replicator:
         finally:
             self._following.close()
 
-    async def read_notices(self) -> None:
-        """Find out which earlier releases to refuse. Call it before peers connect.
-
-        After `NOTICES_SECONDS`, or an error of the store, the rest is left to `run`.
-        """
-        with anyio.move_on_after(NOTICES_SECONDS), suppress(JournalError):
-            await self._keys.reach()
-
     async def finish(self) -> None:
         """Do the upkeep that short runs have left. Call it just before `run` is cancelled.
 
@@ -488,7 +465,6 @@ class Replicator:
     def _note(self, state: KeyState) -> None:
         self._tidying.note(state)
         self._forgetting.note(state)
-        self._retiring.note(state)
 
     async def _follow(self) -> None:
         tail = self._store.log_tail

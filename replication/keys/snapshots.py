@@ -4,8 +4,7 @@ The states of a page contain everything that the log contained when the page was
 up to the cut at which the snapshot began.
 
 A forgotten writer leaves no trace in a state, and a forgotten key has no state. So before two states are merged, each
-side forgets the writers that the other side lacks although it holds all their entries. Only a snapshot that
-contains `NOTICE` counts as lacking anything. If its source forgot its first key later, log entries say so.
+side forgets the writers that the other side lacks although it holds all their entries.
 """
 
 from collections.abc import Callable, Container, Sequence
@@ -19,13 +18,13 @@ from calliope.stores.replica_store import ReplicaStore, StoredState
 from crdts import VersionVector
 from replication.errors import MalformedStateError
 from replication.keys.checkpoints import Checkpoints
-from replication.keys.forgotten import NOTICE, SECOND_NOTICE, is_deleted
+from replication.keys.forgotten import is_deleted
 from replication.keys.key_space import KeySpace
-from replication.keys.states.earlier_types import forgotten_in_earlier_types
+from replication.keys.old_forgetting import forgotten_in_earlier_types
+from replication.keys.old_forgetting import joined as joined_endings
 from replication.keys.states.endings import Endings, left_out
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import decoded, encoded, merged
-from replication.keys.states.late_writers import joined as joined_endings
 
 PAGE_STATES = 256
 """How many states to read at once."""
@@ -61,13 +60,11 @@ class _Joined(NamedTuple):
         stored: the merged state.
         theirs: the other replica's state.
         forgotten: the writers of our state that were forgotten before the merge, by type.
-        cleared: what `_forget` returned for each of the two states, and the endings of writers in their earlier types.
     """
 
     stored: StoredState
     theirs: KeyState
     forgotten: dict[str, Endings]
-    cleared: list[dict[str, Endings]]
 
 
 class KeySnapshots:
@@ -79,7 +76,6 @@ class KeySnapshots:
         checkpoints: the checkpoints of the journal.
         snapshot_cut: returns the cut of the snapshot that is being applied, or None.
         search: called when deleted keys were merged.
-        repeat: called with a key and, by type, how far its writers are cleared by writers that are forgotten now.
     """
 
     def __init__(
@@ -89,12 +85,11 @@ class KeySnapshots:
         checkpoints: Checkpoints,
         snapshot_cut: Callable[[], VersionVector | None] = lambda: None,
         search: Callable[[], None] = lambda: None,
-        repeat: Callable[[str, dict[str, Endings]], None] = lambda _key, _cleared: None,
     ) -> None:
         self._snapshot_cut = snapshot_cut
         self._search = search
-        self._repeat = repeat
-        self._compared_through: str | None = None  # None: no snapshot with forgotten keys is being applied
+        self._cut: VersionVector | None = None  # of the snapshot that was begun last
+        self._compared_through: str | None = None  # the last key compared with it; None: all of them
         self._missing: set[str] = set()  # after a failed save, the store may no longer list keys that the cache has
         self._store = store
         self._keys = keys
@@ -124,13 +119,7 @@ class KeySnapshots:
             theirs[state.key] = await _checked(self._keys.log_id, state), state
             await _turn(number)
         await self._keys.reach()
-        if SECOND_NOTICE in theirs:
-            self._keys.forgotten.learn_second_notice()
-        if NOTICE in theirs:
-            self._keys.forgotten.learn()
-        if NOTICE in theirs and self._snapshot_cut() is not None:
-            await self._checkpoints.end_replaying()  # a start must not apply forgotten operations again
-            self._compared_through = NOTICE
+        await self._begin()
         if theirs:
             await self._forget_missing(theirs.keys(), through=max(theirs))
         await self._merge(list(theirs.values()))
@@ -146,8 +135,17 @@ class KeySnapshots:
     async def finish(self) -> None:
         """Forget the keys after the last one of a snapshot whose states are all merged."""
         await self._keys.reach()
+        await self._begin()
         await self._forget_missing((), through=None)
         self._compared_through = None
+
+    async def _begin(self) -> None:
+        """Begin to compare keys, if a new snapshot is being applied. Its states always come from the first key on."""
+        cut = self._snapshot_cut()
+        if cut != self._cut:
+            if cut is not None:
+                await self._checkpoints.end_replaying()  # a start must not apply forgotten operations again
+            self._cut, self._compared_through = cut, None if cut is None else ""
 
     async def _forget_missing(self, present: Container[str], through: str | None) -> None:
         """Merge an empty state into each key that the snapshot lacks, up to a key or to the end."""
@@ -169,8 +167,6 @@ class KeySnapshots:
             for number, (read, stored) in enumerate(theirs, 1):
                 if (each := await self._joined(read, stored)) is not None:
                     joined.append(each)
-                    for cleared in each.cleared:
-                        self._keys.late.add(read.key, cleared)
                 await _turn(number)
             if joined:
                 await self._keys.save([each.stored for each in joined])
@@ -178,16 +174,13 @@ class KeySnapshots:
                 shown = self._keys.cache.peek(each.stored.key)
                 if shown is not None:
                     _forget(shown, each.forgotten)
-                    if self._keys.forgotten.is_known:  # this replica may have forgotten the key during the save
-                        _forget(each.theirs, _forgotten_by(shown, self._store.vector, each.theirs))
-                        shown.expect_forgetting()
+                    # This replica may have forgotten itself in the key during the save.
+                    _forget(each.theirs, _forgotten_by(shown, self._store.vector, each.theirs))
                     shown.merge(each.theirs)
                     self._keys.cache.changed(shown)
                     self._keys.on_use(shown)
         for each in joined:
             self._keys.watches.notify(each.stored.key, None, min(each.forgotten, default=""))
-            for cleared in each.cleared:
-                self._repeat(each.stored.key, cleared)
         if any(is_deleted(each.stored) for each in joined):
             self._search()
 
@@ -221,23 +214,22 @@ class KeySnapshots:
                 return None
             raise
         cut = self._snapshot_cut()
-        by_them = by_us = earlier = dict[str, Endings]()
+        by_them: dict[str, Endings] = {}
         if cut is not None and self._compared_through is not None:
             earlier = await forgotten_in_earlier_types(self._store, ours, theirs, cut)
             by_them = joined_endings(_forgotten_by(theirs, cut, ours), earlier)
-        if self._keys.forgotten.is_known:
-            by_us = _forgotten_by(ours, self._store.vector, theirs)
+        by_us = _forgotten_by(ours, self._store.vector, theirs)
         for endings in (*by_them.values(), *by_us.values()):
             self._keys.forgotten.cover(endings)
-        cleared = [_forget(theirs, by_us), earlier]
+        _forget(theirs, by_us)
         if stored.is_absent and not by_them:
             return None
         if ours.is_empty:
             is_unchanged = not (theirs.unread or theirs.opaque or by_us)
-            return _Joined(theirs.stored_as(stored.body) if is_unchanged else theirs.store(), theirs, {}, cleared)
+            return _Joined(theirs.stored_as(stored.body) if is_unchanged else theirs.store(), theirs, {})
         ours = ours.copy()
-        cleared.append(_forget(ours, by_them))
-        return _Joined(await merged(ours, theirs), theirs, by_them, cleared)
+        _forget(ours, by_them)
+        return _Joined(await merged(ours, theirs), theirs, by_them)
 
 
 def _forgotten_by(other: KeyState, held: VersionVector, state: KeyState) -> dict[str, Endings]:
@@ -251,12 +243,9 @@ def _forgotten_by(other: KeyState, held: VersionVector, state: KeyState) -> dict
     return state.lacking_in(other, [writer for writer, number in state.entries.items() if number <= held[writer]])
 
 
-def _forget(state: KeyState, forgotten: dict[str, Endings]) -> dict[str, Endings]:
-    """Forget writers, and return how far the remaining writers of these types are cleared, if any are."""
+def _forget(state: KeyState, forgotten: dict[str, Endings]) -> None:
     for type_name, endings in forgotten.items():
         state.forget(type_name, endings)
-    cleared = {name: typed.cleared_endings() for name, typed in state.types.items() if name in forgotten}
-    return {name: endings for name, endings in cleared.items() if endings}
 
 
 async def check_states(states: Sequence[StoredState]) -> None:

@@ -21,7 +21,6 @@ from replication.keys.key_space import KeySpace
 from replication.keys.names import EXPIRY
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes.forgetting import Forgetting
-from replication.keys.writes.retiring import Retiring
 from replication.keys.writes.sweeping import Sweeping
 from replication.keys.writes.tidying import FINISHED_KEYS_MAX, Tidying
 
@@ -32,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 
 class Upkeep:
-    """Runs checkpoints, expiry, tidying, forgetting and retiring.
+    """Runs checkpoints, expiry, tidying and forgetting.
 
     Args:
         keys: the keys of the journal.
@@ -41,7 +40,6 @@ class Upkeep:
         forgetting: forgets deleted keys.
         expiring: deletes keys when their time has passed.
         clock: measures the pauses of the search for untidy keys.
-        retiring: drops ended logs from keys.
     """
 
     def __init__(
@@ -52,7 +50,6 @@ class Upkeep:
         forgetting: Forgetting,
         expiring: Expiring,
         clock: Clock = LOOP_CLOCK,
-        retiring: Retiring | None = None,
     ) -> None:
         self._keys = keys
         self._checkpoints = checkpoints
@@ -60,7 +57,6 @@ class Upkeep:
         self._forgetting = forgetting
         self._expiring = expiring
         self._sweeping = Sweeping(keys, tidying, clock)
-        self._retiring = retiring
         self._head_at_start = keys.store.log_tail.position
         keys.on_use = self._note_stored
 
@@ -73,8 +69,6 @@ class Upkeep:
             tasks.start_soon(self._tidying.run)
             tasks.start_soon(self._sweeping.run)
             tasks.start_soon(self._forgetting.run)
-            if self._retiring is not None:
-                tasks.start_soon(self._retiring.run)
 
     async def finish(self) -> None:
         """Tidy the keys that wait only for this replica's turn. Do all steps if short runs have left too much."""
@@ -87,8 +81,6 @@ class Upkeep:
                 await self._checkpoints.checkpoint(skips_large=False)
             await self._tidying.finish()
             await self._forgetting.finish()
-            if self._retiring is not None:
-                await self._retiring.finish()
             if is_overdue:
                 await self._checkpoints.checkpoint(skips_large=False)
         except JournalClosedError:
@@ -106,8 +98,6 @@ class Upkeep:
         """Note a key again that may have waited for another replica when the last run ended."""
         if state.types and state.key not in self._keys.behind:  # otherwise the next checkpoint notes it
             self._tidying.note(state)
-        if self._retiring is not None:  # a short run may end before its first checkpoint
-            self._retiring.note(state)
 
     async def _scan(self) -> None:
         await self._keys.scan()

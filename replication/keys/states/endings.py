@@ -4,7 +4,7 @@ The operation `FORGET` is alone in its change, and its argument is {writer: [cou
 change has these entries, where they apply:
 
     "forgets": true         the change is the operation `FORGET`
-    "retires": true         it forgets ended logs of a living key; see `writes/retiring.py`
+    "retires": true         only from 0.2.4: it forgets ended logs of a living key
     "anew": true            all earlier operations of its writer on this key are forgotten
     "totals": [total, …]    in a counter: the writer's totals before the change, unless all are 0
 """

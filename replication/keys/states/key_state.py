@@ -3,7 +3,7 @@
 Each key has one type. Replicas that do not know of each other may give a key different types. In that case all of them
 settle on the type whose name comes first in the alphabet, in whatever order they learn of the types. The operations of
 the other types are kept and replicated, but not visible. Submitting a value of such a type raises `KeyTypeError`.
-Once a cluster forgets keys, a type that is deleted counts only if all types are.
+A type that is deleted counts only if all types are, and a deleted key accepts any type.
 
 A replica may be unable to read an operation, for example because its type is not imported there, or because a later
 version of the type wrote it. It then sets aside this operation and all later ones by the same writer on that key. They
@@ -81,15 +81,14 @@ class KeyState(KeyWriters):
         copied.unread = UnreadChanges(self.unread)
         copied.byte_count = self.byte_count
         copied.opaque = dict(self.opaque)
-        copied.expects_forgetting = self.expects_forgetting
         return copied
 
     @property
     def type_name(self) -> str | None:
         """The name of the key's type, or None if it has none yet."""
         used = [name for name, typed in self.types.items() if typed.is_used]
-        if len(used) > 1 and self.expects_forgetting:  # a late clear of the type that the key had must not hide it
-            used = [name for name in used if self.types[name].underway or self.types[name].is_listed] or used
+        if len(used) > 1:  # a deleted type, or a late clear of it, must not hide the new one
+            used = [name for name in used if self.types[name].is_alive] or used
         return min([*used, *self.opaque], default=None)
 
     @property
@@ -118,14 +117,18 @@ class KeyState(KeyWriters):
         """Whether the key has updates whose commit has not finished."""
         return any(typed.underway for typed in self.types.values())
 
+    def left_by_own_log(self) -> list[TypedState]:
+        """Return the states in which this replica's log can forget itself: it has changed a key that is deleted."""
+        return [] if self.is_listed else [typed for typed in self.types.values() if typed.can_lose_own_log]
+
     def check_type(self, type_name: str) -> None:
-        """Check that the key has this type, or none yet.
+        """Check that the key has this type, has none yet, or is deleted.
 
         Raises:
             KeyTypeError: it has another type.
         """
         actual = self.type_name
-        if actual is not None and actual != type_name:
+        if actual is not None and actual != type_name and (actual in self.opaque or self.types[actual].is_alive):
             raise KeyTypeError(self.key, type_name, actual)
 
     def apply(self, change: Versioned, log_id: str, number: int) -> bool:
@@ -135,7 +138,7 @@ class KeyState(KeyWriters):
             CrdtError: an operation cannot be read. It was set aside with the later ones of the change; the earlier ones
                 were applied.
         """
-        if self.expects_forgetting and change.counter > 1 and self.has_forgotten(change.items[0].type_name, log_id):
+        if change.counter > 1 and self.has_forgotten(change.items[0].type_name, log_id):
             change = forgetting.as_resuming(change)
         self.entries[log_id] = max(number, self.entries.get(log_id, 0))
         self.byte_count += _byte_count([change])
@@ -169,14 +172,8 @@ class KeyState(KeyWriters):
         self._read_again()
         self._drop_unnamed()
 
-    def expect_forgetting(self) -> None:
-        """Note that the cluster forgets deleted keys."""
-        self.expects_forgetting = True
-        self._read_again()
-
     def forget(self, type_name: str, endings: Endings) -> None:
         """Forget the operations of some writers up to their endings; of an unknown type, once it is known."""
-        self.expects_forgetting = True
         with suppress(CrdtError):
             self._apply(forgetting.change_for(self.key, type_name, endings))
         self._read_again()
@@ -215,6 +212,7 @@ class KeyState(KeyWriters):
     def stored_as(self, body: bytes) -> StoredState:
         """Return the durable state, given its encoded body."""
         used = [name for name, typed in self.types.items() if typed.shown.version]
+        used = [name for name in used if self.types[name].is_listed] or used
         name = min([*used, *self.opaque, *self.unread.type_names], default="")
         self.byte_count = 256 + len(body)
         return StoredState(self.key, name if self.is_listed else DELETED + name, body)
@@ -241,7 +239,7 @@ class KeyState(KeyWriters):
             if mine is None:
                 continue
             try:
-                mine.shown.copy().merge(theirs.shown)
+                mine.copy().merge(theirs)
             except CrdtError as error:
                 raise MalformedStateError(self.key, str(error)) from error
 

@@ -4,7 +4,7 @@ A writer's operations can be in three places: in the state of a known type, in t
 the changes that were set aside. Forgetting removes them from all three. `writes/forgetting.py` explains the protocol.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable
 from typing import cast
 
 from calliope.stores.versioned import Versioned
@@ -34,11 +34,11 @@ class KeyWriters:
         entries: for each log, the last entry with operations on this key.
         unread: changes that could not be read.
         opaque: the stored states of types that are unknown here.
-        expects_forgetting: whether missing operations can be forgotten ones. If not, they have yet to arrive.
-        late: by type, the forgotten writers that went on without knowing it, and how far they are forgotten.
+        late: by type, the forgotten writers that went on without knowing it, and how far they are forgotten; see
+            `old_forgetting.py`.
     """
 
-    __slots__ = ("entries", "expects_forgetting", "late", "log_id", "opaque", "types", "unread")
+    __slots__ = ("entries", "late", "log_id", "opaque", "types", "unread")
 
     def __init__(self, log_id: str) -> None:
         self.log_id = log_id
@@ -46,7 +46,6 @@ class KeyWriters:
         self.entries: dict[str, int] = {}
         self.unread = UnreadChanges()
         self.opaque: dict[str, TypeRecord] = {}
-        self.expects_forgetting = False
         self.late: dict[str, Endings] = {}
 
     def typed(self, type_name: str) -> TypedState:
@@ -99,12 +98,14 @@ class KeyWriters:
 
     def gone_on(self, type_name: str, endings: Endings) -> Endings:
         """Return those endings whose writers have later operations here, or operations on another type."""
+        if not endings:
+            return {}
         version = self.types[type_name].shown.version if type_name in self.types else VersionVector()
         others = {writer for name, each in self.versions().items() if name != type_name for writer in each}
         return {writer: last for writer, last in endings.items() if last.counter < version[writer] or writer in others}
 
     def _are_forgotten(self, operation: Operation, writers: Iterable[str]) -> bool:
-        return self.expects_forgetting and all(self.has_forgotten(operation.type_name, writer) for writer in writers)
+        return all(self.has_forgotten(operation.type_name, writer) for writer in writers)
 
     def _resume(self, change: Versioned, operation: Operation) -> None:
         """Let the writer of a change go on, if its earlier operations are forgotten."""
@@ -114,10 +115,10 @@ class KeyWriters:
         if typed.shown.version[change.writer] < change.counter:
             typed.resume(operation, ending)
             if RESUMES in change.metadata:
-                self.late[operation.type_name] = {**self.late.get(operation.type_name, {}), change.writer: ending}
+                self._note_late(operation.type_name, {change.writer: ending})
 
     def _apply_forgetting(self, change: Versioned) -> bool:
-        """Apply a change that forgets a type of the key, retires logs, or repeats one of these for late writers."""
+        """Apply a change in which a log forgets itself. A change of 0.2.4 can forget other logs too, or only them."""
         operation = forgetting.forgetting_in(change)
         type_name, endings = operation.type_name, forgetting.endings_in(operation)
         through = VersionVector({writer: ending.counter for writer, ending in endings.items()})
@@ -139,24 +140,14 @@ class KeyWriters:
         for writer in endings:
             if version[writer] <= through[writer] and not any(writer in other for other in versions.values()):
                 self.entries.pop(writer, None)
-        found: list[Endings] = []
         if type_name in self.types and (is_whole or RETIRES in change.metadata):  # a repetition is not repeated
-            found.append({writer: ending for writer, ending in endings.items() if writer in before})
-        if type_name in self.types and is_whole:  # the clears that other replicas lack may just have lost their writers
-            found.append(self.types[type_name].cleared_endings())
-        self._renew_late(type_name, found, through)
+            others = {writer: last for writer, last in endings.items() if writer in before and writer != change.writer}
+            self._note_late(type_name, self.gone_on(type_name, others))
         return True
 
-    def _renew_late(self, type_name: str, found: Sequence[Endings], through: VersionVector) -> None:
-        """Note the late writers of which other replicas must still be told, after a change has forgotten some."""
-        late = {name: last for name, last in self.late.pop(type_name, {}).items() if last.counter > through[name]}
-        for endings in found:
-            for writer, ending in self.gone_on(type_name, endings).items():
-                late[writer] = max(ending, late.get(writer, ending))
-        # A writer that has gone on only in another type is no longer late once that type is forgotten too.
-        for name, each in {**self.late, type_name: late}.items():
-            self.late[name] = {writer: ending for writer, ending in each.items() if writer in self.entries}
-        self.late = {name: each for name, each in self.late.items() if each}
+    def _note_late(self, type_name: str, endings: Endings) -> None:
+        if endings:
+            self.late[type_name] = {**self.late.get(type_name, {}), **endings}
 
     def _forget_unreadable(self, type_name: str, endings: Endings, through: VersionVector) -> None:
         self.unread.forget(type_name, endings)
@@ -167,7 +158,7 @@ class KeyWriters:
 
     def _drop_unnamed(self) -> None:
         """Drop forgotten writers that stayed in a state because it referred to them, if it no longer does."""
-        for typed in self.types.values() if self.expects_forgetting else ():
+        for typed in self.types.values():
             cleared = typed.cleared_endings().items()
             if forgotten := {writer: ending for writer, ending in cleared if writer not in self.entries}:
                 typed.forget(forgotten)

@@ -69,6 +69,27 @@ class TypedState:
         return any(counter > self.cleared.get(replica_id, 0) for replica_id, counter in self.written.items())
 
     @property
+    def is_alive(self) -> bool:
+        """Whether there is an operation, durable or promised, that makes the key exist."""
+        return self.is_listed or any(operation.action not in SILENT for operation in self.underway)
+
+    @property
+    def can_lose_own_log(self) -> bool:
+        """Whether this replica's log can forget itself, given that the key is deleted.
+
+        The log of a clear waits for the logs whose writes it has removed. Otherwise the version would return to one
+        that had another value.
+        """
+        version, written, cleared = self.shown.version, self.all_written(), self.cleared or {}
+        clearing = {
+            writer for writer, last in version.items() if written.get(writer, 0) < last <= cleared.get(writer, 0)
+        }
+        own = self.shown.replica_id
+        return (
+            own in version and (own not in clearing or clearing == version.keys()) and forgetting.can_forget(self.shown)
+        )
+
+    @property
     def promised(self) -> Crdt:
         """The state on which the next operation is prepared."""
         if self._promised is None or self._recorder.is_spoilt:
@@ -230,7 +251,10 @@ class TypedState:
         written, cleared = _joined(self.all_written(), other.all_written()), None
         if self.cleared is not None or other.cleared is not None:
             cleared = _joined(self.cleared or {}, other.cleared or {})
-        self.shown.merge(other.shown)
+        if (self.cleared or {}) == (other.cleared or {}):
+            self.shown.merge(other.shown)
+        else:  # the writer of a clear may be forgotten, so the versions do not show which state is newer
+            forgetting.join(self.shown, other.shown)
         if cleared is not None:
             self.written, self.cleared = written, cleared
         self._promised = None

@@ -38,11 +38,6 @@ class Cluster(Protocol):
         """The number of replicas, this one included."""
         ...
 
-    @property
-    def are_all_upgraded(self) -> bool:
-        """Whether all members understand the operations that 0.2.0 added."""
-        ...
-
     def member_logs(self) -> dict[str, str]:
         """Return the log that each member probably writes, this replica included; empty where it is not known."""
         ...
@@ -109,7 +104,7 @@ class Inheriting:
         has_others = self._cluster.member_count > 1
         await self._agreement.caught_up("all", timeout)
         await self._keys.reach()
-        if has_others and self._cluster.are_all_upgraded:
+        if has_others:
             self._keys.owners = replace(self._owners, is_caught_up=True)
             self._allowed.set()
 

@@ -1,8 +1,8 @@
 """`Sweeping`: finds stored keys that need tidying, although no caller reads or changes them.
 
-`Tidying` keeps its waiting keys in memory, and only so many. So the stored states are read once after each start, again
-after too many keys have waited, and again when the last replica has learnt to tidy thoroughly. Nothing is urgent,
-because a key that does not change does not grow. The sweep begins late, goes slowly, and leaves the cache alone.
+`Tidying` keeps its waiting keys in memory, and only so many. So the stored states are read once after each start, and
+again after too many keys have waited. Nothing is urgent, because a key that does not change does not grow.
+The sweep begins late, goes slowly, and leaves the cache alone.
 """
 
 import logging

@@ -11,7 +11,7 @@ removal.
 """
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import NamedTuple
 
 import anyio
@@ -66,18 +66,10 @@ class Tidying:
     Args:
         updating: writes the operations.
         clock: measures the rounds.
-        tidied: returns the version that all replicas hold, if all of them know the operation that forgets.
-        thorough: returns whether all replicas know a thorough `Crdt.tidy` too.
+        tidied: returns the version that all replicas hold.
     """
 
-    def __init__(
-        self,
-        updating: Updating,
-        clock: Clock,
-        tidied: Callable[[], VersionVector],
-        thorough: Callable[[], bool] = lambda: False,
-    ) -> None:
-        self._thorough = thorough
+    def __init__(self, updating: Updating, clock: Clock, tidied: Callable[[], VersionVector]) -> None:
         self._updating = updating
         self._clock = clock
         self._tidied = tidied
@@ -85,7 +77,6 @@ class Tidying:
         self._noted = anyio.Event()
         self._rested_at: VersionVector | None = None
         self._has_overflowed = False
-        self._was_superficial = False  # whether a key was due while a replica did not know a thorough `tidy`
 
     @property
     def has_room(self) -> bool:
@@ -94,23 +85,18 @@ class Tidying:
 
     def take_missed(self) -> bool:
         """Return whether keys were left untidy that can be tidied now. It returns True only once for them."""
-        has_missed = self._has_overflowed or (self._was_superficial and self._thorough())
-        if has_missed:
-            self._has_overflowed = self._was_superficial = False
+        has_missed, self._has_overflowed = self._has_overflowed, False
         return has_missed
 
     def note(self, state: KeyState) -> None:
         """Note the state of a key that has changed."""
-        self._wait(state, state.entries)
-
-    def _wait(self, state: KeyState, entries: Mapping[str, int]) -> None:
         if state.key in self._untidy:
             return
         if not self.has_room:
             self._has_overflowed = True
         elif self._is_due(state):
             versions = {name: typed.shown.version for name, typed in state.types.items()}
-            self._untidy[state.key] = _Untidy(VersionVector(entries), versions)
+            self._untidy[state.key] = _Untidy(VersionVector(state.entries), versions)
             self._rested_at = None
             self._noted.set()
 
@@ -128,7 +114,7 @@ class Tidying:
     async def finish(self) -> None:
         """Tidy some keys at once, whichever replica's turn it is, because this one is about to close."""
         held = self._tidied()
-        due = [(key, untidy) for key, untidy in self._untidy.items() if self._is_ready(untidy.entries, held)]
+        due = [(key, untidy) for key, untidy in self._untidy.items() if held.descends(untidy.entries)]
         await self._write_all(due[:FINISHED_KEYS_MAX], held, takes_turns=False)
 
     async def _round(self, held: VersionVector) -> None:
@@ -138,7 +124,7 @@ class Tidying:
     async def _write_all(self, keys: list[tuple[str, _Untidy]], held: VersionVector, *, takes_turns: bool) -> None:
         batch: CommitBatch | None = None
         for number, (key, untidy) in enumerate(keys, 1):
-            if self._untidy.get(key) is not untidy or not self._is_ready(untidy.entries, held):
+            if self._untidy.get(key) is not untidy or not held.descends(untidy.entries):
                 continue
             if takes_turns and untidy.rounds < self._turn(untidy.entries) * TURN_ROUNDS:
                 self._untidy[key] = untidy._replace(rounds=untidy.rounds + 1)
@@ -159,12 +145,8 @@ class Tidying:
     def _is_due(self, state: KeyState) -> bool:
         return not state.is_tidy
 
-    def _is_ready(self, entries: VersionVector, held: VersionVector) -> bool:
-        return held.descends(entries)
-
     async def _write(self, key: str, versions: dict[str, VersionVector], _held: VersionVector) -> CommitBatch:
-        self._was_superficial |= not self._thorough()
-        return await self._updating.tidy(key, versions, self._thorough)
+        return await self._updating.tidy(key, versions)
 
     def _turn(self, entries: VersionVector) -> int:
         """Return how many replicas come before this one: the other writers of the key, in the order of their ids."""

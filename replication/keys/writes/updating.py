@@ -10,15 +10,14 @@ from typing import Any, NamedTuple
 import anyio
 
 from calliope.stores.replica_store import ReplicaStore
-from crdts import Crdt, GCounter, MalformedOperationError, Operation, VersionVector
+from crdts import Crdt, MalformedOperationError, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.crdt import TIDIED_MAX
-from crdts.forgetting import Ending, can_forget, count_as_unseen, ending_of, endings_of, needs_thorough_tidy
+from crdts.forgetting import Ending, count_as_unseen, ending_of
 from replication.errors import StaleValueError
-from replication.keys.forgotten import NOTICE, SECOND_NOTICE
 from replication.keys.key_space import KeySpace
 from replication.keys.shared_time import SharedTime
-from replication.keys.states.endings import ANEW, FORGETS, RETIRES, Endings, forgetting, metadata_after
+from replication.keys.states.endings import ANEW, FORGETS, Endings, forgetting, metadata_after
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.list_clocks import LIFT, lifted
 from replication.keys.states.typed_state import TypedState
@@ -126,66 +125,39 @@ class Updating:
         """The log to which this replica writes."""
         return self._keys.log_id
 
-    async def tidy(
-        self, key: str, versions: Mapping[str, VersionVector], thorough: Callable[[], bool] = lambda: False
-    ) -> CommitBatch:
+    async def tidy(self, key: str, versions: Mapping[str, VersionVector]) -> CommitBatch:
         """Forget what was removed from a key within versions that all replicas hold, one for each type.
 
-        This does not wait until the operation is durable. `thorough` returns whether all replicas know such a `tidy`.
+        This does not wait until the operation is durable.
 
         Raises:
             JournalError, MalformedStateError: nothing can be written, or the key cannot be read.
         """
-        state, forgotten = await self._state(key), self._keys.forgotten
-        is_first = thorough() and not forgotten.needs_0_2_4
-        if is_first and any(needs_thorough_tidy(state.typed(name).promised, each) for name, each in versions.items()):
-            await self._refuse_earlier_releases()
-            state = await self._state(key)
+        state = await self._state(key)
         batch = self._committing.gathering
         for type_name, version in versions.items():
-            tidy = partial(Crdt.tidy, version=version, thorough=forgotten.needs_0_2_4 and thorough())
-            self._add_tidying(batch, state, state.typed(type_name), tidy)
+            self._add_tidying(batch, state, state.typed(type_name), partial(Crdt.tidy, version=version, thorough=True))
         return batch
 
     async def forget(self, key: str, held: VersionVector) -> CommitBatch:
-        """Forget a key if it is deleted and a version that all replicas hold contains its operations; see `tidy`."""
+        """Let this log forget itself in a deleted key, if all replicas hold the key's operations; see `tidy`."""
         state = await self._state(key)
-        if not self._keys.forgotten.is_known and _forgettable(state, held):
-            await self.with_function(NOTICE, GCounter.type_name, GCounter.clear)
-            state = await self._state(key)
         batch = self._committing.gathering
-        for typed in _forgettable(state, held):
-            self._add_forgetting(batch, state, typed, endings_of(typed.promised), is_whole=True)
+        if not state.is_promised and held.descends(VersionVector.wrap(state.entries)):
+            for typed in state.left_by_own_log():
+                self._add_forgetting(batch, state, typed, {}, forgets_itself=True)
         return batch
 
-    async def forget_again(self, key: str, late: Mapping[str, Endings]) -> CommitBatch:
-        """Tell all replicas once more how far some writers of a key are forgotten, for each type; see `tidy`."""
+    async def forget_again(self, key: str, late: Mapping[str, Endings]) -> None:
+        """Tell all replicas durably how far 0.2.4 has forgotten some writers of a key; see `old_forgetting.py`."""
         state = await self._state(key)
         batch = self._committing.gathering
         for type_name, endings in late.items():
             if still_late := state.gone_on(type_name, endings):
                 typed = state.typed(type_name)
-                self._add_forgetting(batch, state, typed, still_late, is_whole=not typed.is_used)
-        return batch
-
-    async def retire(self, key: str, choose: Callable[[KeyState], Endings]) -> CommitBatch:
-        """Forget the writers that a function chooses from the state of a living key; see `tidy`."""
-        state = await self._state(key)
-        endings = choose(state)
-        if endings and not self._keys.forgotten.needs_0_2_4:
-            await self._refuse_earlier_releases()
-            state = await self._state(key)
-            endings = choose(state)
-        batch = self._committing.gathering
-        if endings and state.current is not None:
-            self._add_forgetting(batch, state, state.current, endings, is_retiring=True)
-        return batch
-
-    async def _refuse_earlier_releases(self) -> None:
-        """Write the hidden keys that make every replica refuse releases before 0.2.4."""
-        if not self._keys.forgotten.is_known:
-            await self.with_function(NOTICE, GCounter.type_name, GCounter.clear)
-        await self.with_function(SECOND_NOTICE, GCounter.type_name, GCounter.clear)
+                self._add_forgetting(batch, state, typed, still_late, forgets_itself=not typed.is_used)
+        if not batch.is_empty:
+            await batch.outcome()
 
     async def _state(self, key: str) -> KeyState:
         """Return the state of a key once operations can be prepared on it.
@@ -218,27 +190,18 @@ class Updating:
         return metadata_after(ending, is_anew=is_anew)
 
     def _add_forgetting(
-        self,
-        batch: CommitBatch,
-        state: KeyState,
-        typed: TypedState,
-        endings: Endings,
-        *,
-        is_whole: bool = False,
-        is_retiring: bool = False,
+        self, batch: CommitBatch, state: KeyState, typed: TypedState, endings: Endings, *, forgets_itself: bool
     ) -> None:
-        """Add an operation that forgets some writers. If these are all writers of the type, it forgets itself too."""
+        """Add an operation that forgets some writers, and perhaps this log up to this operation."""
         metadata = self._begin(state, typed)
         promised, own = typed.promised, state.log_id
         last = ending_of(promised, own)
-        if is_whole:
-            endings = {writer: ending for writer, ending in endings.items() if writer != LIFT}
-            endings[own] = Ending(last.counter + 1, last.totals)
+        if forgets_itself:
+            endings = {**endings, own: Ending(last.counter + 1, last.totals)}
         self._keys.forgotten.cover(endings)
         operation = forgetting(own, last.counter + 1, promised.type_name, endings)
         typed.promise_forgetting(operation)
-        marks = {FORGETS: True, RETIRES: True} if is_retiring else {FORGETS: True}
-        self._add(batch, state, typed, [operation], metadata | marks)
+        self._add(batch, state, typed, [operation], metadata | {FORGETS: True})
 
     def _add_tidying(self, batch: CommitBatch, state: KeyState, typed: TypedState, tidy: Callable[..., object]) -> None:
         most = TIDIED_MAX
@@ -267,8 +230,7 @@ class Updating:
             forgotten = (
                 VersionVector({state.log_id: self._keys.forgotten.counter}) if ANEW in metadata else NOTHING_SEEN
             )
-            newest = lifted(operations, value) if state.expects_forgetting else operations
-            adopted = typed.adopt(newest, forgotten, value)
+            adopted = typed.adopt(lifted(operations, value), forgotten, value)
             self._add(batch, state, typed, adopted, metadata, lambda: changes.give_back(value, operations, typed.shown))
             if adopted:
                 changes.batch = batch
@@ -296,7 +258,7 @@ class Updating:
         if not used:
             raise MalformedOperationError(f"no value of key {state.key!r} can be read here; it was not deleted")
         batch = self._committing.gathering
-        for typed in used:
+        for typed in [typed for typed in used if typed.is_alive] or used:
             metadata = self._begin(state, typed)
             self._add(batch, state, typed, typed.prepare(lambda value: value.clear()), metadata)
         return batch
@@ -329,11 +291,3 @@ class Updating:
             return Submitted(token, {token.log_id: token.number})
         token = VersionToken(self._keys.log_id, self._store.vector[self._keys.log_id])
         return Submitted(token, dict(state.entries))
-
-
-def _forgettable(state: KeyState, held: VersionVector) -> list[TypedState]:
-    """Return the states of a key if it can be forgotten; otherwise none."""
-    if state.is_listed or state.is_promised or not held.descends(VersionVector.wrap(state.entries)):
-        return []
-    used = [typed for typed in state.types.values() if typed.is_used]
-    return used if all(can_forget(typed.shown) for typed in used) else []

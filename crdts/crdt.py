@@ -82,7 +82,7 @@ Rules for the parts:
 * `_waste(covers, most)` and `_tidy(argument, operation)` implement `tidy`. The first names removed things that can be
   forgotten, as the argument of an operation. The second forgets them, except what the operation has not seen. So it
   is an effect like any other, and replicas agree whenever it arrives. It needs a check in `_actions`. The default has
-  nothing to forget. In a thorough `tidy`, `covers` is a `Thorough`; a type that contains others passes it on.
+  nothing to forget.
 * `_renumbered(action, argument, renumber)` returns the argument with the counters of its own replica mapped by
   `renumber`. Only types whose arguments contain dots need it; see `adopt`. (`_adopt_action` and `_may_refuse` are
   for the few types that must repeat a decision that a copy made.)
@@ -123,7 +123,7 @@ from crdts.causality.wire import (
     encode,
     expect,
 )
-from crdts.crdt_type import Adoption, CrdtType, Thorough, check_nothing, crdt_type
+from crdts.crdt_type import Adoption, CrdtType, check_nothing, crdt_type
 from crdts.errors import CausalityError, CrdtError, OperationTypeError
 from crdts.shortening import shortened
 
@@ -181,8 +181,8 @@ class Crdt(CrdtType):
 
     @property
     def is_thoroughly_tidy(self) -> bool:
-        """Whether a thorough `tidy` has nothing to forget."""
-        return not self._waste(Thorough(EVERYTHING), 1)
+        """The same as `is_tidy`."""
+        return self.is_tidy
 
     @property
     def stable_version(self) -> VersionVector:
@@ -244,27 +244,30 @@ class Crdt(CrdtType):
         return self._prepare("clear", None)
 
     def tidy(
-        self, version: VersionVector | None = None, most: int = TIDIED_MAX, *, thorough: bool = False
+        self,
+        version: VersionVector | None = None,
+        most: int = TIDIED_MAX,
+        *,
+        thorough: bool = False,
     ) -> Operation | None:
         """Forget removed things at every replica. Only operations concurrent to their removal can still need them.
 
         Call it with a version that every replica has applied; then it never changes the value. If you call it too
-        early, replicas still agree, but a concurrent change that had not arrived wins over the removal. If any
-        replica also calls `stabilize` on a list or text, pass only a version that you could pass to `stabilize`.
+        early, replicas still agree, but a concurrent change that had not arrived wins over the removal, and items
+        can move to the start of their list. For a list or text, pass only a version that you could pass to `stabilize`.
+        The removals of an `RWSet` and a `DWFlag` are never forgotten, because they must win.
 
         Args:
             version: A version that every replica has applied. Later removals are not forgotten. The default is
                 everything that this object has seen.
             most: The maximum number of removed things to forget, at least 1. Call it again for the rest.
-            thorough: Also forget deleted items between the others in lists and texts, and sum up this replica's rights
-                in bounded counters. Every replica needs 0.2.4 or later. Pass only a version that you could pass to
-                `stabilize`: otherwise replicas still agree, but items can move to the start of their list.
+            thorough: Ignored; there is one kind of `tidy`.
 
         Returns:
             The operation, or None if there is nothing to forget.
         """
         covers = EVERYTHING if version is None else Stable(self._root.table, version).covers
-        argument = self._waste(Thorough(covers) if thorough else covers, most)
+        argument = self._waste(covers, most)
         if not argument:
             return None
         operation = self._clock.draft(self.type_name)

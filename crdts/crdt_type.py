@@ -17,25 +17,6 @@ Check = Callable[[Any], None]
 _types: dict[str, type["CrdtType"]] = {}
 
 
-class Thorough:
-    """The `covers` argument of `_waste` in a thorough `tidy`, which releases before 0.2.4 may be unable to read.
-
-    It is called like any other. So a type that contains other types passes it on without knowing of it.
-
-    Args:
-        covers: returns whether every replica has applied the operation of a packed dot.
-    """
-
-    __slots__ = ("covers",)
-
-    def __init__(self, covers: Seen) -> None:
-        self.covers = covers
-
-    def __call__(self, dot: int) -> bool:
-        """Return whether every replica has applied the operation of a packed dot."""
-        return self.covers(dot)
-
-
 class Adoption:
     """The `renumber` argument of `_adopt_action`. Lists and texts also find the copy's own state through it.
 

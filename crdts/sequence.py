@@ -13,7 +13,7 @@ from crdts.causality.operation import Operation
 from crdts.causality.version_vector import NOTHING_SEEN, VersionVector
 from crdts.causality.wire import expect
 from crdts.crdt import Crdt
-from crdts.crdt_type import Adoption, CrdtType, Thorough
+from crdts.crdt_type import Adoption, CrdtType
 from crdts.dots import INDEX_BITS, INDEX_MASK, Decoder, Encoder, Join, Seen, Stable
 from crdts.elements import check_elements, identify
 from crdts.runs.arguments import (
@@ -43,7 +43,7 @@ from crdts.runs.run import COUNTER_STEP, OFFSET_STEP, identity
 from crdts.runs.sequence import Place, RunSequence, new_run
 from crdts.runs.settling import Covers, can_settle, settle
 from crdts.runs.store import Range
-from crdts.runs.tidying import forget, thoroughly_unneeded, unneeded
+from crdts.runs.tidying import forget, thoroughly_unneeded
 from crdts.shortening import shortened
 
 E = TypeVar("E", default=Any)
@@ -176,9 +176,7 @@ class _Sequence(Crdt):
 
     def _waste(self, covers: Seen, most: int) -> tuple[Any, ...]:
         self._settle()
-        if isinstance(covers, Thorough):
-            return tidying(*thoroughly_unneeded(self._runs, covers.covers, most), self._runs.replica_ids)
-        return deletion(unneeded(self._runs, covers)[:most], self._runs.replica_ids)
+        return tidying(*thoroughly_unneeded(self._runs, covers, most), self._runs.replica_ids)
 
     def _tidy(self, argument: Any, operation: Operation) -> None:
         self._settle()

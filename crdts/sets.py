@@ -221,10 +221,8 @@ class RWSet(_Removals[E]):
         folded = super()._fold(stable)
         return drop_settled(self._adds, self._removes, stable) or folded
 
-    def _waste(self, covers: Seen, most: int) -> tuple[Any, ...]:
-        return tuple(islice(self._covered(covers), most))
-
     def _tidy(self, argument: Any, operation: Operation) -> None:
+        """Apply a stored `tidy` of an earlier release. None is made any more, because a removal must always win."""
         super()._tidy(argument, operation)
         seen = self._clock.table.seen
         for element in argument:

@@ -257,10 +257,9 @@ class Node:
             store,
             agreement,
             tidied=lambda: core.tidied,
-            thorough=lambda: core.may_shrink,
+            garbage_bytes=self._settings.garbage_bytes,
             cluster=core,
             forgetting=core,
-            retiring=core,
             facts=facts,
         )
         self._links = links = Links(
@@ -277,8 +276,6 @@ class Node:
             tasks.start_soon(exchange.run)
             self._confirming = Confirming(self.journal, self.journal.shared_keys, self.replica_id)
             tasks.start_soon(self._confirming.run)
-        if self._listens or self._peers:
-            await self.replicator.read_notices()
         await tasks.start(links.run)
         self._engine.listens_at(self.address)
         if self._discovers is not None:

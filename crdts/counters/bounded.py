@@ -13,7 +13,7 @@ contain the credit, tells other replicas that it is spent.
 replicas agree even if that owner spends from them concurrently; but these rights are then spent twice. The value
 does not show that, so a replica that had seen the spending counts it (`take_spent_twice`).
 
-A thorough `tidy` sums up the credits that one writer gave to the owner (`crdts.counters.credits`).
+`tidy` sums up the credits that one writer gave to the owner (`crdts.counters.credits`).
 
 Balegas et al., "Extending Eventually Consistent Cloud Databases for Enforcing Numeric Invariants" (2015);
 O'Neil, "The Escrow Transactional Method" (1986).
@@ -29,7 +29,6 @@ from crdts.counters.credits import Credits as Credits
 from crdts.counters.credits import check_spending, check_sums, check_take_over, check_transfer, summed_up, sums_of
 from crdts.counters.plain import check_amount, checked_amount
 from crdts.crdt import Crdt, checked_replica_id
-from crdts.crdt_type import Thorough
 from crdts.errors import InsufficientRightsError
 
 Spending = tuple[tuple[str, int, int], ...]  # replica id and counter of a credit's dot, and the amount taken from it
@@ -44,7 +43,7 @@ class BoundedCounter(Crdt):
     `clear()` removes all unspent rights that this replica has seen, whichever replica has them. Rights that are
     transferred concurrently survive with their receiver. A decrement that is concurrent to a clear may spend rights
     that the clear removes. Then it is undone together with the increment that it spent from. Each unspent increment
-    takes memory of its own, until a thorough `tidy` of its owner sums it up with others.
+    takes memory of its own, until a `tidy` of its owner sums it up with others.
     """
 
     __slots__ = ("_credits",)
@@ -203,7 +202,7 @@ class BoundedCounter(Crdt):
         self._credits.update({key: credit for key, credit in theirs.items() if join.unseen_here(key[0])})
 
     def _waste(self, covers: Seen, most: int) -> tuple[Any, ...]:
-        return sums_of(self._credits, self._clock.table, covers, most) if isinstance(covers, Thorough) else ()
+        return sums_of(self._credits, self._clock.table, covers, most)
 
     def _tidy(self, argument: Any, operation: Operation) -> None:
         self._credits = summed_up(self._credits, argument, operation.replica_id, self._clock.table)

@@ -11,7 +11,7 @@ operation.
 
 A move is a tuple: a deletion, the insertion of one element, and a range with the first element of the moved item.
 
-A `tidy` is a tuple of the ranges to forget. In a thorough one, new places follow. A place is a tuple: a range with one
+A `tidy` is a tuple of the ranges to forget. New places can follow. A place is a tuple: a range with one
 element, a range with its new parent, and whether the element is a right child.
 """
 

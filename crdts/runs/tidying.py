@@ -10,7 +10,7 @@ document, as after a reset. So two kinds of deleted elements can be forgotten wi
 If a replica forgets too early, an element that was concurrently inserted beside a forgotten one hangs on the start too,
 whether it arrives before or afterwards.
 
-A thorough `tidy` forgets more, because it names new parents; see `crdts.runs.bypassing`.
+`tidy` forgets more than these, because it names new parents; see `crdts.runs.bypassing`.
 """
 
 from __future__ import annotations

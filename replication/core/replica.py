@@ -125,8 +125,8 @@ class ReplicaCore:
 
     @property
     def tidied(self) -> VersionVector:
-        """The stable version."""
-        return self.stable
+        """The stable version; nothing while the journal may be a restored backup, whose `tidy` could reorder a text."""
+        return self.stable if self._parts.stability.is_current else NOTHING_SEEN
 
     @property
     def forgettable(self) -> VersionVector:
@@ -138,31 +138,10 @@ class ReplicaCore:
         """While a snapshot is applied: the version that all of its states contain. Otherwise None."""
         return self._parts.takeover.cut
 
-    def refuse_old_releases(self) -> None:
-        """Do nothing: the greeting refuses these peers."""
-
-    @property
-    def retirable(self) -> VersionVector:
-        """The stable version if this replica `may_shrink` keys; else nothing."""
-        return self.stable if self.may_shrink else NOTHING_SEEN
-
-    @property
-    def may_shrink(self) -> bool:
-        """Whether logs can be retired and a `tidy` can be thorough. On a restored backup, that could change values."""
-        return self._parts.stability.is_current
-
     def finish(self) -> None:
         """Bring the stable version up to date for the upkeep before closing."""
         self._parts.stability.finish()
         self._parts.stability.compare(self._parts.membership.told)
-
-    def require_0_2_4(self) -> None:
-        """Do nothing: the greeting refuses these peers."""
-
-    @property
-    def are_all_upgraded(self) -> bool:
-        """True: every peer that passes the greeting understands all operations."""
-        return True
 
     @property
     def snapshot_progress(self) -> SnapshotProgress | None:

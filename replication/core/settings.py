@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass
 
+GARBAGE_BYTES = 4 * 1024
+
 
 @dataclass(frozen=True, slots=True)
 class Settings:
@@ -22,6 +24,8 @@ class Settings:
         claims_max: how many different vectors one digest reports for other members.
         ordered: whether the transport keeps messages in order and loses none. Then a gap is the sender's fault.
         piece_bytes: a larger state of a key is sent in pieces of this size.
+        garbage_bytes: a key is tidied when its removed pieces take more than this, and more than its live content. The
+            newer half stays. With 0, all of them are forgotten as soon as all members hold the removal.
     """
 
     gossip_interval_seconds: float = 0.5
@@ -36,3 +40,4 @@ class Settings:
     claims_max: int = 64
     ordered: bool = True
     piece_bytes: int = 256 * 1024
+    garbage_bytes: int = GARBAGE_BYTES

@@ -17,6 +17,7 @@ from crdts import CausalityError, Crdt, Dot, Operation, VersionVector, forgettin
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.errors import VersionNotKeptError
 from replication.keys.states.endings import ANEW, FORGETS, RETIRES, ending_before, endings_in, forgetting_in
+from replication.keys.states.key_state import KeyState
 from replication.keys.states.list_clocks import LIFT
 
 PAGE_BYTES = 1024 * 1024
@@ -27,12 +28,12 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 C = TypeVar("C", bound=Crdt)
 
 
-async def past_value(store: ReplicaStore, key: str, current: C, until: VersionVector | datetime) -> C:
+async def past_value(store: ReplicaStore, state: KeyState, current: C, until: VersionVector | datetime) -> C:
     """Return the value that a key had at a version, or at a time.
 
     Args:
         store: the store of the journal.
-        key: the key.
+        state: the state of the key.
         current: its current value.
         until: the `version` of an earlier value, or a time with an offset. The writers' clocks say when changes were
             made.
@@ -40,8 +41,9 @@ async def past_value(store: ReplicaStore, key: str, current: C, until: VersionVe
     Raises:
         VersionNotKeptError: the log lacks some of the operations, or this replica has not received them yet.
     """
+    key = state.key
     async with aclosing(changes_of(store, key)) as logged:
-        changes = [change async for change in logged if change.items[0].type_name == current.type_name]
+        changes = [state.in_full(change) async for change in logged if change.items[0].type_name == current.type_name]
     beginners = {change.writer for change in changes if change.counter == 1 or ANEW in change.metadata}
     is_retired = any(RETIRES in change.metadata for change in changes)  # the removals of such logs are in no version
     if is_retired or not beginners.issuperset(current.version) or not _is_causal(changes):

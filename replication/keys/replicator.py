@@ -19,12 +19,14 @@ from calliope.flow import Source
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.operators.retrying import Backoff
 from calliope.stores.replica_store import ReplicaStore, StoredState
+from calliope.stores.versioned import Versioned
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 from crdts import Crdt, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Agreement, Replicas
 from replication.core.forgetting import ForgettingCluster, NeverForgetting
 from replication.core.quorums.quorum import checked_replicas
+from replication.core.settings import GARBAGE_BYTES
 from replication.keys.arguments import (
     check_change,
     checked_expiry,
@@ -50,6 +52,7 @@ from replication.keys.shared_time import SharedTime
 from replication.keys.snapshots import ExportedStates, KeySnapshots
 from replication.keys.states.cache import CACHED_BYTES_MAX, CACHED_KEYS_MAX, KeyCache
 from replication.keys.states.key_state import KeyState, known_type
+from replication.keys.states.short_contexts import SHORT
 from replication.keys.updates import Update
 from replication.keys.upkeep import Upkeep
 from replication.keys.version_token import VersionToken
@@ -91,6 +94,7 @@ class Replicator:
             not seen it.
         tidied: returns the version that all replicas hold. What was removed within this version can be
             forgotten. By default nothing is.
+        garbage_bytes: as in `Settings`.
         thorough: ignored; there is one kind of `Crdt.tidy`.
         cluster: knows the members, which can own rights of bounded counters. By default rights belong to single logs.
         forgetting: says when deleted keys can be forgotten, and which snapshot is being applied. By default this
@@ -112,6 +116,7 @@ class Replicator:
         wall_clock: MicrosecondClock = system_clock,
         foldable: Callable[[], VersionVector] = _nothing,
         tidied: Callable[[], VersionVector] = _nothing,
+        garbage_bytes: int = GARBAGE_BYTES,
         thorough: object = None,
         cluster: Cluster | None = None,
         forgetting: ForgettingCluster | None = None,
@@ -133,7 +138,7 @@ class Replicator:
         self._committing = Committing(store, self._keys, wall_clock)
         self._updating = Updating(store, self._keys, self._committing, self._time, lambda: others.snapshot_cut)
         self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
-        self._tidying = Tidying(self._updating, clock, tidied)
+        self._tidying = Tidying(self._updating, clock, tidied, garbage_bytes)
         self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
         self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
         self._keys.relief = self._checkpoints.checkpoint
@@ -210,7 +215,7 @@ class Replicator:
         """
         checked_until(until)
         current = await self.get(key, crdt_type)
-        return await past_value(self._store, key, current, until)
+        return await past_value(self._store, await self._keys.state(key), current, until)
 
     @overload
     async def update(
@@ -401,6 +406,9 @@ class Replicator:
         finally:
             self._following.close()
 
+    async def read_notices(self) -> None:
+        """Do nothing. Programs written for 0.2.4 may call it; the greeting now refuses earlier releases."""
+
     async def finish(self) -> None:
         """Do the upkeep that short runs have left. Call it just before `run` is cancelled.
 
@@ -417,6 +425,13 @@ class Replicator:
     def meet(self, log_id: str, number: int, age_seconds: float) -> None:
         """Note that a peer's log had at most `number` entries some seconds ago. Later ones show the peer's time."""
         self._time.meet(log_id, number, age_seconds)
+
+    async def in_full(self, change: Versioned) -> Versioned:
+        """Return a change from the log with all that it has seen; a short context omits ended logs."""
+        if SHORT not in change.metadata:
+            return change
+        await self._keys.reach()
+        return (await self._keys.look(change.stream_id)).in_full(change)
 
     async def checkpoint(self) -> None:
         """Store the states of all changed keys, and delete operations that all replicas hold."""

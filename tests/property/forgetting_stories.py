@@ -28,11 +28,11 @@ from crdts import (
     ORMap,
     ORSet,
     PNCounter,
+    RWSet,
     Text,
     VersionVector,
 )
 from replication.errors import VersionNotKeptError
-from replication.keys.forgotten import NOTICE, SECOND_NOTICE
 from replication.keys.replicator import Replicator
 from replication.keys.writes.tidying import ROUND_SECONDS, TURN_ROUNDS
 from tests.unit.replication.keys.replicators import EVERYTHING, FaultyStore
@@ -53,6 +53,10 @@ def add_and_move(items: RGA, token: int) -> None:
     items.insert(place(items, token), token)
     if token % 3 == 0:
         items.move(token % len(items), 0)
+
+
+def add_to_title(note: ORMap, token: int) -> None:
+    note.update("title", Text, lambda title: title.insert(place(title, token), chr(token + 48)))
 
 
 class Kind(NamedTuple):
@@ -88,6 +92,8 @@ KINDS = [
         lambda cart, token: cart.update(token % 2, PNCounter, lambda counter: counter.increment(1 << token)),
         lambda value: bits(sum(value.values())),
     ),
+    Kind(RWSet, RWSet.add, list),
+    Kind(ORMap, add_to_title, lambda value: [ord(character) - 48 for character in value.get("title", "")]),
     Kind(
         ORList,
         lambda items, token: items.insert(place(items, token), GSet, lambda item: item.add(token)),
@@ -104,21 +110,13 @@ class Replica:
         self.store = FaultyStore()
         self.snapshot_cut: VersionVector | None = None
         self.copies: list[tuple[str, Crdt]] = []
-        self.needs_0_2_4 = False
         self.logs = count(1)
 
     @property
     def forgettable(self) -> VersionVector:
         return self.store.vector
 
-    retirable = forgettable
     stable = VersionVector()
-
-    def refuse_old_releases(self) -> None:
-        pass
-
-    def require_0_2_4(self) -> None:
-        self.needs_0_2_4 = True
 
     async def start(self, *, new_log: bool = True, cached_keys_max: int = 100) -> None:
         if new_log:
@@ -130,9 +128,8 @@ class Replica:
             clock=self.clock,
             wall_clock=lambda: 1,
             tidied=lambda: self.store.vector,
-            thorough=lambda: True,
+            garbage_bytes=0,
             forgetting=self,
-            retiring=self,
             cached_keys_max=cached_keys_max,
         )
         self._scope, self._ended = anyio.CancelScope(), anyio.Event()
@@ -189,11 +186,6 @@ class Story:
 
     def steps(self) -> list[tuple[Callable[..., Any], int, int]]:
         return STEPS
-
-    @property
-    def can_bring_back(self) -> bool:
-        """Whether a late writer's forgotten tokens can come back, because only snapshots carried the news."""
-        return len(self.snapshot_takers) >= 2
 
     async def take(self, step: Callable[..., Any], replica: Replica) -> None:
         key = self.random.choice(list(self.kinds))
@@ -252,6 +244,11 @@ class Story:
     async def restart(self, replica: Replica, _key: str) -> None:
         await replica.stop()
         await replica.start(new_log=self.random.random() < 0.3, cached_keys_max=self.random.choice((1, 100)))
+
+    async def reboot(self, replica: Replica, key: str) -> None:
+        await replica.stop()
+        await replica.start(cached_keys_max=self.random.choice((1, 100)))
+        await self.add(replica, key)
 
     async def commit_slowly(self, replica: Replica, key: str) -> None:
         """Receive entries while updates wait for their commit, which may fail."""
@@ -331,22 +328,24 @@ class Story:
             values = [await replica.replicator.get(key, kind.crdt_type) for replica in self.replicas]
             assert [value.value for value in values] == [values[0].value] * len(values), key
             tokens, wanted = sorted(kind.tokens(values[0].value)), sorted(self.added[key] - self.removed[key])
-            if kind.is_exact and not self.can_bring_back:
+            if kind.is_exact:
                 assert tokens == wanted, (key, tokens, wanted)
-            elif kind.is_exact:
-                assert set(wanted) <= set(tokens) <= self.added[key], (key, tokens, wanted)
             assert key in names[0] or not tokens
-            if kind.crdt_type is not RGA:  # a moved item can keep a forgotten writer in the version
-                assert values == values[:1] * len(values), key
+            assert values == values[:1] * len(values), key
         for replica in self.replicas:
             assert not replica.replicator.quarantined or self.snapshot_takers
             for key in self.kinds:
                 assert not (await replica.replicator._keys.look(key)).unread
 
     async def check_nothing_is_left(self) -> None:
+        """Check that each deleted key is gone, unless it has a list or an ended log."""
+        running = {replica.store.log_id for replica in self.replicas}
         for replica in self.replicas:
-            stored = await replica.store.states(limit=10)
-            assert [state.key for state in stored if state.key != SECOND_NOTICE] == [NOTICE], stored
+            assert await replica.replicator.keys().run_collect() == []
+            for stored in await replica.store.states(limit=10):
+                state = await replica.replicator._keys.look(stored.key)
+                has_list = self.kinds[stored.key].crdt_type in (Text, RGA, ORList)
+                assert has_list or state.entries.keys() - running, stored
 
 
 STEPS = [
@@ -358,6 +357,7 @@ STEPS = [
     (Story.rest, 2, 1),
     (Story.compact, 1, 0),
     (Story.restart, 1, 0),
+    (Story.reboot, 1, 0),
     (Story.commit_slowly, 1, 0),
     (Story.receive, 3, 1),
 ]

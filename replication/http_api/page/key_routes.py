@@ -13,6 +13,7 @@ from crdts import CrdtError
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.http_api.access import PAGE
 from replication.http_api.answers import answer
+from replication.http_api.node_key import NODE
 from replication.http_api.page.settings import JOURNAL
 from replication.http_api.parameters import check_parameters, key_in
 from replication.keys.past_values import changes_of, operations_of
@@ -35,7 +36,9 @@ async def show_changes(request: web.Request) -> web.Response:
         async with aclosing(changes_of(store, key, max(head - LOG_POSITIONS, 0))) as changes:
             async for change in changes:
                 newest.append(change)
-    return answer({"changes": [_as_json(change) for change in newest]})
+    node = request.app.get(NODE)
+    changes_in_full = [change if node is None else await node.replicator.in_full(change) for change in newest]
+    return answer({"changes": [_as_json(change) for change in changes_in_full]})
 
 
 def _as_json(change: Versioned) -> dict[str, Any]:

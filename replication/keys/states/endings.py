@@ -20,6 +20,7 @@ from crdts import CrdtError, Dot, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.causality.wire import check_replica_id, decode_integer, encode_integer, expect
 from crdts.forgetting import Ending
+from replication.keys.states.short_contexts import SHORT
 
 FORGET = "calliope:forget"
 FORGETS = "forgets"
@@ -133,7 +134,7 @@ def rest_after(change: Versioned, ending: Ending) -> Versioned | None:
         )
     if skipped >= len(change.items):
         return None
-    metadata = metadata_after(ending, is_anew=True)
+    metadata = metadata_after(ending, is_anew=True) | ({SHORT: True} if SHORT in change.metadata else {})
     return msgspec.structs.replace(change, counter=ending.counter + 1, items=change.items[skipped:], metadata=metadata)
 
 

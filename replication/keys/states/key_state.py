@@ -29,6 +29,7 @@ from replication.keys.states import endings as forgetting
 from replication.keys.states.endings import FORGETS, Endings
 from replication.keys.states.key_writers import COPY_MARK, KeyWriters, known_type, without_copy_mark
 from replication.keys.states.record import DELETED, KeyRecord, TypeRecord, decode_record, encode_record
+from replication.keys.states.short_contexts import ROW, SHORT, Row, context_of, row_in
 from replication.keys.states.typed_state import TypedState
 from replication.keys.states.unread import UnreadChanges
 
@@ -47,14 +48,18 @@ class KeyState(KeyWriters):
 
     Attributes:
         byte_count: about how many bytes the key takes, measured in its stored form.
+        rows: for each type, what short contexts omit.
+        weighed_bytes: its size when its removed pieces were last found too few for a `tidy`.
     """
 
-    __slots__ = ("byte_count", "key")
+    __slots__ = ("byte_count", "key", "rows", "weighed_bytes")
 
     def __init__(self, key: str, log_id: str) -> None:
         super().__init__(log_id)
         self.key = key
         self.byte_count = 256
+        self.rows: dict[str, dict[str, Row]] = {}
+        self.weighed_bytes = 0
 
     @classmethod
     def load(cls, key: str, log_id: str, stored: StoredState) -> "KeyState":
@@ -66,6 +71,7 @@ class KeyState(KeyWriters):
         record = decode_record(key, stored.body)
         self = cls(key, log_id)
         self.entries = dict(record.entries)
+        self.rows = record.rows
         for part in record.types:
             self._load_type(part)
         self.byte_count += len(stored.body)
@@ -80,6 +86,7 @@ class KeyState(KeyWriters):
         copied.entries = dict(self.entries)
         copied.unread = UnreadChanges(self.unread)
         copied.byte_count = self.byte_count
+        copied.rows = {name: dict(rows) for name, rows in self.rows.items()}
         copied.opaque = dict(self.opaque)
         return copied
 
@@ -105,12 +112,12 @@ class KeyState(KeyWriters):
     @property
     def is_empty(self) -> bool:
         """Whether nothing durable is known of the key."""
-        return not (self.unread or self.opaque) and not any(typed.shown.version for typed in self.types.values())
+        return not (self.unread or self.opaque or self.rows or any(each.shown.version for each in self.types.values()))
 
     @property
     def is_tidy(self) -> bool:
         """Whether nothing is kept only for operations that are concurrent to a removal."""
-        return all(typed.shown.is_thoroughly_tidy for typed in self.types.values())
+        return all(typed.shown.is_tidy for typed in self.types.values())
 
     @property
     def is_promised(self) -> bool:
@@ -130,6 +137,18 @@ class KeyState(KeyWriters):
         actual = self.type_name
         if actual is not None and actual != type_name and (actual in self.opaque or self.types[actual].is_alive):
             raise KeyTypeError(self.key, type_name, actual)
+
+    def context_of(self, change: Versioned) -> dict[str, int]:
+        """Return the operations of other logs that a change of this key has seen.
+
+        Raises:
+            MalformedOperationError: its context is not valid.
+        """
+        return context_of(self.rows.get(change.items[0].type_name, {}), change)
+
+    def in_full(self, change: Versioned) -> Versioned:
+        """Return a change with its full context; see `context_of`."""
+        return msgspec.structs.replace(change, observed=self.context_of(change)) if SHORT in change.metadata else change
 
     def apply(self, change: Versioned, log_id: str, number: int) -> bool:
         """Apply a durable change, and return whether any of its operations was new.
@@ -166,6 +185,8 @@ class KeyState(KeyWriters):
                 raise MalformedStateError(self.key, str(error)) from error
         for log_id, number in other.entries.items():
             self.entries[log_id] = max(number, self.entries.get(log_id, 0))
+        for name, rows in other.rows.items():
+            self.rows[name] = rows | self.rows.get(name, {})
         self.byte_count += other.byte_count
         for change in other.unread:
             self.unread.add(change)
@@ -205,15 +226,15 @@ class KeyState(KeyWriters):
             for name, typed in sorted(self.types.items())
             if typed.shown.version
         ]
-        return self.stored_as(
-            encode_record(KeyRecord(1, self.entries, [*types, *self.opaque.values()], [*self.unread]))
-        )
+        types += self.opaque.values()
+        record = KeyRecord(2 if self.rows else 1, self.entries, types, [*self.unread], self.rows)
+        return self.stored_as(encode_record(record))
 
     def stored_as(self, body: bytes) -> StoredState:
         """Return the durable state, given its encoded body."""
         used = [name for name, typed in self.types.items() if typed.shown.version]
         used = [name for name in used if self.types[name].is_listed] or used
-        name = min([*used, *self.opaque, *self.unread.type_names], default="")
+        name = min([*used, *self.opaque, *self.unread.type_names] or self.rows, default="")
         self.byte_count = 256 + len(body)
         return StoredState(self.key, name if self.is_listed else DELETED + name, body)
 
@@ -260,9 +281,12 @@ class KeyState(KeyWriters):
     def _apply(self, change: Versioned) -> bool:
         new, index = False, 0
         try:
+            if ROW in change.metadata:
+                row = row_in(change)
+                self.rows.setdefault(change.items[0].type_name, {}).setdefault(change.writer, row)
             if FORGETS in change.metadata:
                 return self._apply_forgetting(change)
-            others = _checked_others(change)
+            others = self.context_of(change)
             for index, item in enumerate(change.items):
                 typed = self.typed(item.type_name)
                 underway, counter = typed.underway, change.counter + index
@@ -303,13 +327,6 @@ class KeyState(KeyWriters):
                     progress = True
                 except CrdtError:  # `_apply` has set it aside again, from the first unreadable operation on
                     progress |= before != [typed.shown.version for typed in self.types.values()]  # a writer went on
-
-
-def _checked_others(change: Versioned) -> dict[str, int]:
-    try:
-        return VersionVector(change.observed).without(change.writer).to_dict()
-    except (TypeError, ValueError) as error:
-        raise MalformedOperationError(str(error)) from error
 
 
 def _byte_count(changes: Iterable[Versioned]) -> int:

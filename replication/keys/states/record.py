@@ -1,6 +1,7 @@
 """The stored form of a key: a `KeyState` as bytes, which are the body of a `StoredState`.
 
     [1, entries, [[type name, state, written, cleared], …], [change, …]]
+    [2, the same three, {type name: {log id: row}}]      if there are rows; see `short_contexts.py`
 
 `state` is the result of `Crdt.to_bytes`. `entries` has, for each log, the last entry with operations on the key. There
 is one state, unless replicas gave the key different types at the same time. `written` and `cleared` are None unless the
@@ -19,7 +20,8 @@ from replication.errors import MalformedStateError
 
 DELETED = "~"
 
-Counters = dict[str, Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]]
+Counter = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
+Counters = dict[str, Counter]
 
 
 class TypeRecord(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -34,14 +36,20 @@ class TypeRecord(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc
 class KeyRecord(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=False):
     """Everything known of a key; see `KeyState`."""
 
-    format: Literal[1]
+    format: Literal[1, 2]
     entries: Counters
     types: list[TypeRecord]
     unread: list[Versioned]
+    rows: dict[str, dict[str, tuple[Counter, Counters]]] = {}
 
 
-encode_record = msgspec.msgpack.Encoder().encode
+_encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(KeyRecord)
+
+
+def encode_record(record: KeyRecord) -> bytes:
+    """Return the bytes of a record. Format 1 has no place for rows."""
+    return _encoder.encode(record if record.rows else msgspec.structs.astuple(record)[:-1])
 
 
 def decode_record(key: str, body: bytes) -> KeyRecord:

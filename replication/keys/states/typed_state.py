@@ -24,6 +24,7 @@ from replication.errors import ReplicationError
 from replication.keys.states.endings import FORGET, Endings, endings_in, forgets_itself
 from replication.keys.states.list_clocks import LIFT, lift
 from replication.keys.states.plain_functions import check_has_run
+from replication.keys.states.short_contexts import Row
 
 SILENT = ("clear", "tidy", FORGET)
 """The actions that do not make a key exist."""
@@ -38,7 +39,7 @@ class TypedState:
         cleared: the version that clears have seen; None: there was neither `clear` nor `tidy`.
     """
 
-    __slots__ = ("_promised", "_recorder", "_resumed", "cleared", "shown", "underway", "written")
+    __slots__ = ("_promised", "_recorder", "_resumed", "cleared", "promised_row", "shown", "underway", "written")
 
     def __init__(
         self, shown: Crdt, written: dict[str, int] | None = None, cleared: dict[str, int] | None = None
@@ -47,6 +48,7 @@ class TypedState:
         self.written = written
         self.cleared = cleared
         self.underway: deque[Operation] = deque()
+        self.promised_row: Row | None = None  # of this log, in a change underway
         self._promised: Crdt | None = None
         self._recorder = _Recorder()
         self._resumed: dict[int, Ending] = {}  # by the counter of an operation underway: the forgotten ones before it
@@ -80,14 +82,11 @@ class TypedState:
         The log of a clear waits for the logs whose writes it has removed. Otherwise the version would return to one
         that had another value.
         """
-        version, written, cleared = self.shown.version, self.all_written(), self.cleared or {}
-        clearing = {
-            writer for writer, last in version.items() if written.get(writer, 0) < last <= cleared.get(writer, 0)
-        }
-        own = self.shown.replica_id
-        return (
-            own in version and (own not in clearing or clearing == version.keys()) and forgetting.can_forget(self.shown)
-        )
+        own, version, cleared = self.shown.replica_id, self.shown.version, self.cleared or {}
+        written = self.all_written()
+        clearing = {name for name, last in version.items() if written.get(name, 0) < last <= cleared.get(name, 0)}
+        waits = own in clearing and len(clearing) < len(version)
+        return own in version and not waits and forgetting.can_forget(self.shown)
 
     @property
     def promised(self) -> Crdt:
@@ -166,6 +165,7 @@ class TypedState:
         """Remove operations that are promised but not durable."""
         self.underway.clear()
         self._resumed.clear()
+        self.promised_row = None
         self._promised = None
 
     def take_back_last(self, count: int) -> None:

@@ -9,6 +9,7 @@ from calliope.limits import PAYLOAD_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_EVENTS
 from calliope.stores.versioned import Item, Versioned
 from crdts import Operation
 from replication.keys.states.endings import ANEW, FORGETS
+from replication.keys.states.short_contexts import ROW, Rows, shortened
 from replication.keys.version_token import VersionToken
 
 SHARED_CHANGE_BYTES = 16 * 1024
@@ -22,11 +23,12 @@ class _Draft:
     Its operations are by one replica, on one key, and have seen the same operations of other replicas.
     """
 
-    __slots__ = ("byte_count", "counter", "items", "key", "metadata", "others", "writer")
+    __slots__ = ("byte_count", "counter", "items", "key", "metadata", "observed", "others", "writer")
 
-    def __init__(self, key: str, operation: Operation, metadata: dict[str, Any] | None = None) -> None:
+    def __init__(self, key: str, operation: Operation, metadata: dict[str, Any] | None, rows: Rows) -> None:
         self.key = key
-        self.metadata = metadata or {}
+        self.observed, marks = shortened(rows, operation)
+        self.metadata = (metadata or {}) | marks
         self.writer = operation.replica_id
         self.counter = operation.counter
         self.others = operation.others
@@ -41,9 +43,8 @@ class _Draft:
 
     def change(self, timestamp: int) -> Versioned:
         """Return the change."""
-        observed = self.others.to_dict()
         items = tuple(self.items)
-        return Versioned(self.key, self.writer, self.counter, observed, timestamp, None, (), self.metadata, items)
+        return Versioned(self.key, self.writer, self.counter, self.observed, timestamp, None, (), self.metadata, items)
 
 
 class CommitBatch:
@@ -83,21 +84,23 @@ class CommitBatch:
         items: Sequence[Item],
         on_failure: Callable[[], None] | None = None,
         metadata: dict[str, Any] | None = None,
+        rows: Rows | None = None,
     ) -> None:
         """Add the operations of one update, which follow all earlier ones on the same key, and their encoded form.
 
         `metadata` is for a change that begins with the first of the operations; see `states/endings.py`.
+        `rows` are those of the key's type; see `states/short_contexts.py`.
         """
         draft = self._last.get((key, operations[0].type_name))
         if draft is not None and (
             draft.byte_count > SHARED_CHANGE_BYTES
             or FORGETS in draft.metadata
-            or (metadata and (ANEW in metadata or FORGETS in metadata))
+            or (metadata and (ANEW in metadata or FORGETS in metadata or ROW in metadata))
         ):
             draft = None
         for operation, item in zip(operations, items, strict=True):
             if draft is None or not draft.continues(operation):
-                draft = self._last[key, operation.type_name] = _Draft(key, operation, metadata)
+                draft = self._last[key, operation.type_name] = _Draft(key, operation, metadata, rows or {})
                 self._drafts.append(draft)
             metadata = None
             draft.items.append(item)

@@ -2,8 +2,8 @@
 
 A removal leaves something behind that a concurrent change may still need: the removed key of a map, the single
 increments of a counter in a map, the deleted characters of a text. When every replica holds the operations of a key,
-new operations have seen them, and the rest is of no use any more. One replica then writes an operation that forgets it
-everywhere (`Crdt.tidy`).
+new operations have seen them, and the rest is of no use any more. If that is worth it (`garbage.py`), one replica
+then writes an operation that forgets it everywhere (`Crdt.tidy`).
 
 This condition only decides when a key is tidied. Replicas stay equal even if it was wrong, because a disk was restored,
 or because a device that has never met the others brings old changes. Such a change then wins against the forgotten
@@ -67,9 +67,13 @@ class Tidying:
         updating: writes the operations.
         clock: measures the rounds.
         tidied: returns the version that all replicas hold.
+        garbage_bytes: as in `Settings`.
     """
 
-    def __init__(self, updating: Updating, clock: Clock, tidied: Callable[[], VersionVector]) -> None:
+    def __init__(
+        self, updating: Updating, clock: Clock, tidied: Callable[[], VersionVector], garbage_bytes: int = 0
+    ) -> None:
+        self._garbage_bytes = garbage_bytes
         self._updating = updating
         self._clock = clock
         self._tidied = tidied
@@ -143,10 +147,10 @@ class Tidying:
             await batch.done.wait()
 
     def _is_due(self, state: KeyState) -> bool:
-        return not state.is_tidy
+        return state.byte_count > self._garbage_bytes and not state.is_tidy
 
     async def _write(self, key: str, versions: dict[str, VersionVector], _held: VersionVector) -> CommitBatch:
-        return await self._updating.tidy(key, versions)
+        return await self._updating.tidy(key, versions, self._garbage_bytes)
 
     def _turn(self, entries: VersionVector) -> int:
         """Return how many replicas come before this one: the other writers of the key, in the order of their ids."""

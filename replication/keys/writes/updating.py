@@ -20,10 +20,12 @@ from replication.keys.shared_time import SharedTime
 from replication.keys.states.endings import ANEW, FORGETS, Endings, forgetting, metadata_after
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.list_clocks import LIFT, lifted
+from replication.keys.states.short_contexts import ROW, new_row
 from replication.keys.states.typed_state import TypedState
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.commit_batch import CommitBatch, encoded_items
 from replication.keys.writes.committing import Committing
+from replication.keys.writes.garbage import worth_tidying
 from replication.keys.writes.local_changes import LocalChanges, changes_of
 
 LOOKING_SECONDS = 0.5
@@ -125,18 +127,20 @@ class Updating:
         """The log to which this replica writes."""
         return self._keys.log_id
 
-    async def tidy(self, key: str, versions: Mapping[str, VersionVector]) -> CommitBatch:
+    async def tidy(self, key: str, versions: Mapping[str, VersionVector], garbage_bytes: int) -> CommitBatch:
         """Forget what was removed from a key within versions that all replicas hold, one for each type.
 
-        This does not wait until the operation is durable.
+        This does not wait until the operation is durable. `garbage_bytes` is as in `Settings`.
 
         Raises:
             JournalError, MalformedStateError: nothing can be written, or the key cannot be read.
         """
+        if garbage_bytes:
+            versions = await worth_tidying(await self._keys.state(key), versions, garbage_bytes)
         state = await self._state(key)
         batch = self._committing.gathering
         for type_name, version in versions.items():
-            self._add_tidying(batch, state, state.typed(type_name), partial(Crdt.tidy, version=version, thorough=True))
+            self._add_tidying(batch, state, state.typed(type_name), partial(Crdt.tidy, version=version))
         return batch
 
     async def forget(self, key: str, held: VersionVector) -> CommitBatch:
@@ -281,7 +285,13 @@ class Updating:
         except BaseException:
             typed.take_back_last(len(operations))
             raise
-        batch.add(state.key, operations, items, on_failure, metadata)
+        own, rows = state.log_id, state.rows.get(typed.shown.type_name, {})
+        is_first = own not in typed.shown.version and len(typed.underway) == len(operations)
+        if is_first and own not in rows and (row := new_row(rows, operations[0])) is not None:
+            typed.promised_row, metadata = row, metadata | {ROW: row[1]}
+        if typed.promised_row is not None and own not in rows:
+            rows = rows | {own: typed.promised_row}
+        batch.add(state.key, operations, items, on_failure, metadata, rows)
 
     async def _outcome(self, state: KeyState, batch: CommitBatch | None) -> Submitted:
         """Wait for the commit of a batch. Without a batch there is nothing to wait for."""

@@ -10,13 +10,13 @@ import pytest
 from crdts import GCounter, ORSet, Text
 from replication import Node
 from replication.core.settings import Settings
-from replication.keys.forgotten import NOTICE
+from replication.keys.old_forgetting import NOTICES
 from replication.transports.memory import MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
 
 pytestmark = pytest.mark.anyio
 
-QUICK = Settings(gossip_interval_seconds=0.05)
+QUICK = Settings(gossip_interval_seconds=0.05, garbage_bytes=0)
 
 
 @pytest.fixture
@@ -40,7 +40,9 @@ async def until_stored(node: Node, *keys: str) -> None:
     with anyio.fail_after(PATIENCE_SECONDS):
         while True:
             await node.replicator.checkpoint()
-            if [state.key for state in await replica_store_of(node).states(limit=100)] == [NOTICE, *keys]:
+            if [state.key for state in await replica_store_of(node).states(limit=100) if state.key not in NOTICES] == [
+                *keys
+            ]:
                 return
             await anyio.sleep(0.05)
 

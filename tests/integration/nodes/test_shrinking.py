@@ -1,4 +1,4 @@
-"""Real nodes shrink their keys in short runs, but not on a state that may be a restored backup."""
+"""Real nodes do not tidy a state that may be a restored backup."""
 
 import shutil
 from pathlib import Path
@@ -6,12 +6,10 @@ from pathlib import Path
 import anyio
 import pytest
 
-from crdts import ORSet, Text
+from crdts import Text
 from replication import Node
 from replication.core.members.recalled import decode_held
-from replication.core.settings import Settings
 from replication.core.stability import HELD
-from replication.keys.writes.retiring import SPARE_MIN
 from replication.keys.writes.tidying import Tidying
 from replication.transports.memory import MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
@@ -19,8 +17,6 @@ from tests.integration.nodes.test_forgetting import node_on
 from tests.marks import reboot
 
 pytestmark = pytest.mark.anyio
-
-NO_ROUNDS = Settings(gossip_interval_seconds=100, suspect_after_seconds=600, dead_after_seconds=2_000)
 
 
 @pytest.fixture
@@ -32,27 +28,6 @@ def anyio_backend() -> str:
 async def network():
     async with MemoryNetwork() as network:
         yield network
-
-
-async def test_a_run_that_ends_before_its_next_gossip_round_retires_logs(network, tmp_path: Path):
-    async with (
-        node_on(network, tmp_path / "home", "home"),
-        node_on(network, tmp_path / "phone", "phone", "home") as phone,
-    ):
-        await phone.replicator.update("cart", ORSet, lambda cart: cart.add("tea"), replicas=2)
-    for _ in range(SPARE_MIN + 1):
-        reboot()
-        async with node_on(network, tmp_path / "phone", "phone") as phone:
-            await phone.replicator.update("cart", ORSet, lambda cart: cart.add("tea"))
-    async with node_on(network, tmp_path / "home", "home") as home:
-        transport = network.transport("phone", address="phone")
-        options = {"replica_id": "phone", "transport": transport, "peers": ["home"], "settings": NO_ROUNDS}
-        async with Node.open(tmp_path / "phone", **options) as phone:
-            assert len((await phone.replicator.get("cart", ORSet)).version) == SPARE_MIN + 2
-            await phone.wait_until_held(2, PATIENCE_SECONDS)
-            await same([home, phone])
-    async with node_on(network, tmp_path / "phone", "phone") as phone:
-        assert len((await phone.replicator.get("cart", ORSet)).version) <= 2
 
 
 async def test_a_restored_replica_does_not_reorder_a_text_by_tidying_its_old_state(

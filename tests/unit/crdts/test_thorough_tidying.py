@@ -91,14 +91,6 @@ def filled(crdt_type, change, count=40):
     return made
 
 
-@pytest.mark.parametrize(("crdt_type", "change"), [(RGA, queue), (BoundedCounter, deliveries)])
-def test_tidying_is_thorough_only_on_request(crdt_type, change):
-    made = filled(crdt_type, change)
-    assert (made.is_tidy, made.is_thoroughly_tidy, made.tidy()) == (True, False, None)
-    made.tidy(thorough=True)
-    assert made.is_thoroughly_tidy
-
-
 def test_a_long_chain_is_forgotten_in_small_steps():
     made = filled(RGA, queue)
     while not made.is_thoroughly_tidy:

@@ -88,7 +88,6 @@ def inner_queue(made):
         (LWWMap, sessions),
         (ORMap, cart),
         (ORMap, inner_sessions),
-        (RWSet, absences),
         (Text, note),
         (RGA, tasks),
         (RGA, queue),
@@ -182,7 +181,6 @@ def change_of_a_stranger(crdt_type):
     [
         (LWWMap, sessions, {"session 1": "back"}),
         (ORMap, cart, {"milk": 501}),
-        (RWSet, absences, {7}),
         (Text, note, "now: buy "),
     ],
 )

@@ -97,7 +97,7 @@ def test_a_large_cluster_computes_stability_less_often(monkeypatch):
 
 def test_a_visit_between_two_gossip_rounds_shows_that_the_journal_is_no_old_backup():
     anna = Replica().write().meet("ben", vector(anna=1, carla=1)).wait(0.6)
-    assert not anna.core.may_shrink
+    assert not anna.core._parts.stability.is_current
     anna.meet("dora", vector(anna=1))
     anna.core.disconnected(0.6, "dora")
-    assert anna.core.may_shrink
+    assert anna.core._parts.stability.is_current

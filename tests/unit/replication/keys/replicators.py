@@ -14,7 +14,6 @@ from crdts import Crdt, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN as NOTHING_SEEN
 from replication.core.agreement import Replicas
 from replication.errors import QuorumTimeoutError
-from replication.keys.forgotten import NOTICE
 from replication.keys.replicator import Replicator
 from replication.testing.single_replica import SingleReplica
 
@@ -51,7 +50,7 @@ class FaultyStore(MemoryStore):
         return reply
 
     async def load_state(self, key):
-        self.state_loads += key != NOTICE
+        self.state_loads += 1
         return await super().load_state(key)
 
 
@@ -119,6 +118,7 @@ async def running(store: FaultyStore | None = None, *, log_id: str = "a~01", agr
     store = store or await new_store(log_id)
     clock = ManualClock()
     ticks = count(1)
+    options.setdefault("garbage_bytes", 0)
     replicator = Replicator(
         store, agreement or SingleReplica(store), clock=clock, wall_clock=lambda: next(ticks), **options
     )

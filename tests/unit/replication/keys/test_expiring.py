@@ -85,8 +85,6 @@ async def test_another_replica_deletes_the_key_if_the_first_is_away():
 class Cluster:
     """Some members that all run this release."""
 
-    are_all_upgraded = True
-
     def __init__(self, member_count):
         self.member_count = member_count
 

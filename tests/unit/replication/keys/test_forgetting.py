@@ -10,9 +10,8 @@ import pytest
 import crdts.crdt_type
 from calliope.errors import StorageFullError
 from calliope.stores.versioned import log_entry
-from crdts import GCounter, GSet, ORSet, VersionVector
+from crdts import GCounter, GSet, ORSet, PNCounter, VersionVector
 from replication.errors import KeyTypeError, VersionNotKeptError
-from replication.keys.forgotten import NOTICE
 from replication.keys.states.endings import FORGETS
 from replication.keys.writes import tidying
 from replication.keys.writes.forgetting import RETRY_SECONDS
@@ -34,7 +33,6 @@ class Cluster:
     def __init__(self, *stores):
         self.stores = stores
         self.snapshot_cut = None
-        self.refuses_old_releases = False
 
     @property
     def forgettable(self):
@@ -42,9 +40,6 @@ class Cluster:
         for store in self.stores[1:]:
             held = held.meet(store.vector)
         return held
-
-    def refuse_old_releases(self):
-        self.refuses_old_releases = True
 
 
 @asynccontextmanager
@@ -64,7 +59,7 @@ async def rest(a, rounds=TURN_ROUNDS + 2):
 
 
 async def stored(a):
-    return [state.key for state in await a.store.states(limit=100) if state.key != NOTICE]
+    return [state.key for state in await a.store.states(limit=100)]
 
 
 async def add(a, key, element, crdt_type=ORSet):
@@ -90,26 +85,25 @@ async def test_a_key_is_forgotten_when_all_members_hold_its_deletion():
     a_store, b_store = await new_store("a~01"), await new_store("b~01")
     async with replica(a_store, b_store) as a, replica(b_store, a_store) as b:
         await add_and_forget(a)
-        assert (await stored(a), a.cluster.refuses_old_releases) == (["cart"], False)
+        assert await stored(a) == ["cart"]
         await exchange(a, b)
         await rest(a)
         await exchange(a, b)
         await rest(b)
         assert await stored(a) == await stored(b) == await names(a) == await names(b) == []
-        assert a.cluster.refuses_old_releases
-        assert b.cluster.refuses_old_releases
         assert b.store.commits == []
 
 
-async def test_a_forgotten_key_can_have_another_type():
+async def test_a_deleted_key_can_have_another_type():
     async with replica() as a:
         await add(a, "k", 1)
-        await a.replicator.delete("k")
         with pytest.raises(KeyTypeError):
-            await a.replicator.get("k", GCounter)
-        await rest(a)
-        await a.replicator.update("k", GCounter, GCounter.increment)
-        assert await value_of(a, "k", GCounter) == 1
+            await a.replicator.get("k", PNCounter)
+        await a.replicator.delete("k")
+        await a.replicator.update("k", PNCounter, PNCounter.increment)
+        assert (await a.replicator.find("k")).value == 1
+        with pytest.raises(KeyTypeError):
+            await a.replicator.get("k", ORSet)
 
 
 async def test_a_start_finds_deleted_keys_however_many_there_are(monkeypatch):
@@ -164,16 +158,6 @@ async def test_a_snapshot_deletes_a_forgotten_key_but_not_what_its_source_has_ne
         for each in (a, restored):
             values = {key: await value_of(each, key, ORSet) for key in await names(each)}
             assert values == {"changed offline": {"new"}, "kept": {"old"}, "made offline": {"new"}}
-
-
-async def test_a_snapshot_of_a_replica_that_never_forgot_a_key_deletes_nothing():
-    async with replica() as a, replica(log_id="b~01") as b:
-        await add(a, "cart", "milk")
-        await send(a.store, b.store)
-        await add_and_forget(b, "other")
-        b.cluster.snapshot_cut = a.store.vector
-        await b.replicator.install(a.store.vector)  # as if the source had lost the state
-        assert await value_of(b, "cart", ORSet) == {"milk"}
 
 
 async def test_an_update_waits_for_the_entries_that_a_state_of_a_snapshot_is_ahead_by():

@@ -11,7 +11,6 @@ from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, MalformedOperationError, ORSet
 from crdts.forgetting import Ending
 from replication.engine.persist_lane import PersistLane
-from replication.keys.forgotten import NOTICE
 from replication.keys.states.endings import forgetting
 from replication.keys.states.key_state import KeyState
 from tests.property.forgetting_stories import Replica
@@ -32,7 +31,7 @@ def blind(monkeypatch):
     typed, load = KeyState.typed, KeyState._load_type
 
     def is_blind(state):
-        return state.log_id.partition("~")[0] in names and state.key != NOTICE
+        return state.log_id.partition("~")[0] in names
 
     def typed_unless_blind(state, name):
         if is_blind(state):
@@ -120,7 +119,7 @@ async def test_a_change_that_goes_on_after_an_ending_stays_unread(blind):
         await add(a, "k", 0)
         await send(a.store, b.store)
         await a.replicator.delete("k")
-        await settle(a)  # a forgets k
+        await settle(a)
         await b.replicator.update("k", ORSet, lambda s: (s.add(1), s.clear(), s.add(2)))
         await send(b.store, a.store)
         await send(a.store, b.store)
@@ -131,7 +130,7 @@ async def test_a_change_that_goes_on_after_an_ending_stays_unread(blind):
         assert await value(u, "k") == {2}
 
 
-async def test_an_unknown_type_with_a_late_writer_leaves_nothing(blind):
+async def test_an_unknown_type_with_two_writers_leaves_nothing(blind):
     blind.add("u")
     async with cluster("abu") as (a, b, u):
         await add(b, "k", 0)
@@ -140,11 +139,14 @@ async def test_an_unknown_type_with_a_late_writer_leaves_nothing(blind):
         await settle(a)
         await add(b, "k", 1)
         await send(b.store, a.store)
-        await settle(a)  # a says it again
+        await settle(a)
         await a.replicator.delete("k")
         await settle(a)
         await add(a, "k", 5)
         await a.replicator.delete("k")
+        await send(a.store, b.store)
+        await settle(b)
+        await send(b.store, a.store)
         await settle(a)
         await send(a.store, u.store)
         assert await a.replicator.keys().run_collect() == []
@@ -259,7 +261,7 @@ async def test_an_unread_clear_keeps_its_effect_on_other_writers(blind):
         await a.replicator.delete("k")
         await settle(a)
         await send(a.store, b.store)
-        await settle(b)  # b says how far it is cleared
+        await settle(b)
         await send(b.store, u.store)
         await upgrade(u, blind)
         assert await value(u, "k") == await value(b, "k") == {2}

@@ -95,7 +95,7 @@ def test_operations_are_kept_next_to_a_state_of_an_unknown_type(monkeypatch):
     snapshot = snapshot_of(*a[:2])
     with monkeypatch.context() as old_program:
         old_program.delitem(crdts.crdt_type._types, Notes.type_name)
-        state = state_of(a[2])
-        state.merge(KeyState.load("k", "old~1", snapshot))
+        state = KeyState.load("k", "old~1", snapshot)
+        state.merge(state_of(*a))
         stored = state.store()
     assert upgraded(stored) == {1, 2, 3}

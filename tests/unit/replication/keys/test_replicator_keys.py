@@ -103,14 +103,6 @@ async def test_deleting_a_missing_key_writes_nothing():
         assert len(a.store.commits) == 2
 
 
-async def test_a_deleted_key_keeps_its_type():
-    async with running() as a:
-        await add(a, "cart")
-        await a.replicator.delete("cart")
-        with pytest.raises(KeyTypeError):
-            await a.replicator.get("cart", GCounter)
-
-
 async def test_a_deletion_reaches_other_replicas():
     async with two_replicas() as (a, b):
         await add(a, "cart")

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from calliope.stores.replica_store import StoredState
-from crdts import GCounter, ORSet, VersionVector
+from crdts import GCounter, ORSet
 from replication.errors import MalformedStateError
 from tests.unit.replication.keys.replicators import (
     exchange,
@@ -129,15 +129,3 @@ async def test_unreadable_operations_survive_checkpoints_and_are_sent_to_others(
         (unread,) = (await b.replicator._keys.look("cart")).unread
         assert (unread.writer, unread.counter, unread.items[0].type_name) == ("x~01", 2, "NoSuchType")
         assert original == "ORSet"
-
-
-async def test_operations_that_come_before_the_states_they_build_on_wait_for_them():
-    async with two_replicas() as (a, b):
-        await increment(a)
-        states = (await a.replicator.export_states("", 10**6)).states
-        await increment(a)
-        await b.store.install_snapshot(VersionVector({"a~01": 1}))
-        await send(a.store, b.store)
-        assert await value_of(b, "visits", GCounter) == 0
-        await b.replicator.merge_states(states)
-        assert await value_of(b, "visits", GCounter) == 2

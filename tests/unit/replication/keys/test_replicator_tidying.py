@@ -215,23 +215,12 @@ def work_off_jobs(jobs):
             jobs.delete(1)
 
 
-@pytest.mark.parametrize("are_all_thorough", [False, True])
-async def test_a_queue_behind_an_old_item_shrinks_only_if_all_replicas_understand_how(are_all_thorough):
+async def test_a_queue_behind_an_old_item_shrinks():
     store = await new_store()
-    async with running(store, tidied=lambda: store.vector, thorough=lambda: are_all_thorough) as a:
+    async with running(store, tidied=lambda: store.vector) as a:
         await a.replicator.update("jobs", RGA, work_off_jobs)
         await a.replicator.checkpoint()
         await rounds(a)
-        assert actions_of(a) == (["delete", "clear", "clear", "tidy"] if are_all_thorough else ["delete"])
-        assert a.replicator._keys.forgotten.needs_0_2_4 == are_all_thorough  # the two clears were the hidden keys
-        assert (len((await state_of(a, "jobs")).to_bytes()) < 100) == are_all_thorough
-        assert await value_of(a, "jobs", RGA) == ["heading", 48, 49]
-
-
-async def test_a_tidy_that_earlier_releases_understand_does_not_refuse_them():
-    store = await new_store()
-    async with running(store, tidied=lambda: store.vector, thorough=lambda: True) as a:
-        await a.replicator.update("jobs", RGA, lambda jobs: (jobs.append("done"), jobs.delete(0)))
-        await a.replicator.checkpoint()
-        await rounds(a)
         assert actions_of(a) == ["delete", "tidy"]
+        assert len((await state_of(a, "jobs")).to_bytes()) < 100
+        assert await value_of(a, "jobs", RGA) == ["heading", 48, 49]

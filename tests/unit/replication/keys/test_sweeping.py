@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from calliope.stores.replica_store import StoredState
-from crdts import RGA, GCounter, LWWMap
+from crdts import GCounter, LWWMap
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes import tidying
 from replication.keys.writes.sweeping import DELAY_SECONDS, ROUND_BYTES
@@ -84,14 +84,3 @@ async def test_keys_that_found_no_room_are_found_later(monkeypatch):
             await replica.replicator.update(key, LWWMap, log_out)
         await replica.clock.advance(4 * DELAY_SECONDS)
         assert await are_tidy(replica, *"xyz") == [True] * 3
-
-
-async def test_keys_are_tidied_thoroughly_when_the_last_replica_was_upgraded():
-    store, are_all_thorough = await new_store(), False
-    async with running(store, tidied=lambda: store.vector, thorough=lambda: are_all_thorough) as replica:
-        await replica.replicator.update("jobs", RGA, lambda jobs: [*map(jobs.append, "abc"), jobs.delete(1)])
-        await replica.clock.advance(2 * DELAY_SECONDS)
-        assert await are_tidy(replica, "jobs") == [False]
-        are_all_thorough = True
-        await replica.clock.advance(2 * DELAY_SECONDS)
-        assert await are_tidy(replica, "jobs") == [True]

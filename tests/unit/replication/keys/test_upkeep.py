@@ -10,9 +10,9 @@ from calliope.errors import StorageFullError
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, LWWMap, LWWRegister, ORSet, VersionVector
 from replication import Node
+from replication.core.settings import Settings
 from replication.keys.checkpoints import LARGE_STATE_BYTES, Checkpoints
 from replication.keys.expiring import Expiring
-from replication.keys.forgotten import NOTICE
 from replication.keys.key_space import EVENT_BYTES_MAX
 from replication.keys.log_stretches import SAVED_NUMBERS_MAX, STRETCH_BYTES, STRETCHES, LogStretches
 from replication.keys.upkeep import LEFT_ENTRIES_MAX
@@ -64,7 +64,7 @@ def opened(folder_in_memory, monkeypatch):
     """Return a function that opens a node whose runs are too short for any work in the background."""
     monkeypatch.setattr(Checkpoints, "run", lambda _: anyio.sleep_forever())
     monkeypatch.setattr(Expiring, "run", lambda _: anyio.sleep_forever())
-    return lambda: Node.open(folder_in_memory / "till.db", replica_id="till")
+    return lambda: Node.open(folder_in_memory / "till.db", replica_id="till", settings=Settings(garbage_bytes=0))
 
 
 async def test_a_node_that_runs_only_for_a_moment_forgets_what_was_removed(opened):
@@ -77,7 +77,7 @@ async def test_a_node_that_runs_only_for_a_moment_forgets_what_was_removed(opene
         await node.replicator.get("sessions", LWWMap)
     async with opened() as node:
         store = node.journal.store
-        assert [state.key for state in await store.states(limit=10)] == [NOTICE, "sessions"]
+        assert [state.key for state in await store.states(limit=10)] == ["sessions"]
         assert store.checkpoint == store.log_tail.position
         assert (await node.replicator.get("sessions", LWWMap)).is_tidy
 

@@ -3,10 +3,11 @@
 import anyio
 import pytest
 
-from crdts import ORMap, Text
+from crdts import GCounter, ORMap, Text
 from replication.http_api.keys.observed import version_of
 from tests.unit.replication.keys.replicators import send
 from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
+from tests.unit.replication.keys.writers.test_late_writers import forget
 
 pytestmark = pytest.mark.anyio
 
@@ -24,15 +25,25 @@ def in_map(index, text):
     return lambda value: value.update("title", Text, in_text(index, text))
 
 
+def count_a_visit(value):
+    value.update("visits", GCounter, GCounter.increment)
+
+
 async def outlive_a_deletion(a, b, c, crdt_type=Text, insert=in_text):
     """Leave only "[]" in a key. Its clock counts twenty operations of a writer that is forgotten."""
-    for _ in range(20):
-        await c.replicator.update("k", crdt_type, insert(0, "x"))
+    for _ in range(20):  # a map without a text is forgotten, and can get one from a concurrent update
+        await c.replicator.update("k", crdt_type, insert(0, "x") if crdt_type is Text else count_a_visit)
     await send(c.store, a.store)
     await a.replicator.update("k", crdt_type, crdt_type.clear)
     await send(a.store, b.store)
     await b.replicator.update("k", crdt_type, insert(0, "[]"))
-    await settle(a)
+    if crdt_type is Text:  # only 0.2.4 forgot a text
+        await forget(a, c)
+    else:
+        await send(a.store, c.store)
+        await settle(c)
+        await send(c.store, a.store)
+        await settle(a)
     await send(b.store, a.store)
     await send(a.store, b.store)
     assert list((await b.replicator.get("k", crdt_type)).version) == ["b~01"]

@@ -240,7 +240,8 @@ class SnapshotChunk(MessagePart, frozen=True, tag="snapshot"):
         entries: in log order: events, and operations after the cut.
         following: where the next chunk begins; None if there were no more entries.
         reach: what the sender held when it read the states. They contain nothing beyond it.
-        checksums: in the first chunk, those that the sender knows up to the cut.
+        checksums: with states, those from the cut to the reach; with the first states, also all earlier ones that the
+            sender knows. With the first entries, those at the cut.
     """
 
     cursor: Cursor

@@ -31,6 +31,7 @@ True
 `Schedule(7, draw_plan=draw_newcomers)` deletes log entries early, so that replicas often need snapshots, which are
 often interrupted. With `draw_restarts`, replicas restart again and again. With `draw_tidying`, they delete keys and
 forget what was removed. With `draw_large_states`, states travel in pieces. With `draw_clones`, disks are cloned.
+With `draw_forks`, marks are cloned and rolled back too; replicas must then become equal, or report the fork.
 
 A failure is a `SimulationError` that names its seed; `python -m replication.testing SEED` shows the whole run again.
 To test that an error is found, pass another protocol or disk: `Schedule(7, core_type=…, disk_type=…)`.
@@ -42,6 +43,7 @@ from replication.testing.plan import (
     Plan,
     draw,
     draw_clones,
+    draw_forks,
     draw_large_states,
     draw_newcomers,
     draw_restarts,
@@ -67,6 +69,7 @@ __all__ = [
     "SimulationError",
     "draw",
     "draw_clones",
+    "draw_forks",
     "draw_large_states",
     "draw_newcomers",
     "draw_restarts",

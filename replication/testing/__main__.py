@@ -3,12 +3,21 @@
 import sys
 from argparse import ArgumentParser
 
-from replication.testing.plan import draw, draw_clones, draw_large_states, draw_newcomers, draw_restarts, draw_tidying
+from replication.testing.plan import (
+    draw,
+    draw_clones,
+    draw_forks,
+    draw_large_states,
+    draw_newcomers,
+    draw_restarts,
+    draw_tidying,
+)
 from replication.testing.promises import SimulationError
 from replication.testing.schedule import Schedule
 
 PLANS = {
-    plan.__name__: plan for plan in (draw, draw_clones, draw_large_states, draw_newcomers, draw_restarts, draw_tidying)
+    plan.__name__: plan
+    for plan in (draw, draw_clones, draw_forks, draw_large_states, draw_newcomers, draw_restarts, draw_tidying)
 }
 
 

@@ -33,6 +33,7 @@ class Checks:
     Attributes:
         trusts_stability: the same.
         removed: the replicas that were removed.
+        forked_logs: the logs in which a number was used twice, after their mark was copied or rolled back.
         waiting: everything that users wait for, by replica and token.
         overtaken: the reads that were open when a disk was restored. An answer may name entries that are lost now.
         agreements: how often a user got the requested quorum.
@@ -42,7 +43,7 @@ class Checks:
         self._settings = settings
         self._trace = trace
         self.trusts_stability = trusts_stability
-        self._written: dict[tuple[str, int], Written] = {}
+        self._written: dict[tuple[str, int], dict[int, Written]] = {}  # by checksum; several after a fork
         self._lost: set[tuple[str, int]] = set()  # entries that their writer has lost by a restore
         self._unsafe_logs: set[str] = set()
         self._known: dict[str, Known] = {}
@@ -51,6 +52,7 @@ class Checks:
         self._largest_message = 0
         self._true_claims: dict[tuple[int, VersionVector], int] = {}
         self.removed: set[str] = set()
+        self.forked_logs: set[str] = set()
         self.waiting: dict[tuple[str, Hashable], Wait | Asked] = {}
         self.overtaken: set[tuple[str, Hashable]] = set()
         self.agreements = 0
@@ -73,10 +75,14 @@ class Checks:
         return len(self._written)
 
     def what_was_written(self, disk: Disk, through: VersionVector) -> Disk:
-        """Apply everything that was ever written up to a version to an empty disk, in order, and return the disk."""
-        for log_id, number in self._written:
+        """Apply everything that was ever written up to a version to an empty disk, in order, and return the disk.
+
+        No log may have forked, because then a version does not say which entries it means.
+        """
+        for (log_id, number), branches in self._written.items():
             if number <= through[log_id]:
-                disk.take_effect(self._written[log_id, number].entry)
+                [written] = branches.values()
+                disk.take_effect(written.entry)
         return disk
 
     # The life of a replica ----------------------------------------------------------------------------------------
@@ -167,14 +173,14 @@ class Checks:
     def _written_by(self, replica: Checked, entry: LogEntry, held: dict[str, int], *, is_own: bool) -> Written:
         name = entry.log_id, entry.number
         if is_own:
-            if name in self._written:
+            if name in self._written and entry.log_id not in self._unsafe_logs:
                 self.fail("numbers", f"{replica.replica_id} writes {entry.log_id}:{entry.number} again")
-            self._written[name] = Written(entry, VersionVector.wrap(held.copy()))
-        written = self._written.get(name)
+            if name in self._written:
+                self.forked_logs.add(entry.log_id)
+            self._written.setdefault(name, {})[entry.checksum] = Written(entry, VersionVector.wrap(held.copy()))
+        written = self._written.get(name, {}).get(entry.checksum)
         if written is None:
-            self.fail("numbers", f"{replica.replica_id} receives {name}, which was never written")
-        elif written.entry.checksum != entry.checksum:
-            self.fail("numbers", f"{replica.replica_id} receives {name} with other content than was written")
+            self.fail("numbers", f"{replica.replica_id} receives {name}, which was never written with this content")
         return written
 
     def _saw_stable(self, written: Written, entry: LogEntry, known: Known) -> bool:
@@ -225,10 +231,17 @@ class Checks:
                 )
 
     def refused(self, replica: Checked, peer: str, reason: str) -> None:
-        """A replica ends a connection because of an error of its peer; only removed replicas may cause this here."""
+        """A replica ends a connection because of an error of its peer; only a removal or a copied mark may cause it."""
         self._trace.note("refuses", f"{replica.replica_id} {peer}: {reason}")
-        if not {replica.replica_id, peer} & self.removed:
+        may_have_forked = self.forked_logs or replica.disk.log_id in self._unsafe_logs
+        if not {replica.replica_id, peer} & self.removed and not may_have_forked:
             self.fail("peace", f"{replica.replica_id} refuses {peer}, which {reason}")
+
+    def forked(self, replica: Checked, peer: str, log_id: str) -> None:
+        """A replica reports that it holds another branch of a log than a peer."""
+        self._trace.note("forked", f"{replica.replica_id} {peer} {log_id}")
+        if log_id not in self.forked_logs:
+            self.fail("forks", f"{replica.replica_id} reports a fork of {log_id} with {peer}, but there is none")
 
     def _check_claims(self, replica: Checked, digest: Digest) -> None:
         if not replica.disk.vector.descends(digest.own.vector):

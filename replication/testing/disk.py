@@ -15,7 +15,7 @@ import msgspec
 from calliope.errors import StorageFullError
 from calliope.stores.memory_log import MemoryLog
 from calliope.stores.replica_store import LogPage
-from calliope.stores.versioned import EntryKind, LogEntry, Versioned, log_entry
+from calliope.stores.versioned import UNKNOWN, EntryKind, LogEntry, Versioned, log_entry
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import (
@@ -234,7 +234,15 @@ class Disk:
 
     def _write(self, kind: EntryKind, changes: Sequence[Versioned]) -> Entries:
         number = self.vector[self.log_id] + 1
-        return self._add([log_entry(self.log_id, number, kind, changes, self._log.state.checksum)])
+        return self._add([log_entry(self.log_id, number, kind, changes, self._last_checksum())])
+
+    def _last_checksum(self) -> int:
+        """Return the checksum of our last entry, like a store: unknown if only states have it after a start."""
+        known, number = self._log.state.checksum, self.vector[self.log_id]
+        if known != UNKNOWN or not number:
+            return known
+        have = self.vector.without(self.log_id).merge(VersionVector({self.log_id: number - 1}))
+        return next((entry.checksum for entry in self._log.page(have, 0, 1 << 60).entries), UNKNOWN)
 
     def _add(self, entries: Sequence[LogEntry]) -> Entries:
         position = self.head

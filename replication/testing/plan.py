@@ -160,3 +160,11 @@ def draw_clones(seed: int) -> Plan:
     weights |= {"compact all": random.choice([0.0, 1.0, 4.0]), "remove": random.choice([0.0, 0.0, 0.5])}
     names = NAMES[: random.choice([3, 4, 5])]
     return replace(plan, names=names, late=random.choice([0, 1]), weights=weights, is_cautious=False)
+
+
+def draw_forks(seed: int) -> Plan:
+    """Return a plan like that of `draw_clones`, in which marks are copied and rolled back too, so that logs fork."""
+    plan, random = draw_clones(seed), Random(f"forks {seed}")
+    mistakes = {"roll back": random.choice([0.0, 1.0, 3.0]), "clone with mark": 2.0, "clone": 0.0, "restore": 0.3}
+    mistakes |= {"switch": random.choice([0.5, 2.0]), "crash": 0.5, "write": 30.0}
+    return replace(plan, weights=plan.weights | mistakes)

@@ -9,7 +9,8 @@
 * Stability: no entry arrives whose writer did not know everything that was reported as stable. This is not
   promised for an entry that its writer has lost by a restore: the only member that holds it may not have reported it
   yet. Nodes stay equal even if the stable version is too high.
-* Numbers: a number is never used again for another entry.
+* Numbers: a number is never used again for another entry, unless a mark was copied or rolled back.
+* Forks: after that, two connected replicas become equal, or report the fork. No replica reports a fork without one.
 * Fences: after a replica was removed, its entries are only accepted up to its *fence*: the version that was known at
   the removal.
 * Bounds: the data that waits for the disk, and the data on its way, have a maximum size.
@@ -21,7 +22,7 @@ from typing import Literal
 
 Promise = Literal[
     "causal delivery", "exactly once", "durability", "quorums", "stability", "numbers", "fences", "bounds", "peace",
-    "convergence",
+    "convergence", "forks",
 ]  # fmt: skip
 """The checked promises; the top of this module explains them."""
 

@@ -137,25 +137,33 @@ class Schedule:
         rounds_max = ROUNDS_MAX + 2 * simulation.checks.everything_ever_written()
         for rounds in range(1, rounds_max + 1):  # noqa: B007 - used below
             simulation.run_for(interval)
-            if self._is_over() and not simulation.differences():
+            if self._is_over() and not self._differences():
                 simulation.run_for(interval * QUIET_ROUNDS)
                 break
         repetition = simulation.repetitions()
         if repetition:
             simulation.checks.fail("exactly once", repetition)
+        if simulation.checks.forked_logs and (difference := self._differences()):
+            simulation.checks.fail("forks", f"no fork is reported {rounds} rounds after the repair, but {difference}")
+        if simulation.checks.forked_logs:
+            return rounds
         problem = simulation.differences() or self._unanswered() or simulation.losses()
         if problem:
             simulation.checks.fail("convergence", f"{rounds} rounds after everything was repaired, {problem}")
         return rounds
 
+    def _differences(self) -> str:
+        simulation = self.simulation
+        return simulation.silent_differences() if simulation.checks.forked_logs else simulation.differences()
+
     def _is_over(self) -> bool:
         return all(replica.is_idle for replica in self.simulation.up) and not self._unanswered()
 
     def _unanswered(self) -> str:
-        """Return the open waits. Until all replicas have joined, a wait can need more replicas than there are."""
-        if self._troubles.late:
-            return ""
+        """Return the open waits. Before all replicas have joined, and after a fork, a quorum can be out of reach."""
         checks = self.simulation.checks
+        if self._troubles.late or checks.forked_logs:
+            return ""
         for replica in self.simulation.up:
             tokens = [token for token in replica.waiting if (replica.replica_id, token) not in checks.overtaken]
             if tokens and replica.replica_id not in checks.removed:

@@ -20,6 +20,7 @@ from replication.core.effect_queue import RETRY_SECONDS, Action, EffectQueue
 from replication.core.effects import (
     Agreed,
     Effects,
+    Forked,
     Install,
     Persist,
     Read,
@@ -367,6 +368,8 @@ class SimulatedReplica:
         elif type(action) is Agreed:
             self.waiting.discard(action.token)
             around.checks.agreed(self, action.token)
+        elif type(action) is Forked:
+            around.checks.forked(self, action.peer, action.log_id)
         elif type(action) is Stable:
             around.checks.stable(self, action.vector)
             if around.collects_eagerly:

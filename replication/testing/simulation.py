@@ -257,22 +257,36 @@ class Simulation:
         difference = _difference(replica.disk.contents(), written.contents())
         return f"{replica.replica_id} differs from what was written in {difference}" if difference else ""
 
+    def silent_differences(self) -> str:
+        """Return how two neighbours differ although neither reports a fork; an empty text if no two do."""
+        members = {replica.replica_id: replica for replica in self.up if replica.replica_id not in self.checks.removed}
+        for names in self._edges:
+            if members.keys() >= set(names):
+                one, other = members[names[0]], members[names[1]]
+                is_reported = other.replica_id in one.running.forks or one.replica_id in other.running.forks
+                if not is_reported and (difference := _difference_of([one, other])):
+                    return difference
+        return ""
+
     def differences(self) -> str:
         """Return how the running replicas that were not removed differ; an empty text if they are equal."""
-        replicas = [replica for replica in self.up if replica.replica_id not in self.checks.removed]
-        first = replicas[0]
-        for other in replicas[1:]:
-            if other.disk.vector != first.disk.vector:
-                return f"{first.replica_id} holds {first.disk.vector}, {other.replica_id} {other.disk.vector}"
-        for other in replicas[1:]:
-            difference = _difference(first.disk.contents(), other.disk.contents())
-            if difference:
-                return f"{first.replica_id} and {other.replica_id} differ in {difference}"
-        return ""
+        return _difference_of([replica for replica in self.up if replica.replica_id not in self.checks.removed])
 
 
 LARGEST_CHANGE_BYTES = 4096
 """The maximum size of one change in a schedule. A change is sent even if it is larger than the window."""
+
+
+def _difference_of(replicas: Sequence[SimulatedReplica]) -> str:
+    first = replicas[0]
+    for other in replicas[1:]:
+        if other.disk.vector != first.disk.vector:
+            return f"{first.replica_id} holds {first.disk.vector}, {other.replica_id} {other.disk.vector}"
+    for other in replicas[1:]:
+        difference = _difference(first.disk.contents(), other.disk.contents())
+        if difference:
+            return f"{first.replica_id} and {other.replica_id} differ in {difference}"
+    return ""
 
 
 def _difference(one: dict[str, Any], other: dict[str, Any]) -> str:

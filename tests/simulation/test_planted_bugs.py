@@ -3,7 +3,7 @@
 import pytest
 
 from replication.testing import Schedule, SimulationError
-from tests.simulation import planted_tidying_bugs  # noqa: F401 - plants its bugs
+from tests.simulation import planted_fork_bugs, planted_tidying_bugs  # noqa: F401 - they plant their bugs
 from tests.simulation.planted_bugs import PLANTED
 
 SEEDS_MAX = 300

@@ -15,6 +15,7 @@ from replication.testing import (
     SimulationError,
     draw,
     draw_clones,
+    draw_forks,
     draw_large_states,
     draw_newcomers,
     draw_restarts,
@@ -25,7 +26,7 @@ from tests.scale import FULL, scaled
 QUICK_SEEDS = 96
 SOAK_PARTS = 20 if FULL else 4
 
-SOAK_SEEDS = {draw: 3000, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600}
+SOAK_SEEDS = {draw: 3000, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600, draw_forks: 600}
 """How many seeds of each plan a full run tries."""
 
 BROKEN_ONCE = [47, 70, 91, 237, 262, 367, 629, 722, 744, 770, 855]
@@ -76,6 +77,17 @@ def test_no_promise_is_broken_while_replicas_restart_repeatedly():
 
 def test_no_promise_is_broken_while_disks_are_cloned_and_any_backup_is_restored():
     run_all(range(8), draw_clones)
+
+
+def test_copied_marks_end_in_equal_replicas_or_in_a_reported_fork():
+    outcomes = set()
+    for seed in (*range(8), 133):  # 133: a snapshot was continued with another branch
+        schedule = Schedule(seed, draw_plan=draw_forks)
+        schedule.run()
+        simulation = schedule.simulation
+        outcomes.add((any(replica.running.forks for replica in simulation.up), bool(simulation.differences())))
+    assert outcomes >= {(True, True), (False, False)}
+    assert (False, True) not in outcomes
 
 
 def test_no_promise_is_broken_while_keys_are_deleted_and_garbage_is_collected_at_every_opportunity():

@@ -15,6 +15,7 @@ import msgspec
 
 from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry
 from crdts import VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import Effects, Remember
 from replication.core.messages import ChecksumRun
 
@@ -102,9 +103,9 @@ class Checksums:
         """Return the checksums of the entries that a vector names, in the order of their log ids."""
         return b"".join([self._bytes_of(log_id, number) for log_id, number in sorted(vector.items())])
 
-    def through(self, vector: VersionVector) -> tuple[ChecksumRun, ...]:
-        """Return all known checksums up to a vector."""
-        spans = [(log_id, (run.first, min(run.last, vector[log_id]))) for log_id, run in self._runs.items()]
+    def through(self, vector: VersionVector, since: VersionVector = NOTHING_SEEN) -> tuple[ChecksumRun, ...]:
+        """Return the known checksums up to a vector, beginning with those of the entries that `since` names."""
+        spans = [(log_id, (since[log_id], min(run.last, vector[log_id]))) for log_id, run in self._runs.items()]
         return tuple(self._runs_of(spans))
 
     def know(self, entries: Iterable[LogEntry]) -> None:

@@ -71,7 +71,8 @@ class SnapshotSource:
         if cut is None or not self._can_go_on(cut):
             return
         following = Cursor(None, 0) if complete else Cursor(after_key, 0)
-        checksums = () if read.after_key else self._checksums.through(cut)
+        # Another peer, or this replica after a restore, may continue the snapshot with another branch of a log.
+        checksums = self._checksums.through(held, since=cut) if read.after_key else self._checksums.through(held)
         chunk = SnapshotChunk(Cursor(read.after_key, 0), cut, tuple(states), (), following, held, checksums)
         effects.send.append(Send(link.peer, self.pieces.offer(link, chunk)))
 
@@ -83,7 +84,9 @@ class SnapshotSource:
             return
         entries = tuple([e for e in page.entries if e.kind == "events" or e.number > cut[e.log_id]])
         following = None if page.complete else Cursor(None, page.through)
-        effects.send.append(Send(link.peer, SnapshotChunk(Cursor(None, read.after), cut, (), entries, following)))
+        checksums = () if read.after else self._checksums.through(cut, since=cut)
+        chunk = SnapshotChunk(Cursor(None, read.after), cut, (), entries, following, checksums=checksums)
+        effects.send.append(Send(link.peer, chunk))
 
     def _can_go_on(self, cut: VersionVector) -> bool:
         """Return whether our vector covers our states, we hold everything up to a cut, and our log has the rest."""

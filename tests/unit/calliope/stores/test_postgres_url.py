@@ -61,3 +61,8 @@ def test_a_password_is_never_shown(password: str) -> None:
         assert "cret" not in shown
         assert shown.startswith("postgresql://ada@host/orders")
         assert "schema=x" in shown
+
+
+def test_an_unknown_mode_of_a_pooler_is_refused() -> None:
+    with pytest.raises(ValueError, match="pooler must be 'session' or 'transaction', not 'yes'"):
+        PostgresAddress.parse("postgresql:///shop?pooler=yes")

@@ -75,10 +75,13 @@ async def test_a_server_without_a_free_connection_is_named_and_used_again_when_i
         await journal.event_stream("a", UntypedEvent).persist(UntypedEvent("Happened", 1))
     schema = postgres_address.PostgresAddress.parse(url).schema
     tables = f"ALL TABLES IN SCHEMA {schema}"
-    of(url, "CREATE ROLE few LOGIN CONNECTION LIMIT 2")  # one connection writes, one listens, none is left for reading
+    of(url, "CREATE ROLE few LOGIN CONNECTION LIMIT 3")
     of(url, f"GRANT USAGE ON SCHEMA {schema} TO few; GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO few")
     async with Journal.open(url.replace("postgres:@", "few@")) as journal:
         stream = journal.event_stream("a", UntypedEvent)
+        await anyio.to_thread.run_sync(until_connected, url, "few", 3)
+        journal.store._readers.move()  # closes the connection that read while the journal opened
+        of(url, "ALTER ROLE few CONNECTION LIMIT 2")  # one connection writes, one listens, none is left for reading
         await anyio.to_thread.run_sync(until_connected, url, "few", 2)
         with pytest.raises(StorageError, match=r'cannot connect to .*too many connections for role "few"'):
             await stream.query().run_collect()

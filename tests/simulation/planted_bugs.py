@@ -375,7 +375,17 @@ class MergesAsTheyCome(ReplicaCore):
         return super().failed(now, persist)
 
 
-@plant("states said to contain no more than the cut", "causal delivery", draw_plan=draw_newcomers, first_seed=1501)
+def draw_busy_snapshots(seed):
+    """Return a plan in which replicas write while their slow snapshots travel, and are then restored."""
+    plan = draw_newcomers(seed)
+    interval = plan.settings.gossip_interval_seconds
+    weights = {"write": 15.0, "compact all": 1.0, "mark": 2.0, "restore": 0.7, "start": 3.0, "break": 1.0}
+    faults = replace(plan.faults, delay_seconds=(0.001, interval * 0.3), loss=0.0)
+    plan = replace(plan, names=plan.names[:4], late=0, shape="mesh", has_crdts=False, seconds=interval * 30)
+    return replace(plan, settings=replace(plan.settings, batch_bytes=1000), faults=faults, weights=weights)
+
+
+@plant("states said to contain no more than the cut", "causal delivery", draw_plan=draw_busy_snapshots)
 class HidesWhatStatesContain(ReplicaCore):
     """Does not report the entries written between the cut and the reading of states."""
 

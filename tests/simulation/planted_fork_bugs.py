@@ -14,7 +14,7 @@ class ComparesNothing(ReplicaCore):
         self._parts.forks._accepts = lambda *_: True
 
 
-@plant("only entries compared, not vectors", "forks", draw_plan=draw_forks, first_seed=159)
+@plant("only entries compared, not vectors", "forks", draw_plan=draw_forks, first_seed=189)
 class ComparesNoVectors(ReplicaCore):
     """Does not notice a fork if no entry follows it."""
 

@@ -1,5 +1,7 @@
 """Bugs in garbage collection that were planted on purpose. Importing this module adds them to `PLANTED`."""
 
+from dataclasses import replace
+
 from crdts import LWWMap
 from crdts.causality.operation import action_of
 from crdts.causality.packed_dots import EVERYTHING
@@ -38,7 +40,16 @@ class HastyValues(CrdtValues):
                 value._tidy(value._waste(EVERYTHING, 1000), None)
 
 
-@plant("more forgotten than the operation had seen", "convergence", draw_plan=draw_tidying, first_seed=313)
+def draw_contested_keys(seed):
+    """Return a plan in which three replicas that are often separated write and tidy all the time."""
+    plan = draw_tidying(seed)
+    interval = plan.settings.gossip_interval_seconds
+    weights = {"write": 25.0, "tidy": 12.0, "part": 1.0, "heal": 0.5}
+    plan = replace(plan, names=plan.names[:3], late=0, collects_eagerly=False, weights=weights)
+    return replace(plan, pause_seconds=interval * 0.03, seconds=interval * 10)
+
+
+@plant("more forgotten than the operation had seen", "convergence", draw_plan=draw_contested_keys)
 class ForgetsTooMuch(Disk):
     """Forgets all removed keys, whichever the operation names."""
 

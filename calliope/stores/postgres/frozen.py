@@ -55,5 +55,6 @@ class FrozenPostgres(ReaderBacked[PostgresReader]):
 
 def _begun(reader: PostgresReader) -> int:
     reader.connection.rollback()
-    reader.connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+    with reader.connection.beginning(one_moment=True):
+        pass
     return reader.head()  # the first read takes the moment

@@ -106,6 +106,24 @@ async def test_removals_between_journal_and_archive_leave_no_half_stream(new_url
         assert await numbers_in(saved) == {stream_id: [1, 2, 3] for stream_id in [*kept, "s2", "s3"]}
 
 
+@pytest.mark.parametrize("store", ["postgres", "pooled"])
+async def test_a_backup_from_postgres_shows_the_moment_of_its_start(new_url, store, tmp_path, monkeypatch):
+    sources, targets, save = (new_url(store), new_url(store)), (new_url(store), new_url(store)), backup._Part.save
+    await fill(*sources)
+    before = await contents(*sources)
+    async with Journal.open(sources[0], archive=sources[1]) as journal:
+
+        async def change_first(*arguments):
+            await buy(journal, "late")
+            await journal.delete_stream("sensor")
+            await save(*arguments)
+
+        monkeypatch.setattr(backup._Part, "save", change_first)
+        await back_up(sources[0], tmp_path / "saved", archive=sources[1])
+    await restore(tmp_path / "saved", targets[0], archive=targets[1])
+    assert await contents(*targets) == before
+
+
 @pytest.mark.parametrize("store", ["sqlite", "postgres"])
 async def test_backups_are_whole_while_a_program_writes_and_archives(new_url, store, tmp_path):
     url, archive, written = new_url(store), new_url(store), 0

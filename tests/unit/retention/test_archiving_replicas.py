@@ -10,7 +10,8 @@ import anyio
 import pytest
 
 from calliope import Journal
-from calliope.copying import copy_journal
+from calliope.copying import back_up, copy_journal
+from calliope.copying import restore as restore_backup
 from calliope.errors import ArchiveError, EventsRemovedError, StreamKindError
 from calliope.retention import Removed
 from calliope.retention.replicated import mover
@@ -295,6 +296,24 @@ async def test_verify_and_copy_understand_the_journal_and_its_archive(cluster, u
     async with cluster.node("anna", archive=url("moved")), cluster.node("new", "anna") as new:
         await chat(new).live_query().take(2).run_collect()
         assert len(await read(new.journal)) == 3
+
+
+async def test_a_node_continues_from_a_backup_of_its_journal_and_archive(cluster, url, folder_in_memory):
+    async with cluster.node("ben") as ben:
+        async with cluster.node("anna", "ben") as anna:
+            await say(anna, "abc")
+            await agree(anna, ben)
+            assert await anna.journal.archive(prefix="chat") == Removed(2)
+            await back_up(url("anna"), url("saved"), archive=url("anna_old"))
+            await say(anna, "d")
+            await agree(anna, ben)
+        async for lost in anyio.Path(folder_in_memory).glob("anna*.db*"):
+            await lost.unlink()
+        await restore_backup(url("saved"), url("anna"), archive=url("anna_old"))
+        async with cluster.node("anna", "ben") as anna:
+            await say(anna, "e")
+            await agree(anna, ben)
+            assert sorted(await heard(anna)) == sorted(await heard(ben)) == list("abcde")
 
 
 async def test_the_stored_sample_serves_a_newcomer(cluster, folder_in_memory):

@@ -75,12 +75,15 @@ class ConfiguredConnection(AnsweringConnection):
         return self._server == "standby"
 
     @contextmanager
-    def beginning(self) -> Iterator[None]:
-        """Begin a transaction and send the statements of the block, in one round trip. The transaction stays open."""
+    def beginning(self, *, one_moment: bool = False) -> Iterator[None]:
+        """Begin a transaction and send the statements of the block, in one round trip. The transaction stays open.
+
+        With `one_moment`, it only reads, and all its statements see the database as its first one does.
+        """
         answer = None
         try:
             with self.pipeline():
-                self.execute(self._begin)
+                self.execute(b"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY" if one_moment else self._begin)
                 if self._local_settings is not None:
                     answer = self.execute(self._local_settings)
                 yield

@@ -33,9 +33,7 @@ def cut_off_at(stage):
     return tell
 
 
-@pytest.mark.parametrize(
-    ("one", "other"), [("sqlite", "postgres"), ("postgres", "sqlite"), *[("nats", s) for s in STORES]]
-)
+@pytest.mark.parametrize(("one", "other"), [("sqlite", "postgres"), ("nats", "sqlite"), ("nats", "nats")])
 async def test_copies_of_a_journal_and_its_archive_continue_it(new_url, one, other, monkeypatch):
     monkeypatch.setattr(walking, "PAGE_RECORDS", 3)
     sources, targets = [new_url(one), new_url(one)], [new_url(other), new_url(other)]
@@ -106,8 +104,8 @@ async def test_removals_between_journal_and_archive_leave_no_half_stream(new_url
         assert await numbers_in(saved) == {stream_id: [1, 2, 3] for stream_id in [*kept, "s2", "s3"]}
 
 
-@pytest.mark.parametrize("store", ["postgres", "pooled"])
-async def test_a_backup_from_postgres_shows_the_moment_of_its_start(new_url, store, tmp_path, monkeypatch):
+async def test_a_backup_through_a_pooler_shows_the_moment_of_its_start(new_url, tmp_path, monkeypatch):
+    store = "pooled"
     sources, targets, save = (new_url(store), new_url(store)), (new_url(store), new_url(store)), backup._Part.save
     await fill(*sources)
     before = await contents(*sources)

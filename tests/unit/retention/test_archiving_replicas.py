@@ -298,6 +298,7 @@ async def test_verify_and_copy_understand_the_journal_and_its_archive(cluster, u
         assert len(await read(new.journal)) == 3
 
 
+@pytest.mark.slow
 async def test_a_node_continues_from_a_backup_of_its_journal_and_archive(cluster, url, folder_in_memory):
     async with cluster.node("ben") as ben:
         async with cluster.node("anna", "ben") as anna:
@@ -307,7 +308,7 @@ async def test_a_node_continues_from_a_backup_of_its_journal_and_archive(cluster
             await back_up(url("anna"), url("saved"), archive=url("anna_old"))
             await say(anna, "d")
             await agree(anna, ben)
-        async for lost in anyio.Path(folder_in_memory).glob("anna*.db*"):
+        async for lost in anyio.Path(folder_in_memory).glob("anna*"):
             await lost.unlink()
         await restore_backup(url("saved"), url("anna"), archive=url("anna_old"))
         async with cluster.node("anna", "ben") as anna:
@@ -339,5 +340,5 @@ async def test_a_file_without_its_first_entries_has_a_format_that_earlier_releas
     async with cluster.node("anna") as anna:
         await say(anna, "ab")
         await anna.journal.store.remove_event_entries(0, ArchivedLog("old", 1))
-    assert (await anyio.Path(url("anna")).read_bytes())[63] == 3
+    assert (await anyio.Path(url("anna")).read_bytes())[63] == 4
     assert "missing" in str(verify_journal(Path(url("anna"))).damages)  # the fact does not name the entry

@@ -26,7 +26,6 @@ from crdts.causality.owners import ONE_ID_EACH
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.keys.forgotten import FORGOTTEN, Forgotten
 from replication.keys.log_stretches import LogStretches
-from replication.keys.old_forgetting import LATE, LateWriters
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX, Behind, OperationsBehind
 from replication.keys.quarantine import Quarantine
 from replication.keys.shared_time import SharedTime
@@ -37,6 +36,7 @@ from replication.keys.states.held_back import HELD_BACK, HeldBack
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import LARGE_BYTES, decoded
 from replication.keys.states.loads import Loads
+from replication.keys.states.old_forgetting import LATE, LateWriters
 from replication.keys.stored_keys import StoredKeys
 from replication.keys.watching import Watches
 

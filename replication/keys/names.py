@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from calliope.stores.replica_store import ReplicaStore
 from replication.keys.key_space import KeySpace
-from replication.keys.old_forgetting import NOTICES
+from replication.keys.states.old_forgetting import NOTICES
 from replication.keys.states.record import DELETED
 
 EXPIRY = "calliope:expiry:"

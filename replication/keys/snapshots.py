@@ -20,11 +20,11 @@ from replication.errors import MalformedStateError
 from replication.keys.checkpoints import Checkpoints
 from replication.keys.forgotten import is_deleted
 from replication.keys.key_space import KeySpace
-from replication.keys.old_forgetting import forgotten_in_earlier_types
-from replication.keys.old_forgetting import joined as joined_endings
 from replication.keys.states.endings import Endings, left_out
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import decoded, encoded, merged
+from replication.keys.states.old_forgetting import forgotten_in_earlier_types
+from replication.keys.states.old_forgetting import joined as joined_endings
 
 PAGE_STATES = 256
 """How many states to read at once."""

@@ -21,8 +21,8 @@ from crdts import VersionVector
 from replication.errors import MalformedStateError
 from replication.keys.forgotten import is_deleted
 from replication.keys.key_space import KeySpace
-from replication.keys.old_forgetting import NOTICE, Late
 from replication.keys.states.key_state import KeyState
+from replication.keys.states.old_forgetting import NOTICE, Late
 from replication.keys.writes import tidying
 from replication.keys.writes.commit_batch import CommitBatch
 from replication.keys.writes.updating import Updating

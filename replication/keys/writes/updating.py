@@ -153,7 +153,7 @@ class Updating:
         return batch
 
     async def forget_again(self, key: str, late: Mapping[str, Endings]) -> None:
-        """Tell all replicas durably how far 0.2.4 has forgotten some writers of a key; see `old_forgetting.py`."""
+        """Tell all replicas durably how far late writers of a key are forgotten; see `states/old_forgetting.py`."""
         state = await self._state(key)
         batch = self._committing.gathering
         for type_name, endings in late.items():

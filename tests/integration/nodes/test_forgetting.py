@@ -10,7 +10,7 @@ import pytest
 from crdts import GCounter, ORSet, Text
 from replication import Node
 from replication.core.settings import Settings
-from replication.keys.old_forgetting import NOTICES
+from replication.keys.states.old_forgetting import NOTICES
 from replication.transports.memory import MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
 
@@ -103,3 +103,11 @@ async def test_a_stored_journal_with_retired_logs_is_continued(network, tmp_path
         await same([anna, ben])
         assert await values_of(anna) == await values_of(ben) == {"note": "[tea]"}
         assert len((await anna.replicator.get("note", Text)).version) == 2
+
+
+async def test_a_stored_journal_with_short_contexts_is_continued(network, tmp_path: Path):
+    with tarfile.open(Path(__file__).parents[2] / "data/stored/short-contexts-2.tar.gz") as sample:
+        sample.extractall(tmp_path, filter="data")
+    async with node_on(network, tmp_path / "anna", "anna") as anna, node_on(network, "memory://", "ben", "anna") as ben:
+        await same([anna, ben])
+        assert await values_of(anna) == await values_of(ben) == {"cart": {2, 3}}

@@ -5,7 +5,7 @@ from urllib.parse import quote
 import pytest
 from yarl import URL
 
-from replication.keys.old_forgetting import NOTICE
+from replication.keys.states.old_forgetting import NOTICE
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.http_api.test_web_page import page_of
 

@@ -6,8 +6,8 @@ from calliope.errors import StorageFullError
 from calliope.stores.replica_store import StoredState
 from crdts import GCounter, Text
 from crdts.forgetting import Ending, ending_of
-from replication.keys.old_forgetting import NOTICE, LateWriters
 from replication.keys.states.held_back import HeldBack
+from replication.keys.states.old_forgetting import NOTICE, LateWriters
 from tests.unit.replication.keys.replicators import FaultyStore, send
 from tests.unit.replication.keys.test_forgetting_faults import add, cluster, export, settle, take, value
 

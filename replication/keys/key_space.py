@@ -29,7 +29,6 @@ from replication.keys.log_stretches import LogStretches
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX, Behind, OperationsBehind
 from replication.keys.quarantine import Quarantine
 from replication.keys.shared_time import SharedTime
-from replication.keys.spent_twice import report_spent_twice
 from replication.keys.states.cache import KeyCache
 from replication.keys.states.endings import FORGETS, endings_in, forgets_itself, forgetting_in
 from replication.keys.states.held_back import HELD_BACK, HeldBack
@@ -37,6 +36,7 @@ from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import LARGE_BYTES, decoded
 from replication.keys.states.loads import Loads
 from replication.keys.states.old_forgetting import LATE, LateWriters
+from replication.keys.states.spent_twice import report_spent_twice
 from replication.keys.stored_keys import StoredKeys
 from replication.keys.watching import Watches
 

@@ -7,11 +7,12 @@ import anyio
 import nats as nats_client
 import pytest
 
-from calliope.errors import CorruptJournalError, JournalFormatError, StorageError
-from calliope.stores.nats import NatsStore, streams
+from calliope.errors import CorruptJournalError, StorageError
+from calliope.stores.nats import NatsStore
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.replica import commit, commits
 from calliope.stores.nats.replica.notes import NatsNotes
+from calliope.stores.nats.stream_info import stream_info
 from calliope.stores.replica.archiving import ArchivedLog
 from crdts import GCounter
 from replication.transports.memory import MemoryNetwork
@@ -112,16 +113,19 @@ async def test_a_missing_commit_after_the_archived_ones_is_damage(cluster, serve
             await entries_in(anna.journal.store)
 
 
-async def test_only_replicated_events_raise_the_format_to_3(cluster, monkeypatch):
-    monkeypatch.setattr(streams, "FORMAT_WITH_REPLICATED_REMOVALS", 2)  # opens journals as release 0.2.0 does
+async def test_only_replicated_events_raise_the_format_to_3(cluster):
+    async def format_of_events(node):
+        store = node.journal.store
+        info = await store._run(lambda: stream_info(store._connection, store.address.name))
+        return info.config.metadata["calliope.format"]
+
     async with cluster.node("anna") as anna:
         await write(anna.journal, "pp")
         await anna.journal.archive(prefix="p")
-    async with cluster.node("anna") as anna:
+        assert await format_of_events(anna) == "2"
         await say(anna, "ab")
         await anna.journal.archive(prefix="chat")
-    with pytest.raises(JournalFormatError, match="format 3"):
-        await NatsStore.open(cluster.url("anna"))
+        assert await format_of_events(anna) == "3"
 
 
 async def test_the_stored_sample_of_format_3_serves_a_newcomer(cluster, tmp_path):

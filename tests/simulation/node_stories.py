@@ -9,6 +9,7 @@ import asyncio
 import copy
 import selectors
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from random import Random
@@ -25,10 +26,14 @@ from crdts import Crdt, GCounter, LWWMap, ORMap, ORSet, PNCounter, RWSet, Text
 from replication import Node, Replicator, Settings, VersionToken
 from replication import node as node_module
 from replication.connections.links import Links
+from replication.core.replica import ReplicaCore
 from replication.engine.engine import Engine
 from replication.transports.memory import MemoryNetwork
 
 NAMES = ("anna", "ben", "carla", "dora", "emil")
+
+EPISODES = 4
+STEPS = 15
 
 CONVERGING_SECONDS_MAX = 600
 
@@ -141,27 +146,30 @@ class Story:
         self.random = random = Random(seed)
         self.collects_eagerly = collects_eagerly
         self.settings = Settings(gossip_interval_seconds=1.0, batch_bytes=random.choice([1, 500, 100_000]))
-        self.keys = random.sample(sorted(KEYS), 2)
+        if collects_eagerly:
+            self.settings = replace(self.settings, garbage_bytes=0)
+        self.keys = random.sample(sorted(KEYS), random.choice([1, 2]))
         self.machines: list[Machine] = []
         self.writes: list[Write] = []
         self.tokens = count()
         self.told: list[str] = []
         self.refusals = self.quarantined = 0
 
-    async def tell(self, step_count: int) -> None:
-        weights = {self.add: 6, self.delete: 5, self.wait: 6, self.cut: 1, self.heal: 2, self.stop: 1, self.reboot: 0.5}
+    async def tell(self) -> None:
+        weights = {self.add: 7, self.delete: 3, self.wait: 6, self.cut: 3, self.heal: 1, self.stop: 1, self.reboot: 0.5}
         weights |= {self.back_up: 2, self.restore: self.random.choice([0, 2]), self.join: 0.5, self.compact: 2}
         async with MemoryNetwork() as self.network, anyio.create_task_group() as self.tasks:
             self.machines += [Machine(name, self, MemoryStore()) for name in NAMES[:3]]
             for machine in self.machines:
                 await machine.start()
-            for step in self.random.choices(list(weights), list(weights.values()), k=step_count):
-                machine, key = self.random.choice(self.machines), self.random.choice(self.keys)
-                self.told.append(f"{anyio.current_time():.2f} {machine.name} {step.__name__} {key}")
-                await machine.start()
-                await step(machine, key)
-            await self.converge()
-            await self.check()
+            for _ in range(EPISODES):  # a later deletion would hide a wrong value, so each episode is checked
+                for step in self.random.choices(list(weights), list(weights.values()), k=STEPS):
+                    machine, key = self.random.choice(self.machines), self.random.choice(self.keys)
+                    self.told.append(f"{anyio.current_time():.2f} {machine.name} {step.__name__} {key}")
+                    await machine.start()
+                    await step(machine, key)
+                await self.converge()
+                await self.check()
             for machine in self.machines:
                 await machine.stop()
         assert self.refusals == self.quarantined == 0
@@ -182,7 +190,7 @@ class Story:
         self.writes.append(Write(version, key, set(), seen))
 
     async def wait(self, *_: object) -> None:
-        await anyio.sleep(self.random.choice([0.0001, 0.001, 1, 4, 12]))
+        await anyio.sleep(self.random.choice([0.0001, 0.001, 1, 4, 7]))
 
     async def cut(self, machine: Machine, _key: str) -> None:
         for other in NAMES:
@@ -219,6 +227,7 @@ class Story:
 
     async def converge(self) -> None:
         """Repair everything, and wait until the replicas hold the same and have written nothing for a while."""
+        await self.wait()
         self.network.heal()
         for machine in self.machines:
             await machine.start()
@@ -226,7 +235,7 @@ class Story:
         with anyio.fail_after(CONVERGING_SECONDS_MAX):
             while (vectors := {machine.store.vector for machine in self.machines}) != before or len(vectors) > 1:
                 before = vectors
-                await anyio.sleep(15)
+                await anyio.sleep(7)
 
     async def check(self) -> None:
         held = self.machines[0].store.vector
@@ -242,13 +251,13 @@ class Story:
         assert len({tuple(await replicator.keys().run_collect()) for replicator in replicators}) == 1
 
 
-def tell(seed: int, step_count: int = 60) -> Story:
+def tell(seed: int) -> Story:
     """Run the story of a seed. With an odd seed, garbage is collected at every opportunity."""
     story, loop = Story(seed, collects_eagerly=seed % 2 == 1), VirtualLoop()
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
         make_repeatable(patch, story, loop)
         try:
-            runner.run(story.tell(step_count))
+            runner.run(story.tell())
         except Exception as error:
             error.add_note("\n".join([f"the story of seed {seed}:", *story.told]))
             raise
@@ -275,3 +284,6 @@ def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) 
     patch.setattr(node_module, "Links", partial(Links, random=random.random))
     patch.setattr(node_module, "Replicator", partial(Replicator, wall_clock=lambda: int(loop.now * 1e6), **limits))
     patch.setattr(node_module, "begin_log", begin_log)
+    if story.collects_eagerly:  # replicas must agree even if the stable version is far too high
+        for name in ("stable", "tidied", "forgettable"):
+            patch.setattr(ReplicaCore, name, ReplicaCore.vector)

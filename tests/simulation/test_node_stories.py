@@ -4,6 +4,10 @@ import secrets
 
 import pytest
 
+from crdts.forgetting import can_forget, ending_of
+from replication.keys import snapshots
+from replication.keys.states.typed_state import TypedState
+from replication.keys.writes.updating import Updating
 from tests.scale import FULL, scaled
 from tests.simulation.node_stories import tell
 
@@ -23,3 +27,38 @@ def test_many_more_stories_end_well(part):
     new_seeds = [secrets.randbelow(10**9) for _ in range(20 if FULL else 0)]
     for seed in (*range(QUICK_SEEDS + part, QUICK_SEEDS + scaled(SOAK_SEEDS), SOAK_PARTS), *new_seeds):
         tell(seed)
+
+
+_add_forgetting = Updating._add_forgetting
+
+
+def forget_all_writers(self, batch, state, typed, _endings, **options):
+    others = {writer: ending_of(typed.shown, writer) for writer in typed.shown.version if writer != state.log_id}
+    _add_forgetting(self, batch, state, typed, others, **options)
+
+
+def is_a_writer(typed):
+    return typed.shown.replica_id in typed.shown.version and can_forget(typed.shown)
+
+
+BUGS = {
+    "a log forgets other logs": [
+        (Updating, "_add_forgetting", forget_all_writers),
+        (TypedState, "can_lose_own_log", property(is_a_writer)),
+    ],
+    "a snapshot forgets no writer": [(snapshots, "_forgotten_by", lambda *_: {})],
+}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", BUGS)
+def test_a_planted_bug_is_found(name, monkeypatch):
+    def tell_some():
+        for seed in range(1, 200, 2):
+            tell(seed)
+
+    for patch in BUGS[name]:
+        monkeypatch.setattr(*patch)
+    with pytest.raises(ExceptionGroup) as found:
+        tell_some()
+    assert found.group_contains(AssertionError)

@@ -66,7 +66,7 @@ async def past_value(store: ReplicaStore, state: KeyState, current: C, until: Ve
 
 
 def _is_causal(changes: list[Versioned]) -> bool:
-    """Return whether no change comes after one that has seen it. A newcomer can change a key that it has previewed."""
+    """Return whether no change comes after one that has seen it. A newcomer of 0.2.4 could break this order."""
     seen: dict[str, int] = {}
     for change in changes:
         if change.counter <= seen.get(change.writer, 0):

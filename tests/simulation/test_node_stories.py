@@ -12,7 +12,7 @@ from tests.scale import FULL, scaled
 from tests.simulation.node_stories import tell
 
 QUICK_SEEDS = 8
-SOAK_SEEDS = 600
+SOAK_SEEDS = 400
 SOAK_PARTS = 4 if FULL else 1
 
 

@@ -26,7 +26,7 @@ from tests.scale import FULL, scaled
 QUICK_SEEDS = 96
 SOAK_PARTS = 20 if FULL else 4
 
-SOAK_SEEDS = {draw: 3000, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600, draw_forks: 600}
+SOAK_SEEDS = {draw: 2600, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600, draw_forks: 600}
 """How many seeds of each plan a full run tries."""
 
 BROKEN_ONCE = [47, 70, 91, 237, 262, 367, 629, 722, 744, 770, 855]

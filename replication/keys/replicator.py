@@ -287,7 +287,7 @@ class Replicator:
         """Clear everything that this replica knows of a key. `keys` lists the key again only after another update.
 
         Concurrent updates survive on all replicas. The next update can give the key another type. Soon after all
-        members hold the deletion, nothing is left of the key, except a small record if it is a text or a list, or if a
+        members hold the deletion, nothing is left of the key, except a small record if it had a text or a list, or if a
         log that has ended had changed it.
 
         Raises:

@@ -93,6 +93,12 @@ KINDS = [
         lambda value: bits(sum(value.values())),
     ),
     Kind(RWSet, RWSet.add, list),
+    Kind(
+        ORMap,
+        lambda board, token: board.update("tasks", RGA, lambda tasks: add_and_move(tasks, token)),
+        lambda value: value.get("tasks", []),
+        is_exact=False,
+    ),
     Kind(ORMap, add_to_title, lambda value: [ord(character) - 48 for character in value.get("title", "")]),
     Kind(
         ORList,
@@ -344,7 +350,7 @@ class Story:
             assert await replica.replicator.keys().run_collect() == []
             for stored in await replica.store.states(limit=10):
                 state = await replica.replicator._keys.look(stored.key)
-                has_list = self.kinds[stored.key].crdt_type in (Text, RGA, ORList)
+                has_list = state.had_list or self.kinds[stored.key].crdt_type in (Text, RGA, ORList)
                 assert has_list or state.entries.keys() - running, stored
 
 

@@ -49,16 +49,19 @@ class KeyState(KeyWriters):
     Attributes:
         byte_count: about how many bytes the key takes, measured in its stored form.
         rows: for each type, what short contexts omit.
+        had_list: whether it had a list or text at a `tidy`. No log then forgets itself, because a late move can still
+            name an item by its writer.
         weighed_bytes: its size when its removed pieces were last found too few for a `tidy`.
     """
 
-    __slots__ = ("byte_count", "key", "rows", "weighed_bytes")
+    __slots__ = ("byte_count", "had_list", "key", "rows", "weighed_bytes")
 
     def __init__(self, key: str, log_id: str) -> None:
         super().__init__(log_id)
         self.key = key
         self.byte_count = 256
         self.rows: dict[str, dict[str, Row]] = {}
+        self.had_list = False
         self.weighed_bytes = 0
 
     @classmethod
@@ -71,7 +74,7 @@ class KeyState(KeyWriters):
         record = decode_record(key, stored.body)
         self = cls(key, log_id)
         self.entries = dict(record.entries)
-        self.rows = record.rows
+        self.rows, self.had_list = record.rows, record.had_list
         for part in record.types:
             self._load_type(part)
         self.byte_count += len(stored.body)
@@ -87,6 +90,7 @@ class KeyState(KeyWriters):
         copied.unread = UnreadChanges(self.unread)
         copied.byte_count = self.byte_count
         copied.rows = {name: dict(rows) for name, rows in self.rows.items()}
+        copied.had_list = self.had_list
         copied.opaque = dict(self.opaque)
         return copied
 
@@ -126,7 +130,9 @@ class KeyState(KeyWriters):
 
     def left_by_own_log(self) -> list[TypedState]:
         """Return the states in which this replica's log can forget itself: it has changed a key that is deleted."""
-        return [] if self.is_listed else [typed for typed in self.types.values() if typed.can_lose_own_log]
+        if self.is_listed or self.had_list:
+            return []
+        return [typed for typed in self.types.values() if typed.can_lose_own_log]
 
     def check_type(self, type_name: str) -> None:
         """Check that the key has this type, has none yet, or is deleted.
@@ -187,6 +193,7 @@ class KeyState(KeyWriters):
             self.entries[log_id] = max(number, self.entries.get(log_id, 0))
         for name, rows in other.rows.items():
             self.rows[name] = rows | self.rows.get(name, {})
+        self.had_list |= other.had_list
         self.byte_count += other.byte_count
         for change in other.unread:
             self.unread.add(change)
@@ -227,7 +234,8 @@ class KeyState(KeyWriters):
             if typed.shown.version
         ]
         types += self.opaque.values()
-        record = KeyRecord(2 if self.rows else 1, self.entries, types, [*self.unread], self.rows)
+        is_extended = self.rows or self.had_list
+        record = KeyRecord(2 if is_extended else 1, self.entries, types, [*self.unread], self.rows, self.had_list)
         return self.stored_as(encode_record(record))
 
     def stored_as(self, body: bytes) -> StoredState:
@@ -295,6 +303,8 @@ class KeyState(KeyWriters):
                 else:
                     version = VersionVector.wrap({**others, change.writer: counter})
                     operation = Operation.from_payload(item.payload, Dot(change.writer, counter), version)
+                if operation.action == "tidy" and not self.had_list:
+                    self.had_list = typed.shown._holds_places()  # noqa: SLF001 - only for nodes
                 if change.metadata and not index:
                     self._resume(change, operation)
                 try:

@@ -1,7 +1,7 @@
 """The stored form of a key: a `KeyState` as bytes, which are the body of a `StoredState`.
 
     [1, entries, [[type name, state, written, cleared], …], [change, …]]
-    [2, the same three, {type name: {log id: row}}]      if there are rows; see `short_contexts.py`
+    [2, the same three, {type name: {log id: row}}, had_list]      only if needed; see `KeyState`
 
 `state` is the result of `Crdt.to_bytes`. `entries` has, for each log, the last entry with operations on the key. There
 is one state, unless replicas gave the key different types at the same time. `written` and `cleared` are None unless the
@@ -41,6 +41,7 @@ class KeyRecord(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=
     types: list[TypeRecord]
     unread: list[Versioned]
     rows: dict[str, dict[str, tuple[Counter, Counters]]] = {}
+    had_list: bool = False
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -48,8 +49,8 @@ _decoder = msgspec.msgpack.Decoder(KeyRecord)
 
 
 def encode_record(record: KeyRecord) -> bytes:
-    """Return the bytes of a record. Format 1 has no place for rows."""
-    return _encoder.encode(record if record.rows else msgspec.structs.astuple(record)[:-1])
+    """Return the bytes of a record. Format 1 lacks the last two fields."""
+    return _encoder.encode(record if record.format > 1 else msgspec.structs.astuple(record)[:-2])
 
 
 def decode_record(key: str, body: bytes) -> KeyRecord:

@@ -5,6 +5,8 @@ import pytest
 
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, ORSet, RWSet, Text
+from crdts.forgetting import Ending
+from replication.keys.states.typed_state import TypedState
 from tests.unit.replication.keys.replicators import send
 from tests.unit.replication.keys.test_forgetting_faults import add, cluster, export, settle, take, value
 
@@ -68,7 +70,7 @@ async def test_a_key_without_rows_is_stored_in_the_first_format():
             record = msgspec.msgpack.decode((await a.store.load_state("k")).body)
             forms.append((record[0], record[4:]))
             await reboot(a)
-        assert forms == [(1, []), (2, [{"ORSet": {"a~02": [1, {"a~01": 1}]}}])]
+        assert forms == [(1, []), (2, [{"ORSet": {"a~02": [1, {"a~01": 1}]}}, False])]
 
 
 @pytest.mark.parametrize("row", [None, 7, [1], {"a~01": "x"}, {"a~01": -1}, {"": 1}])
@@ -116,3 +118,15 @@ async def test_a_late_addition_to_a_deleted_set_has_one_result_whether_the_key_i
         assert await stored(a) == ([] if is_forgotten else ["k"])
         await send(b.store, a.store)
         assert (await a.replicator.get("k", RWSet)).value == {"late"}
+
+
+def test_states_with_one_version_are_joined_if_the_writer_of_a_clear_is_forgotten():
+    behind, ahead, clearing = TypedState(ORSet("a")), TypedState(ORSet("b")), ORSet("c")
+    addition = ORSet("w").add("secret")
+    for each in (behind, ahead, clearing):
+        each.apply(addition)
+    ahead.apply(clearing.clear())
+    ahead.forget({"c": Ending(1)})
+    assert behind.shown.version == ahead.shown.version
+    behind.merge(ahead)
+    assert (behind.shown.value, behind.is_listed) == (set(), False)

@@ -33,6 +33,7 @@ from replication.core.effects import (
     Send,
     Stable,
 )
+from replication.core.forks.checksums import Checksums
 from replication.core.messages import Message
 from replication.core.replica import ReplicaCore
 from replication.core.settings import Settings
@@ -227,6 +228,13 @@ class SimulatedReplica:
     def compact(self, version: VersionVector | None = None) -> None:
         """Delete operations from the log that are within a version; by default, those that are stable."""
         through = self.disk.forgettable(self.running.stable if version is None else version)
+        if through and not self.disk.is_full:
+            self.disk.commit(Forget(through))
+            self.running.compacted(self.disk.floor)
+
+    def compact_early(self) -> None:
+        """Compact as if the stable version were as high as it can be: a gossip round first stores the checksums."""
+        through = Checksums(self.disk.facts, self.disk.head).recalled_through
         if through and not self.disk.is_full:
             self.disk.commit(Forget(through))
             self.running.compacted(self.disk.floor)

@@ -14,7 +14,7 @@ class ComparesNothing(ReplicaCore):
         self._parts.forks._accepts = lambda *_: True
 
 
-@plant("only entries compared, not vectors", "forks", draw_plan=draw_forks, first_seed=189)
+@plant("only entries compared, not vectors", "forks", draw_plan=draw_forks, first_seed=234)
 class ComparesNoVectors(ReplicaCore):
     """Does not notice a fork if no entry follows it."""
 
@@ -23,7 +23,7 @@ class ComparesNoVectors(ReplicaCore):
         self._parts.forks.accepts_vector = lambda *_: True
 
 
-@plant("checksums lost at a restart", "forks", "causal delivery", draw_plan=draw_forks, first_seed=38)
+@plant("checksums lost at a restart", "forks", "causal delivery", draw_plan=draw_forks, first_seed=43)
 class RecallsNothing(ReplicaCore):
     """Knows only the checksums of the entries that arrived in this run."""
 
@@ -35,7 +35,7 @@ class RecallsNothing(ReplicaCore):
         pass
 
 
-@plant("a snapshot without checksums", "forks", "causal delivery", draw_plan=draw_forks, first_seed=130)
+@plant("a snapshot without checksums", "forks", "causal delivery", draw_plan=draw_forks, first_seed=268)
 class LearnsNothing(ReplicaCore):
     """Cannot compare the entries that it holds only in states."""
 

@@ -81,7 +81,7 @@ def test_no_promise_is_broken_while_disks_are_cloned_and_any_backup_is_restored(
 
 def test_copied_marks_end_in_equal_replicas_or_in_a_reported_fork():
     outcomes = set()
-    for seed in (*range(8), 133):  # 133: a snapshot was continued with another branch
+    for seed in (*range(8), 133, 663):  # the last two once ended in a silent difference
         schedule = Schedule(seed, draw_plan=draw_forks)
         schedule.run()
         simulation = schedule.simulation

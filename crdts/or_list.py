@@ -266,9 +266,9 @@ def _change_item(parts: Parts, name: Name, crdt_type: type[C], change: Callable[
     parts.update(ITEMS, ORMap, lambda items: items.update(name, crdt_type, change))
 
 
-def _drop(items: ORMap[Name], name: Name) -> None:
+def _drop(items: ORMap[Name], name: Name) -> Operation:
     """Remove an item with the places of its lists and texts. It never returns, so no insertion needs them."""
-    items._prepare("remove", name)
+    return items._prepare("remove", name)
 
 
 def _renamed(update: Any, renamed: Callable[[Name], Name]) -> Any:

@@ -1,4 +1,4 @@
-"""Writes `additions-1.json`: the CRDT operations that 0.2.0 added to format 1. Its mark file of 0.2.4 is kept."""
+"""Writes `additions-1.json`: the CRDT operations that 0.2.4 added to format 1. Its mark file is kept."""
 
 import json
 from pathlib import Path

@@ -100,10 +100,10 @@ def test_without_secret_and_tls_only_the_loopback_interface_is_listened_on(liste
     transport("berlin", listen=listen, secret=SECRET)
 
 
-async def test_without_secret_and_tls_only_loopback_addresses_are_connected_to():
+async def test_without_secret_and_tls_only_loopback_addresses_are_connected_to(closed_address):
     async with dialling() as paris:
         with pytest.raises(PeerRefusedError, match="without a secret or TLS"):
-            await paris.connect("192.0.2.1:7401")
+            await paris.connect(closed_address.replace("127.0.0.1", "0.0.0.0"))
 
 
 async def test_an_address_in_use_cannot_be_listened_on():

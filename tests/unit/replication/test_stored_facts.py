@@ -1,4 +1,4 @@
-"""The facts that a replica stores about itself are read as release 0.2.3 wrote them."""
+"""The facts that a replica stores about itself are read as release 0.2.4 wrote them."""
 
 import json
 from pathlib import Path

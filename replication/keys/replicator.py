@@ -6,27 +6,15 @@
 The replicator knows CRDTs. The store only knows bytes, and the core of replication knows neither.
 """
 
-import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from datetime import datetime, timedelta
-from random import random
 from typing import Any, TypeVar, overload
 
-import anyio
-
-from calliope.errors import JournalClosedError, JournalError
+from calliope.errors import JournalError
 from calliope.flow import Source
-from calliope.flow.clock import LOOP_CLOCK, Clock
-from calliope.flow.operators.retrying import Backoff
-from calliope.stores.replica_store import ReplicaStore, StoredState
-from calliope.stores.versioned import Versioned
-from calliope.streams.event_stream import MicrosecondClock, system_clock
 from crdts import Crdt, VersionVector
-from crdts.causality.version_vector import NOTHING_SEEN
-from replication.core.agreement import Agreement, Replicas
-from replication.core.forgetting import ForgettingCluster, NeverForgetting
+from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
-from replication.core.settings import GARBAGE_BYTES
 from replication.keys.arguments import (
     check_change,
     checked_expiry,
@@ -38,118 +26,25 @@ from replication.keys.arguments import (
     checked_type_name,
     checked_until,
 )
-from replication.keys.changed_states import changed_states
-from replication.keys.checkpoints import Checkpoints
-from replication.keys.expiring import Expiring
-from replication.keys.following import Following
-from replication.keys.key_space import KeySpace
-from replication.keys.log_stretches import LOG_KEPT_BYTES
+from replication.keys.machinery import KeyMachinery
 from replication.keys.names import KeyNames
-from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX
 from replication.keys.past_values import past_value
-from replication.keys.quarantine import Quarantine
-from replication.keys.shared_time import SharedTime
-from replication.keys.snapshots import ExportedStates, KeySnapshots
-from replication.keys.states.cache import CACHED_BYTES_MAX, CACHED_KEYS_MAX, KeyCache
-from replication.keys.states.key_state import KeyState, known_type
-from replication.keys.states.short_contexts import SHORT
+from replication.keys.states.key_state import known_type
 from replication.keys.updates import Update
-from replication.keys.upkeep import Upkeep
 from replication.keys.version_token import VersionToken
-from replication.keys.writes.committing import Committing
-from replication.keys.writes.forgetting import Forgetting
-from replication.keys.writes.inheriting import Cluster, Inheriting
 from replication.keys.writes.local_changes import handed_out
-from replication.keys.writes.tidying import Tidying
-from replication.keys.writes.updating import Submitted, Updating
-
-FOLLOWING_AGAIN = Backoff(first_seconds=0.5, longest_seconds=10.0, jitter=0.5)
-"""Pauses after the log could not be followed, for example because the disk is full."""
-
-_log = logging.getLogger(__name__)
+from replication.keys.writes.updating import Submitted
 
 C = TypeVar("C", bound=Crdt)
 
 
-def _nothing() -> VersionVector:
-    return NOTHING_SEEN
-
-
-class Replicator:
+class Replicator(KeyMachinery):
     """The CRDT keys of a replica. `Node` makes the replicator and runs it; call it from the node's event loop.
 
     A key is 1 to 512 bytes in UTF-8, without NUL, and holds a CRDT of one type. Readers see a change once it is durable
     here, and never see an older value after a newer one. All keys are stored in the journal. Memory holds the keys in
-    use, up to the limits below.
-
-    Args:
-        store: the store of the journal, after `use_log`.
-        agreement: waits for other replicas, and knows the stable version.
-        clock: measures timeouts and pauses.
-        wall_clock: returns the time with which changes are stamped, in microseconds since 1970 UTC. It decides between
-            concurrent writes to registers: the latest wins.
-        foldable: returns a version that every future operation of every replica will have seen. States drop metadata
-            that only operations concurrent with that version need. By default they drop nothing. That all replicas hold
-            an entry is not enough: an operation that was prepared on an older value, or while the entry arrived, has
-            not seen it.
-        tidied: returns the version that all replicas hold. What was removed within this version can be
-            forgotten. By default nothing is.
-        garbage_bytes: as in `Settings`.
-        thorough: ignored; there is one kind of `Crdt.tidy`.
-        cluster: knows the members, which can own rights of bounded counters. By default rights belong to single logs.
-        forgetting: says when deleted keys can be forgotten, and which snapshot is being applied. By default this
-            replica never forgets itself.
-        retiring: ignored; ended logs stay in the keys that they have changed.
-        cached_keys_max: how many keys stay in memory.
-        cached_bytes_max: about how many bytes of states stay in memory.
-        behind_bytes_max: about how many bytes of operations wait for a checkpoint.
-        log_kept_bytes: how many bytes of the newest operations stay in the log even though all replicas hold them.
-        facts: the facts that the journal stored before this start. They say whether its clock is far ahead.
+    use, up to limits. `KeyMachinery` has the arguments, and the methods for the node.
     """
-
-    def __init__(
-        self,
-        store: ReplicaStore,
-        agreement: Agreement,
-        *,
-        clock: Clock = LOOP_CLOCK,
-        wall_clock: MicrosecondClock = system_clock,
-        foldable: Callable[[], VersionVector] = _nothing,
-        tidied: Callable[[], VersionVector] = _nothing,
-        garbage_bytes: int = GARBAGE_BYTES,
-        thorough: object = None,
-        cluster: Cluster | None = None,
-        forgetting: ForgettingCluster | None = None,
-        retiring: object = None,
-        cached_keys_max: int = CACHED_KEYS_MAX,
-        cached_bytes_max: int = CACHED_BYTES_MAX,
-        behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
-        log_kept_bytes: int = LOG_KEPT_BYTES,
-        facts: Mapping[str, bytes] | None = None,
-    ) -> None:
-        self._store = store
-        self._agreement = agreement
-        self._clock = clock
-        cache = KeyCache(cached_keys_max, cached_bytes_max)
-        self._quarantine = Quarantine(clock.now)
-        self._time = SharedTime(wall_clock, clock.now, facts)
-        others = forgetting or NeverForgetting()
-        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time)
-        self._committing = Committing(store, self._keys, wall_clock)
-        self._updating = Updating(store, self._keys, self._committing, self._time, lambda: others.snapshot_cut)
-        self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
-        self._tidying = Tidying(self._updating, clock, tidied, garbage_bytes)
-        self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
-        self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
-        self._keys.relief = self._checkpoints.checkpoint
-        self._snapshots = KeySnapshots(
-            store, self._keys, self._checkpoints, lambda: others.snapshot_cut, self._forgetting.search
-        )
-        self._following = Following(store, self._keys, self._time)
-        self._expiring = Expiring(store, self._updating, self._following, self._time, clock, agreement, cluster)
-        self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting, self._expiring, clock)
-
-    # For users.
 
     async def get(self, key: str, crdt_type: type[C], replicas: Replicas = 1, timeout: float = 5.0) -> C:
         """Return the value of a key, or an empty value if the key does not exist.
@@ -384,119 +279,6 @@ class Replicator:
     def cached_keys(self) -> int:
         """How many keys are in memory."""
         return len(self._keys.cache)
-
-    # For the node.
-
-    async def run(self) -> None:
-        """Commit updates, follow the log and write checkpoints, until cancelled or the journal is closed.
-
-        Cancellation finishes the current commit. Updates that are not submitted yet fail, and calls that wait for
-        changes raise `JournalClosedError`.
-        """
-        try:
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._committing.run)
-                tasks.start_soon(self._upkeep.run)
-                tasks.start_soon(self._time.keep, self._store)
-                if self._inheriting is not None:
-                    tasks.start_soon(self._inheriting.run)
-                await self._follow()
-        except* JournalClosedError:  # raised by the task that noticed it first
-            pass
-        finally:
-            self._following.close()
-
-    async def read_notices(self) -> None:
-        """Do nothing. Programs written for 0.2.4 may call it; the greeting now refuses earlier releases."""
-
-    async def finish(self) -> None:
-        """Do the upkeep that short runs have left. Call it just before `run` is cancelled.
-
-        An error of the store is logged. After it, or after a cancellation, the rest is left for a later run.
-        """
-        await self._upkeep.finish()
-
-    async def use_log(self, log_id: str) -> None:
-        """Write to another log from now on. Updates that are not submitted yet are prepared again, or fail."""
-        async with self._committing.writing:
-            await self._store.use_log(log_id)
-            self._keys.renew()
-
-    def meet(self, log_id: str, number: int, age_seconds: float) -> None:
-        """Note that a peer's log had at most `number` entries some seconds ago. Later ones show the peer's time."""
-        self._time.meet(log_id, number, age_seconds)
-
-    async def in_full(self, change: Versioned) -> Versioned:
-        """Return a change from the log with all that it has seen; a short context omits ended logs."""
-        if SHORT not in change.metadata:
-            return change
-        await self._keys.reach()
-        return (await self._keys.look(change.stream_id)).in_full(change)
-
-    async def checkpoint(self) -> None:
-        """Store the states of all changed keys, and delete operations that all replicas hold."""
-        await self._keys.reach()
-        await self._checkpoints.checkpoint(everything=True)
-
-    async def compact(self) -> None:
-        """Delete operations that all replicas hold and stored states contain. Call it when `stable` has grown."""
-        await self._checkpoints.compact()
-
-    async def export_states(self, after_key: str, bytes_max: int) -> ExportedStates:
-        """Return about `bytes_max` bytes of states of the keys after a key. They contain every operation in the log."""
-        return await self._snapshots.export(after_key, bytes_max)
-
-    async def export_changes(self, since: VersionVector, bytes_max: int) -> tuple[list[StoredState], VersionVector]:
-        """Return small states that entries after a version have changed, and how far these entries go."""
-        return await changed_states(self._keys, since, bytes_max)
-
-    async def merge_states(self, states: Sequence[StoredState]) -> None:
-        """Merge states of another replica into the states here, durably.
-
-        Raises:
-            MalformedStateError: one of the states is invalid. Nothing was changed.
-        """
-        await self._snapshots.merge(states)
-
-    async def leave_out_state(self, key: str) -> None:
-        """Record durably that the state of a key in a snapshot could not be merged."""
-        await self._snapshots.leave_out(key)
-
-    async def end_states(self) -> None:
-        """Forget the keys after the last state of a snapshot. Call it before the entries of the snapshot are stored.
-
-        After a `JournalError` or a cancellation some of these keys may be left; call it again.
-        """
-        await self._snapshots.finish()
-
-    async def install(self, vector: VersionVector) -> None:
-        """Record durably that this replica holds everything up to a version, whose states were merged."""
-        await self.end_states()
-        await self._store.install_snapshot(vector)
-        self._following.announce()
-
-    # Implementation.
-
-    def _note(self, state: KeyState) -> None:
-        self._tidying.note(state)
-        self._forgetting.note(state)
-
-    async def _follow(self) -> None:
-        tail = self._store.log_tail
-        failures = 0
-        while True:
-            try:
-                await self._keys.reach()
-                failures = 0
-            except JournalClosedError:
-                raise
-            except JournalError as error:  # a caller that reads or writes gets the error itself, and never an old value
-                failures += 1
-                _log.warning("the log cannot be followed; retrying: %s", error)
-                await self._clock.sleep(FOLLOWING_AGAIN.pause_seconds(failures, random()))
-                continue
-            self._following.announce()
-            await tail.wait(self._keys.position)
 
     async def _with_function(
         self, key: str, type_name: str, function: Callable[[Any], object], timeout: float

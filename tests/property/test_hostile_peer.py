@@ -15,6 +15,7 @@ import pytest
 from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
+from replication.core.identity.farewells import ROUNDS
 from replication.core.messages import (
     Acknowledgement,
     Answer,
@@ -46,12 +47,16 @@ class Liar:
         random: chooses the messages.
         anna: the replica that receives the messages.
         ben: the replica about which Mallory's claims are true, or false in a way that is noticed.
+
+    Attributes:
+        true_entries: the first content of each entry, by log and number.
     """
 
     def __init__(self, random: Random, anna: Replica, ben: Replica) -> None:
         self.random = random
         self.anna = anna
         self.ben = ben
+        self.true_entries: dict[tuple[str, int], LogEntry] = {}
 
     def message(self) -> Message:
         kind = self.random.choice([Digest, Heartbeat, Acknowledgement, Entries, Entries, Question, Answer, Cursor, Row])
@@ -124,6 +129,8 @@ class Liar:
         if log_id == BEN and not self.anna.held[BEN]:
             log_id = MALLORY
         made = entry(log_id, number, self.random.choice(["events", "operations"]), size=self.random.choice([1, 1, 7]))
+        if self.random.random() < 0.97:  # other content for a number is a fork, after which Anna ignores Mallory
+            made = self.true_entries.setdefault((log_id, number), made)
         if self.random.random() < 0.1:
             return LogEntry(log_id, number, made.kind, made.checksum ^ 1, made.body)
         return made
@@ -180,6 +187,8 @@ class Play:
     def write(self) -> None:
         writer = self.random.choice([self.anna, self.ben])
         self.random.choice([writer.write, writer.write_event])()
+        written = writer.log.page(VersionVector(), 0, 2**40).entries[-1]
+        self.liar.true_entries[written.log_id, written.number] = written
 
     def talk(self) -> None:
         converse(self.anna, self.ben)
@@ -219,9 +228,11 @@ class Play:
         assert decode(encode(message)) == message, "it is legal on the wire"
         future = self.anna.held[ANNA] + 1
         self.anna.hear("mallory", message)
-        if isinstance(message, Acknowledgement) and message.vector[ANNA] >= future:
-            assert self.anna.refused
-        if isinstance(message, Digest) and is_a_lie(message, future):
+        is_false_acknowledgement = isinstance(message, Acknowledgement) and message.vector[ANNA] >= future
+        if is_false_acknowledgement or (isinstance(message, Digest) and is_a_lie(message, future)):
+            if "mallory" in self.anna.core.forks:  # it gets time to read the report of the fork
+                for _ in range(ROUNDS):
+                    self.anna.wait(30.0)
             assert self.anna.refused
         assert not self.anna.core.holders(ANNA, future), "nobody holds what is not written"
 
@@ -229,6 +240,8 @@ class Play:
         anna, ben = self.anna, self.ben
         assert {peer for peer, _ in anna.refused} <= {"mallory"}
         assert not ben.refused
+        assert anna.core.forks.keys() <= {"mallory"}
+        assert not ben.core.forks
         if anna.refused:
             anna.refused.clear()
             self.leave()

@@ -46,6 +46,7 @@ from calliope.streams.reading import RecordDecoder, StreamsInlet, live_source, r
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.streams.selecting import selection_of
 from calliope.streams.snapshots import SnapshotStore
+from calliope.streams.write_gate import WriteGate
 from crdts.old_paths import names_moved
 
 E = TypeVar("E")
@@ -73,6 +74,7 @@ class Journal:
         keyring: as given.
         erasures: the numbered record of forgotten people, for views and tools; None without keys.
         shared_keys: the keys of personal data in replicated streams, for the node; None without keys.
+        gate: for the node, which closes it when writes to replicated streams would reach no other replica.
     """
 
     def __init__(
@@ -88,6 +90,7 @@ class Journal:
         self.keyring = keyring
         self.erasures: forgetting.Erasures | None = None
         self.shared_keys: SharedKeys | None = None
+        self.gate = WriteGate()
         self._writing_keys: WritingKeys | None = None
         self._open_store = open_store
         self._clock = clock
@@ -378,7 +381,7 @@ class Journal:
         codec = self._codecs.get(key) or EventCodec(event_type, self._names, self.keyring, self._writing_keys)
         self._codecs[key] = codec
         reader = None if self._open_archive is None else self._reader
-        return ReplicatedEventStream(self._replica_store, stream_id, codec, self._clock, replica_id, reader)
+        return ReplicatedEventStream(self._replica_store, stream_id, codec, self._clock, replica_id, reader, self.gate)
 
     def records(
         self,

@@ -9,6 +9,7 @@ from replication.core.settings import Settings
 from replication.core.snapshots.progress import SnapshotProgress
 from replication.errors import (
     ConnectionLostError,
+    HandoverError,
     KeyTypeError,
     ListenError,
     MalformedMessageError,
@@ -19,6 +20,7 @@ from replication.errors import (
     ReplicationError,
     StaleValueError,
     VersionNotKeptError,
+    WriteRefusedError,
 )
 from replication.keys.replicator import Replicator
 from replication.keys.updates import Update
@@ -27,6 +29,7 @@ from replication.node import Node
 
 __all__ = [
     "ConnectionLostError",
+    "HandoverError",
     "KeyTypeError",
     "ListenError",
     "MalformedMessageError",
@@ -45,4 +48,5 @@ __all__ = [
     "Update",
     "VersionNotKeptError",
     "VersionToken",
+    "WriteRefusedError",
 ]

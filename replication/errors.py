@@ -3,6 +3,8 @@
     ReplicationError
     ├── QuorumTimeoutError            too few replicas answered in time; an update stays stored here and still spreads
     │   └── ReplicaRemovedError       this replica was removed from the cluster, so its updates stay here
+    │       └── WriteRefusedError     it knew that already, so nothing was written
+    ├── HandoverError                 this replica could not hand over its writes and leave; keep its journal
     ├── KeyTypeError                  the key holds a CRDT of another type
     ├── StaleValueError               changes to this value can no longer be submitted: get the key again
     ├── VersionNotKeptError           an earlier value of a key can no longer be read
@@ -60,6 +62,29 @@ class ReplicaRemovedError(QuorumTimeoutError):
         self.replica_id = replica_id
         what = f"replica {replica_id!r} was removed from the cluster, so its updates stay here"
         self.args = (f"{what}; open the journal with another replica_id to join again",)
+
+
+class WriteRefusedError(ReplicaRemovedError):
+    """This replica knows that it was removed from the cluster, so it refuses a write. Nothing was written."""
+
+    def __init__(self, replica_id: str) -> None:
+        super().__init__(replica_id, 1, ())
+        what = f"replica {replica_id!r} was removed from the cluster, so nothing was written"
+        self.args = (f"{what}; open the journal with another replica_id to join again",)
+
+
+class HandoverError(ReplicationError):
+    """This replica could not hand over its writes and leave the cluster. Its journal may have the only copy of some.
+
+    Attributes:
+        replica_id: this replica.
+        reason: why not.
+    """
+
+    def __init__(self, replica_id: str, reason: str) -> None:
+        self.replica_id = replica_id
+        self.reason = reason
+        super().__init__(f"replica {replica_id!r} could not hand over its writes: {reason}; keep its journal")
 
 
 class KeyTypeError(ReplicationError):

@@ -44,6 +44,9 @@ from replication.engine.old_previews import end_old_preview
 from replication.keys.arguments import checked_timeout
 from replication.keys.replicator import Replicator
 from replication.node_lock import file_of, held, held_by_server, place_of
+from replication.operation.departure import Departure
+from replication.operation.readiness import Readiness
+from replication.operation.silent_members import SilentMembers
 from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
 from replication.restarts.choice import begin_log
@@ -252,6 +255,7 @@ class Node:
         )
         log = await whole_log(self.journal, facts, lambda: core.members(monotonic()))
         self._engine = Engine(core, store, whole_log=log)
+        self._departure = Departure(core, self._engine, self.journal.gate)
         agreement = self._engine.agreement
         self.replicator = Replicator(
             store,
@@ -260,15 +264,18 @@ class Node:
             garbage_bytes=self._settings.garbage_bytes,
             cluster=core,
             forgetting=core,
+            gate=self.journal.gate,
             facts=facts,
         )
         self._links = links = Links(
             self._transport, self.replica_id, self._serve, addresses=self._peers, expect=self._engine.expect
         )
+        self._readiness = Readiness(core, self._engine, links, store, discovers=self._discovers is not None)
         tasks = await stack.enter_async_context(OwnedTasks())
         tasks.start_soon(watch)
         await tasks.start(self._engine.run, self.replicator, links)
         tasks.start_soon(self.replicator.run)
+        tasks.start_soon(SilentMembers(self._settings).run, core, self.remove)
         if self.journal.shared_keys is not None:
             exchange = KeyExchange(self.journal.shared_keys, self.replica_id, self._engine.members, self._settings)
             self._key_exchange = exchange
@@ -292,6 +299,15 @@ class Node:
     def address(self) -> str:
         """Where other replicas connect, "host:port"; empty if this replica does not listen."""
         return self._transport.address
+
+    @property
+    def settings(self) -> Settings:
+        """The times and limits of the protocol."""
+        return self._settings
+
+    async def why_not_ready(self) -> str:
+        """Return an empty text if this node has caught up, reaches its cluster and accepts writes; else the reason."""
+        return self._departure.reason or await self._readiness.obstacle()
 
     async def members(self) -> list[MemberReport]:
         """Return a report on every known replica of the cluster: this one first, removed ones last."""
@@ -430,6 +446,21 @@ class Node:
         self._engine.remove(replica_id)
         if self._key_exchange is not None:
             await self._key_exchange.step(for_others=False)
+
+    async def leave(self, timeout: float = 20.0) -> None:
+        """Refuse further writes, hand over everything to a member that stays, and end this replica's membership.
+
+        Raises:
+            HandoverError: no such member confirmed within `timeout` seconds, or there is none. Keep the journal.
+
+        After a time-out or a cancellation the node still refuses writes, and may still leave. Call again to wait.
+        """
+
+        async def send_keys() -> None:
+            if self._key_exchange is not None and self._key_exchange.has_keys:
+                await self.wait_until_held(2, timeout)
+
+        await self._departure.leave(checked_timeout(timeout), send_keys)
 
     def __repr__(self) -> str:
         return f"<Node {self.replica_id!r} at {self.address or 'no address'}>"

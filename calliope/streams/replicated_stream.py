@@ -31,6 +31,7 @@ from calliope.streams.reading import (
     event_decoder,
     recorded_event_decoder,
 )
+from calliope.streams.write_gate import WriteGate
 from crdts import VersionVector
 
 E = TypeVar("E")
@@ -62,11 +63,13 @@ class ReplicatedEventStream(Generic[E]):
         clock: Callable[[], int],
         replica_id: str,
         reader: EventStore | None = None,
+        gate: WriteGate | None = None,
     ) -> None:
         self.stream_id = checked_text("stream_id", stream_id, STREAM_ID_BYTES_MAX)
         self.replica_id = checked_replica_id(replica_id)
         self._store = store
         self._reader = store if reader is None else reader
+        self._gate = gate or WriteGate()
         self._codec = codec
         self._clock = clock
         self._selection = Selection(stream_id=stream_id, kind="replicated")
@@ -113,13 +116,14 @@ class ReplicatedEventStream(Generic[E]):
             ExpectedVersionError: the stream has another version; nothing was written.
             EventEncodingError: an event cannot be stored; nothing was written.
             StreamKindError: the stream is a plain one; nothing was written.
+            WriteRefusedError: the journal's node was removed from its cluster; nothing was written.
             TypeError, ValueError: an argument is invalid; nothing was written.
             JournalError: its subclasses say whether something was written.
 
         Cancellation stops the wait, not the write: the events are then written as a whole or not at all. To find out
         which, persist again with the same event id.
         """
-        with span("persist", stream_id=self.stream_id):
+        with span("persist", stream_id=self.stream_id), self._gate:
             encode = partial(
                 append_request,
                 self.stream_id,

@@ -56,6 +56,7 @@ def show_status(url: str, token_file: str | None, key_count: int, prefix: str, f
 
     URL is where the node serves its HTTP API: http://host:port, host:port or host. The default is
     http://127.0.0.1:7400. Lag is the number of log entries that the node has stored and the member has not confirmed.
+    If the node is not healthy, the command also prints the reason, and exits with 1.
     """
     with checked_arguments():
         checked = checked_url(url)
@@ -68,6 +69,8 @@ def show_status(url: str, token_file: str | None, key_count: int, prefix: str, f
     else:
         for line in _lines(status):
             echo(line)
+    if "error" in status:
+        raise CalliopeError(printable(status["error"]))
 
 
 def checked_url(text: str) -> str:
@@ -110,6 +113,8 @@ async def _ask(url: str, headers: dict[str, str], key_count: int, prefix: str) -
 async def _status(session: aiohttp.ClientSession, url: str, key_count: int, prefix: str) -> dict[str, Any]:
     health = await _answer(session, f"{url}/health")
     members = await _answer(session, f"{url}/members")
+    if health["status"] == "failing":  # the other routes need the journal
+        return {**health, "members": members["members"], "erasures": None, "keys": [], "more_keys": False}
     erasures: dict[str, Any] | None = None
     with suppress(_NotThereError):  # a node of an earlier release
         erasures = await _answer(session, f"{url}/erasures")
@@ -140,7 +145,8 @@ async def _answer(session: aiohttp.ClientSession, url: str, **parameters: str) -
             answer = msgspec.json.decode(await response.read(), type=dict[str, Any])
         except msgspec.DecodeError:
             raise CalliopeError(f"{url} is not a node: it answered {response.status} without JSON") from None
-        if response.status != 200:
+        is_unhealthy = response.status == 503 and "status" in answer
+        if response.status != 200 and not is_unhealthy:
             reason = f"{url} answered {response.status}: {answer.get('error')}"
             raise _NotThereError(reason) if response.status == 404 else CalliopeError(reason)
         return answer
@@ -150,6 +156,7 @@ def _lines(status: dict[str, Any]) -> list[str]:
     lines = [f"node {printable(status['replica_id'])} {status['status']} at {status['address'] or '-'}"]
     lines += _snapshot_lines(status)
     lines += ["  ".join(("member", *_member_cells(member))) for member in status["members"]]
+    lines += _silent_lines(status)
     lines += ["  ".join(("erasure", *cells)) for cells in _erasure_rows(status["erasures"])]
     lines += ["  ".join(("key", *_key_cells(key))) for key in status["keys"]]
     if status["more_keys"]:
@@ -164,7 +171,7 @@ def _print_tables(console: Console, status: dict[str, Any]) -> None:
     for member in status["members"]:
         members.add_row(*map(Text, _member_cells(member)))
     console.print(members)
-    for line in _snapshot_lines(status):
+    for line in (*_snapshot_lines(status), *_silent_lines(status)):
         console.print(Text(line))
     if rows := _erasure_rows(status["erasures"]):
         erasures = Table("place", "state", title="unfinished erasures")
@@ -180,6 +187,11 @@ def _print_tables(console: Console, status: dict[str, Any]) -> None:
 
 def _snapshot_lines(status: dict[str, Any]) -> list[str]:
     return [printable(str(msgspec.convert(status["snapshot"], SnapshotProgress)))] if "snapshot" in status else []
+
+
+def _silent_lines(status: dict[str, Any]) -> list[str]:
+    silent = [member for member in status["members"] if "holds_back" in member]
+    return [f"silent  {printable(member['replica_id'])}  {printable(member['holds_back'])}" for member in silent]
 
 
 def _member_cells(member: dict[str, Any]) -> tuple[str, ...]:

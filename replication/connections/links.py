@@ -148,6 +148,11 @@ class Links:
         """The addresses from the start and from `configure`."""
         return tuple(sorted(self._configured))
 
+    @property
+    def has_reached_itself(self) -> bool:
+        """Whether a configured address led to this replica when it last answered."""
+        return any(self._lives_at.get(address) == self._replica_id for address in self._configured)
+
     def configure(self, address: str) -> bool:
         """Dial an address until `drop`, like one from the start. Return whether it is dialled."""
         self._dropped.discard(address)

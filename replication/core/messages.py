@@ -10,6 +10,7 @@ SnapshotRequest  the sender is new, or lacks entries that the receiver's log no 
 SnapshotChunk    some states, in the order of their keys, or some entries
 LargeChunk       a chunk whose last state follows in pieces (`PieceRequest`, `Piece`)
 Fork             the two replicas hold different entries with one number; the sender exchanges nothing more
+Leave            the sender asks to be removed, if the receiver holds its entries and stays
 Question/Answer  what does the receiver hold at this moment? (for reads at a quorum)
 """
 
@@ -182,6 +183,12 @@ class Fork(MessagePart, frozen=True, tag="fork"):
     checksum: Checksum
 
 
+class Leave(MessagePart, frozen=True, tag="leave"):
+    """Asks the receiver to remove the sender, if the receiver holds this vector and is not leaving itself."""
+
+    vector: VersionVector
+
+
 class Entries(MessagePart, frozen=True, tag="entries"):
     """Log entries, each the next of its log for the receiver, and after everything that the receiver lacks before it.
 
@@ -310,6 +317,7 @@ Message = (
     | PieceRequest
     | Piece
     | Fork
+    | Leave
     | Question
     | Answer
 )

@@ -15,6 +15,7 @@ from replication.core.identity.incarnation import Incarnation
 from replication.core.identity.own_log import OwnLog
 from replication.core.links.dialling import Dialling
 from replication.core.links.neighbours import Neighbours
+from replication.core.members.leaving import Leaving
 from replication.core.members.members import Members
 from replication.core.membership import Membership
 from replication.core.quorums.questions import Questions
@@ -67,6 +68,7 @@ class Parts:
         self.tally = tally = Tally(me, holdings, members, start.expected, forks.uncounted)
         self.stability = Stability(holdings, members, tally, facts.get(HELD))
         self.membership = Membership(said, holdings, scrutiny, members, links, farewells, tally, settings)
+        self.leaving = Leaving(me, holdings, members, links)
         self.dialling = Dialling(members, links, settings)
         self.anti_entropy = AntiEntropy(me, holdings, members, links, settings)
         self.questions = Questions(

@@ -168,6 +168,11 @@ class ReplicaCore:
         return self._parts.members.are_we_removed
 
     @property
+    def has_left(self) -> bool:
+        """Whether this replica was removed after it had handed over its entries in this run."""
+        return self._parts.leaving.has_left
+
+    @property
     def fences(self) -> dict[str, VersionVector]:
         """The other replicas that were removed, each with the highest of its entry numbers that count."""
         return {removed: fence for removed, fence in self._parts.members.fences.items() if removed != self.replica_id}
@@ -377,6 +382,12 @@ class ReplicaCore:
     def give_up(self, token: Hashable) -> set[str]:
         """Forget a caller's wait; return the replicas that had answered its inquiry, ourselves included."""
         return self._parts.tally.give_up(token)
+
+    def leave(self) -> Effects:
+        """Hand over what this journal holds, and ask peers to remove this replica; see `members/leaving.py`."""
+        effects = Effects()
+        self._parts.leaving.begin(effects)
+        return effects
 
     def remove(self, now: float, replica_id: str) -> Effects:
         """Remove a replica for ever.

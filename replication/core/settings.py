@@ -26,6 +26,9 @@ class Settings:
         piece_bytes: a larger state of a key is sent in pieces of this size.
         garbage_bytes: a key is tidied when its removed pieces take more than this, and more than its live content. The
             newer half stays. With 0, all of them are forgotten as soon as all members hold the removal.
+        report_silent_after_seconds: a member that has been silent for this long is reported, with what it holds back.
+        remove_silent_after_seconds: a member is removed after this node has heard a majority of the members, but not
+            that member, for this long, and at least for `dead_after_seconds`. None: never.
     """
 
     gossip_interval_seconds: float = 0.5
@@ -41,3 +44,17 @@ class Settings:
     ordered: bool = True
     piece_bytes: int = 256 * 1024
     garbage_bytes: int = GARBAGE_BYTES
+    report_silent_after_seconds: float = 300.0
+    remove_silent_after_seconds: float | None = None
+
+    def __post_init__(self) -> None:
+        _check_seconds("report_silent_after_seconds", self.report_silent_after_seconds)
+        if self.remove_silent_after_seconds is not None:
+            _check_seconds("remove_silent_after_seconds", self.remove_silent_after_seconds)
+
+
+def _check_seconds(name: str, seconds: object) -> None:
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"{name} must be a number of seconds, not {seconds!r:.100}")
+    if not seconds > 0:  # also true for NaN
+        raise ValueError(f"{name} must be more than 0, not {seconds!r}")

@@ -86,6 +86,7 @@ class Engine:
         agreement: lets the replicator wait for other replicas.
         complaints: counts and logs what was wrong with peers whose connections were closed.
         sent_bytes: how many bytes of messages were sent.
+        on_removal: called when this replica learns of its removal, and at each later start.
     """
 
     def __init__(
@@ -116,6 +117,7 @@ class Engine:
         self._dialler: Dialler | None = None
         self.complaints = Complaints(logger, clock)
         self.sent_bytes = 0
+        self.on_removal: Callable[[], None] = lambda: None
 
     # Running --------------------------------------------------------------------------------------------------
 
@@ -208,6 +210,11 @@ class Engine:
         """Remove a replica for ever; see `ReplicaCore.remove`."""
         self._do(self._core.remove(self._clock(), replica_id))
 
+    def leave(self) -> None:
+        """Begin to leave the cluster; see `ReplicaCore.leave`."""
+        self._log.follow_tail()
+        self._do(self._core.leave())
+
     def expect(self, replica_count: int) -> None:
         """Set the minimum number of replicas, this one included, whether they are known or not."""
         self._do(self._core.expect(replica_count))
@@ -277,11 +284,13 @@ class Engine:
             self._changed = anyio.Event()
 
     def _report_removal(self) -> None:
-        logger.error(
-            "replica %s was removed from the cluster: no other replica receives what it writes; "
-            "open its journal with another replica_id to join again",
-            printable(self._core.replica_id),
-        )
+        self.on_removal()
+        name = printable(self._core.replica_id)
+        if self._core.has_left:
+            logger.info("replica %s has handed over its writes and left the cluster", name)
+        else:
+            advice = "open its journal with another replica_id to join again"
+            logger.error("replica %s was removed from the cluster, and refuses writes; %s", name, advice)
         self.agreement.removed()
         if self._dialler is not None:
             self._dialler.rest()

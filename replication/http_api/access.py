@@ -2,8 +2,8 @@
 
 Without a token, the API is served on the loopback interface only. Web pages in a browser must not reach it there. A
 page of another site is recognised by its Origin header, and a page whose host name was made to resolve to 127.0.0.1 by
-its Host header. With a token, every request except those to `/health` needs it. The node's own web page asks its user
-for the token.
+its Host header. With a token, every request except those to `/health` and `/ready` needs it. The node's own web page
+asks its user for the token.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ IS_BEYOND_LIMIT = web.AppKey[Callable[[web.Request], bool]]("is_beyond_limit")
 TOKEN = web.AppKey("token", bytes)
 """The token that clients must send; empty: no token is needed."""
 
-OPEN_PATHS = ("/health",)
+OPEN_PATHS = ("/health", "/ready")
 
 PAGE = "/ui"
 """The path of the web page. What it shows comes from `/ui/data/…`, with the token if there is one."""

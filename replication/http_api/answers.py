@@ -17,7 +17,7 @@ from calliope.errors import (
     StorageFullError,
     StreamKindError,
 )
-from replication.errors import KeyTypeError, QuorumTimeoutError, StaleValueError
+from replication.errors import KeyTypeError, QuorumTimeoutError, StaleValueError, WriteRefusedError
 
 encoded = msgspec.json.Encoder().encode
 """Returns plain data as JSON."""
@@ -31,7 +31,7 @@ class RefusedRequestError(Exception):
         facts: further fields of the answer, as plain data.
     """
 
-    def __init__(self, status: int, reason: str, **facts: Any) -> None:
+    def __init__(self, status: int, reason: str, /, **facts: Any) -> None:
         self.status = status
         self.facts = facts
         super().__init__(reason)
@@ -64,6 +64,7 @@ def refusing() -> Iterator[None]:
 
 
 _STATUSES: dict[type[CalliopeError], int] = {
+    WriteRefusedError: 503,
     QuorumTimeoutError: 504,
     KeyTypeError: 409,
     StaleValueError: 409,

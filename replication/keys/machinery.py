@@ -12,6 +12,7 @@ from calliope.flow.operators.retrying import Backoff
 from calliope.stores.replica_store import ReplicaStore, StoredState
 from calliope.stores.versioned import Versioned
 from calliope.streams.event_stream import MicrosecondClock, system_clock
+from calliope.streams.write_gate import WriteGate
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.agreement import Agreement
@@ -73,6 +74,7 @@ class KeyMachinery:
         behind_bytes_max: about how many bytes of operations wait for a checkpoint.
         log_kept_bytes: how many bytes of the newest operations stay in the log even though all replicas hold them.
         facts: the facts that the journal stored before this start. They say whether its clock is far ahead.
+        gate: admits the changes that callers make.
     """
 
     def __init__(
@@ -94,8 +96,10 @@ class KeyMachinery:
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
         log_kept_bytes: int = LOG_KEPT_BYTES,
         facts: Mapping[str, bytes] | None = None,
+        gate: WriteGate | None = None,
     ) -> None:
         self._store = store
+        self._gate = gate or WriteGate()
         self._agreement = agreement
         self._clock = clock
         cache = KeyCache(cached_keys_max, cached_bytes_max)

@@ -172,10 +172,11 @@ class Replicator(KeyMachinery):
         """
         _check(key, replicas, timeout)
         check_change(change, function)
-        if function is None:
-            submitted = await self._updating.with_value(key, change)
-        else:
-            submitted = await self._with_function(key, checked_type_name(change), function, timeout)
+        with self._gate:
+            if function is None:
+                submitted = await self._updating.with_value(key, change)
+            else:
+                submitted = await self._with_function(key, checked_type_name(change), function, timeout)
         return await self._acknowledged(submitted, replicas, timeout)
 
     async def delete(self, key: str, *, replicas: Replicas = 1, timeout: float = 5.0) -> VersionToken:
@@ -190,8 +191,9 @@ class Replicator(KeyMachinery):
             QuorumTimeoutError, JournalError: as for `update`.
         """
         _check(key, replicas, timeout)
-        submitted = await self._updating.delete(key)
-        await self._expiring.forget(key)
+        with self._gate:
+            submitted = await self._updating.delete(key)
+            await self._expiring.forget(key)
         return await self._acknowledged(submitted, replicas, timeout)
 
     async def expire(self, key: str, after: float | timedelta | None) -> VersionToken:
@@ -209,7 +211,8 @@ class Replicator(KeyMachinery):
             JournalError: as for `update`.
         """
         checked_key(key)
-        return (await self._expiring.set(key, checked_expiry(after))).token
+        with self._gate:
+            return (await self._expiring.set(key, checked_expiry(after))).token
 
     def updates(self, key: str | None = None, *, prefix: str | None = None) -> Source[Update[Any]]:
         """Yield the current value of a key, if it has one, and then its newest value after each change, without end.

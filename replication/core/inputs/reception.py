@@ -12,6 +12,7 @@ from replication.core.messages import (
     Fork,
     Heartbeat,
     LargeChunk,
+    Leave,
     Message,
     Piece,
     PieceRequest,
@@ -57,6 +58,9 @@ class Reception:
                 parts.questions.answer(now, link, message, effects)
             case Fork():
                 parts.forks.hear(link, message, effects)
+            case Leave() if parts.leaving.grants(message):
+                parts.membership.remove(link.peer, effects)
+                parts.gossip.tell_everybody(now, effects)
             case Answer() if message.replica_id not in parts.forks.found:
                 parts.questions.measure(now, message)
                 parts.questions.hear(link, message, effects)

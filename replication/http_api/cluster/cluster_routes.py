@@ -1,4 +1,4 @@
-"""`/`, `/openapi.json`, `/health`, `/metrics`, `/erasures`, `/members` and `/peers`: the node and its cluster."""
+"""`/`, `/openapi.json`, `/health`, `/ready`, `/metrics`, `/erasures`, `/members`, `/peers`: node and cluster."""
 
 from dataclasses import asdict
 from typing import Any
@@ -18,6 +18,7 @@ from replication.http_api.node_key import NODE
 from replication.http_api.route_declarations import ADDRESS, PLAIN, described_by, takes
 from replication.http_api.traffic import TRAFFIC
 from replication.node import Node
+from replication.operation.silent_members import held_back
 
 HEALTHY_SECONDS = 5.0
 """How long a small read of the journal may take."""
@@ -45,20 +46,41 @@ async def show_description(request: web.Request) -> web.Response:
 
 @routes.get("/health")
 async def show_health(request: web.Request) -> web.Response:
-    """Check that the journal can be read and no log has forked: 200, or 503. Say how far an awaited snapshot is."""
+    """Check that the journal can be read, no log has forked and the replica is not removed: 200, or 503."""
     node = request.app[NODE]
+    await _check_health(node)
+    return answer(_shown_status(node, "ok"))
+
+
+@routes.get("/ready")
+async def show_readiness(request: web.Request) -> web.Response:
+    """Check that the node is healthy, has caught up and can reach its cluster: 200, or 503."""
+    node = request.app[NODE]
+    await _check_health(node)
+    if reason := await node.why_not_ready():
+        raise RefusedRequestError(503, reason, **_shown_status(node, "not ready"))
+    return answer(_shown_status(node, "ready"))
+
+
+async def _check_health(node: Node) -> None:
     try:
         with anyio.fail_after(HEALTHY_SECONDS):
             await node.journal.store.streams(prefix="", after="", limit=1)
     except TimeoutError:
-        raise RefusedRequestError(503, f"the journal could not be read within {HEALTHY_SECONDS:g} seconds") from None
+        reason = f"the journal could not be read within {HEALTHY_SECONDS:g} seconds"
+        raise RefusedRequestError(503, reason, **_shown_status(node, "failing")) from None
     except CalliopeError as error:
-        raise RefusedRequestError(503, str(error)) from None
+        raise RefusedRequestError(503, str(error), **_shown_status(node, "failing")) from None
+    if (await node.members())[0].state == "removed":
+        reason = f"replica {node.replica_id!r} was removed from the cluster; start it with another replica id"
+        raise RefusedRequestError(503, reason, **_shown_status(node, "removed"))
     if node.forks:
-        raise RefusedRequestError(503, node.forks[0])
+        raise RefusedRequestError(503, node.forks[0], **_shown_status(node, "forked"))
+
+
+def _shown_status(node: Node, status: str) -> dict[str, Any]:
     progress = node.snapshot_progress
-    snapshot = {} if progress is None else {"snapshot": asdict(progress)}
-    return answer({"status": "ok", **_shown_node(node), **snapshot})
+    return {"status": status, **_shown_node(node), **({} if progress is None else {"snapshot": asdict(progress)})}
 
 
 @routes.get("/metrics")
@@ -82,7 +104,10 @@ async def list_erasures(request: web.Request) -> web.Response:
 async def list_members(request: web.Request) -> web.Response:
     """List the replicas of the cluster: this one first, removed ones last."""
     node = request.app[NODE]
-    members = [_shown(member, node.peers) for member in await node.members()]
+    members = []
+    for member in await node.members():
+        what = held_back(member, node.settings)
+        members.append(_shown(member, node.peers) | ({"holds_back": what} if what else {}))
     return answer({"members": members})
 
 

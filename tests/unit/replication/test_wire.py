@@ -23,6 +23,7 @@ from replication.core.messages import (
     Heartbeat,
     Introduction,
     LargeChunk,
+    Leave,
     Message,
     Piece,
     PieceRequest,
@@ -50,6 +51,7 @@ MESSAGES: dict[str, Message] = {
     "smallest digest": Digest(ROW, VersionVector()),
     "heartbeat": Heartbeat(2**32 - 1, 2**63 - 1, 0, HEARD),
     "acknowledgement": Acknowledgement(VECTOR, b"12345678"),
+    "leave": Leave(VECTOR),
     "fork": Fork(BERLIN, 8, 2**32 - 1),
     "first digest": Digest(ROW, VECTOR, checksums=b"12345678", is_first=True),
     "chunk with checksums": SnapshotChunk(

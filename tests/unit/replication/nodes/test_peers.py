@@ -95,10 +95,10 @@ async def test_a_removed_replica_reports_its_removal(network, tmp_path, caplog):
         async with node_of(network, "b", "a", url=tmp_path / "b.db") as b:  # it knows at once
             with pytest.raises(ReplicaRemovedError):
                 await b.replicator.update("n", GCounter, GCounter.increment, replicas=2, timeout=60)
-            await b.replicator.update("n", GCounter, GCounter.increment)
         assert "replica b was removed from the cluster" in caplog.text
-        async with node_of(network, "new b", "a", url=tmp_path / "b.db"):  # under another id everything comes along
-            await value_of(a, 4)
+        async with node_of(network, "new b", "a", url=tmp_path / "b.db") as b:  # it joins under another id
+            await b.replicator.update("n", GCounter, GCounter.increment)
+            await value_of(a, 3)
 
 
 async def test_a_message_that_arrives_while_a_node_closes_raises_no_error(network, tmp_path):

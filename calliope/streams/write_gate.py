@@ -1,0 +1,34 @@
+"""`WriteGate`: lets a node stop the replicated writes of its process, because they would reach no other replica."""
+
+from collections.abc import Callable
+
+import anyio
+
+
+class WriteGate:
+    """Admits writes until it is closed. Each write runs in a `with` block of the gate."""
+
+    def __init__(self) -> None:
+        self._refusal: Callable[[], Exception] | None = None
+        self._running = 0
+        self._idle: anyio.Event | None = None
+
+    def __enter__(self) -> None:
+        if self._refusal is not None:
+            raise self._refusal()
+        self._running += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._running -= 1
+        if self._idle is not None and not self._running:
+            self._idle.set()
+
+    def close(self, refusal: Callable[[], Exception]) -> None:
+        """Let each further write raise the error that `refusal` returns."""
+        self._refusal = refusal
+
+    async def drained(self) -> None:
+        """Wait until the admitted writes have ended. Call `close` first."""
+        if self._running:
+            self._idle = self._idle or anyio.Event()
+            await self._idle.wait()

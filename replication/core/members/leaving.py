@@ -1,0 +1,67 @@
+"""`Leaving`: a replica hands over its entries, and asks a member that holds them to remove it.
+
+    leaving replica                      a member that stays
+    entries          ────────────────►   stores them, as always
+    Leave(vector)    ────────────────►   holds the vector, so it removes the sender
+                     ◄────────────────   the farewell of any removed replica
+
+Invariant: a replica that is leaving removes no other one. So each handover ends at a replica that stays, or that begins
+to leave later and then hands over these entries too. If all replicas leave at once, all stay members.
+Leaving cannot be called off before the next start, because a `Leave` may still be on its way.
+"""
+
+from calliope.stores.versioned import replica_of
+from crdts import VersionVector
+from replication.core.effects import Effects, Send
+from replication.core.holdings import Holdings
+from replication.core.links.neighbours import Neighbours
+from replication.core.members.members import Members
+from replication.core.messages import Leave
+
+
+class Leaving:
+    """Asks peers to remove this replica, and decides whether to remove a peer that asks.
+
+    Args:
+        replica_id: our replica id.
+        holdings: what this journal holds.
+        members: the other replicas.
+        neighbours: the links.
+    """
+
+    def __init__(self, replica_id: str, holdings: Holdings, members: Members, neighbours: Neighbours) -> None:
+        self._replica_id = replica_id
+        self._holdings = holdings
+        self._members = members
+        self._neighbours = neighbours
+        self._to_hand_over: VersionVector | None = None
+        self._has_asked = False
+
+    @property
+    def has_left(self) -> bool:
+        """Whether a peer has received our entries, and this replica was removed."""
+        return self._has_asked and self._members.are_we_removed
+
+    def begin(self, effects: Effects) -> None:
+        """Hand over everything that this journal holds now."""
+        if self._to_hand_over is None:
+            self._to_hand_over = self._holdings.vector
+        self.ask(effects)
+
+    def ask(self, effects: Effects) -> None:
+        """If this replica is leaving, ask each peer that holds our entries to remove it. Each round repeats this."""
+        if self._to_hand_over is None or self._members.are_we_removed:
+            return
+        # Erasures and other processes can still write here. Later entries of other replicas stay with their writers.
+        held = self._holdings.vector
+        own = {log_id: number for log_id, number in held.items() if replica_of(log_id) == self._replica_id}
+        vector = self._to_hand_over.merge(VersionVector(own))
+        for link in self._neighbours:
+            if link.holdings.is_known and link.holdings.vector.descends(vector):
+                self._has_asked = True
+                effects.send.append(Send(link.peer, Leave(vector)))
+
+    def grants(self, leave: Leave) -> bool:
+        """Return whether to remove the peer that sent a request."""
+        stays = self._to_hand_over is None and not self._members.are_we_removed
+        return stays and self._holdings.is_whole and self._holdings.vector.descends(leave.vector)

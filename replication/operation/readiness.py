@@ -1,0 +1,80 @@
+"""`Readiness`: whether a load balancer should send requests to a node.
+
+A node is ready if it hears another member, and holds what its peers have reported. A node that knows no other member
+must decide whether it is the first one. It is, if it has no peer addresses, or if one of them leads to itself.
+"""
+
+from collections.abc import Callable
+from time import monotonic
+
+import anyio
+
+from calliope.stores.replica_store import ReplicaStore
+from replication.connections.links import Links
+from replication.core.replica import MemberReport, ReplicaCore
+from replication.engine.engine import Engine
+
+CATCHING_UP_SECONDS = 0.5
+"""How long entries that a peer has reported may take to arrive. Under load some are always on their way. Kubernetes
+gives a probe one second by default."""
+
+
+class Readiness:
+    """Judges whether a node has caught up and can reach its cluster.
+
+    Args:
+        core: the protocol.
+        engine: knows the members and the connections.
+        links: knows the configured addresses.
+        store: the journal's store.
+        discovers: whether the node searches the local network for peers.
+        clock: a monotonic clock, in seconds.
+    """
+
+    def __init__(
+        self,
+        core: ReplicaCore,
+        engine: Engine,
+        links: Links,
+        store: ReplicaStore,
+        *,
+        discovers: bool,
+        clock: Callable[[], float] = monotonic,
+    ) -> None:
+        self._core = core
+        self._engine = engine
+        self._links = links
+        self._store = store
+        self._discovers = discovers
+        self._clock = clock
+        self._started_at = clock()
+
+    async def obstacle(self) -> str:
+        """Return why the node is not ready; empty if it is ready."""
+        if self._core.snapshot_progress is not None:
+            return str(self._core.snapshot_progress)
+        others = [member for member in self._engine.members()[1:] if member.state != "removed"]
+        if not others:
+            return self._why_not_alone()
+        connected = self._engine.connected
+        heard = [member for member in others if member.state == "alive" and member.replica_id in connected]
+        if not heard:
+            return f"this replica reaches no other member of its cluster, which has {len(others) + 1}"
+        with anyio.move_on_after(CATCHING_UP_SECONDS):
+            while self._lacking(heard):
+                await self._store.log_tail.wait(self._store.log_tail.position)
+        lacking = self._lacking(heard)
+        return f"this replica has not caught up: it lacks {lacking:,} entries that a peer holds" if lacking else ""
+
+    def _lacking(self, members: list[MemberReport]) -> int:
+        ours = self._store.vector
+        return max(sum(number - ours[log] for log, number in each.vector.beyond(ours).items()) for each in members)
+
+    def _why_not_alone(self) -> str:
+        if self._core.member_count > 1 and not self._links.has_reached_itself:
+            return "no replica has answered at the peer addresses; the first replica of a cluster must reach itself"
+        # A shared address may lead to this replica by chance, and to another one at the next attempt.
+        is_early = self._clock() - self._started_at < self._core.settings.suspect_after_seconds
+        if is_early and (self._links.configured or self._discovers):
+            return "this replica is still looking for other replicas"
+        return ""

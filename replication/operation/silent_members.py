@@ -1,0 +1,101 @@
+"""`SilentMembers`: reports members that have been silent for long, and removes them if the settings ask for it.
+
+A node cannot tell a dead member from its own isolation, nor a long silence from a jump of its clock. So silence counts
+towards a removal only while the node hears a majority of the members, and one check adds at most two pauses to it.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from time import monotonic
+
+import anyio
+
+from calliope.errors import CalliopeError, JournalClosedError
+from replication.complaints import printable
+from replication.core.replica import MemberReport, ReplicaCore
+from replication.core.settings import Settings
+
+logger = logging.getLogger("calliope.replication")
+
+
+def held_back(member: MemberReport, settings: Settings) -> str:
+    """Return what a member holds back if it has been silent for long; otherwise an empty text."""
+    if member.state != "dead" or member.age_seconds < settings.report_silent_after_seconds:
+        return ""
+    return (
+        f"{member.lag:,} log entries cannot be compacted or archived, deleted keys and erasures stay unfinished, "
+        'and replicas="all" fails'
+    )
+
+
+class SilentMembers:
+    """Watches the members that are silent.
+
+    Args:
+        settings: when to report a member, and when to remove it.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._pause_seconds = settings.dead_after_seconds / 4
+        self._checked_at: float | None = None
+        self._counted: dict[str, float] = {}
+        self._reported: dict[str, float] = {}
+
+    async def run(self, core: ReplicaCore, remove: Callable[[str], Awaitable[None]]) -> None:
+        """Check the members until cancelled."""
+        while True:
+            await anyio.sleep(self._pause_seconds)
+            now = monotonic()
+            # A member with a forked log is not gone. The operator chooses which side to keep.
+            members = [member for member in core.members(now) if member.replica_id not in core.forks]
+            for replica_id in self.check(members, core.member_count, now)[:1]:  # the others may change meanwhile
+                logger.warning("member %s is removed, because it has been silent for too long", printable(replica_id))
+                try:
+                    await remove(replica_id)
+                except JournalClosedError:
+                    raise
+                except CalliopeError as error:
+                    logger.warning("the exchange of keys will learn of that removal later: %s", error)
+
+    def check(self, members: Sequence[MemberReport], member_count: int, now: float) -> list[str]:
+        """Log the members that have been silent for long, and return those to remove.
+
+        Args:
+            members: the reports, this replica's first.
+            member_count: how many replicas the cluster has.
+            now: the time, by a monotonic clock.
+        """
+        if members[0].state == "removed":
+            return []
+        silent = [member for member in members if member.state in ("suspect", "dead")]
+        self._report(silent)
+        passed = 0.0 if self._checked_at is None else min(max(0.0, now - self._checked_at), 2 * self._pause_seconds)
+        self._checked_at = now
+        has_majority = 2 * sum(member.state == "alive" for member in members) > member_count
+        self._counted = {
+            member.replica_id: min(member.age_seconds, self._counted.get(member.replica_id, -passed) + passed)
+            for member in silent
+            if has_majority
+        }
+        limit = self._settings.remove_silent_after_seconds
+        if limit is None:
+            return []
+        limit = max(limit, self._settings.dead_after_seconds)
+        return [replica_id for replica_id, seconds in self._counted.items() if seconds >= limit]
+
+    def _report(self, silent: Sequence[MemberReport]) -> None:
+        """Log each member that holds something back, and again whenever its silence has doubled."""
+        reported = {}
+        for member in silent:
+            if what := held_back(member, self._settings):
+                reported[member.replica_id] = self._reported.get(member.replica_id, 0.0)
+                if member.age_seconds >= 2 * reported[member.replica_id]:
+                    reported[member.replica_id] = member.age_seconds
+                    logger.warning(
+                        "member %s has been silent for %.0f seconds: %s; start it, or remove it",
+                        printable(member.replica_id),
+                        member.age_seconds,
+                        what,
+                    )
+        self._reported = reported

@@ -1,0 +1,128 @@
+"""`/health` and `/ready`, and what `calliope status` shows of a node that is not healthy."""
+
+import anyio
+import pytest
+from click.testing import CliRunner
+
+from calliope import Journal, StorageError
+from calliope.stores.memory import MemoryStore
+from crdts import GCounter
+from replication import Node, Settings
+from replication.commands.application import application
+from replication.transports.memory import MemoryNetwork
+from tests.unit.replication.http_api.http_nodes import api, api_of
+
+pytestmark = pytest.mark.anyio
+
+QUICK = Settings(
+    gossip_interval_seconds=0.02, suspect_after_seconds=0.2, dead_after_seconds=0.3, report_silent_after_seconds=0.3
+)
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+@pytest.fixture
+async def network():
+    async with MemoryNetwork() as network:
+        yield network
+
+
+def node_of(network, name, *peers, journal=None):
+    transport = network.transport(name, address=name)
+    return Node(journal or Journal.open("memory://"), transport, replica_id=name, peers=peers, settings=QUICK)
+
+
+async def until(node, reason):
+    """Wait until a node is ready, or until it is not ready for a reason."""
+    with anyio.fail_after(30):
+        while True:
+            said = await node.why_not_ready()
+            if reason in said and bool(reason) == bool(said):
+                return
+            await anyio.sleep(0.01)
+
+
+async def status_of(opened):
+    return await anyio.to_thread.run_sync(CliRunner().invoke, application, ["status", str(opened.client.make_url(""))])
+
+
+async def test_a_node_without_peers_is_ready_and_probes_need_no_token():
+    async with api(token=b"t" * 16) as berlin:
+        assert await berlin.get("/ready") == {"status": "ready", "replica_id": "berlin", "address": "berlin"}
+
+
+async def test_a_new_node_is_healthy_but_not_ready_until_a_peer_answers():
+    async with api(peers=("lisbon",)) as berlin:
+        await berlin.get("/health")
+        assert "no replica has answered" in (await berlin.get("/ready", 503))["error"]
+
+
+async def test_the_first_node_is_ready_when_an_address_leads_to_itself(network):
+    async with node_of(network, "a", "a", "b", "c") as a:
+        await until(a, "")
+
+
+async def test_a_node_is_not_ready_while_it_is_cut_off(network):
+    async with node_of(network, "a"), node_of(network, "b", "a") as b:
+        await until(b, "")
+        network.cut("a", "b")
+        await until(b, "reaches no other member of its cluster, which has 2")
+        network.heal()
+        await until(b, "")
+
+
+async def test_a_node_is_not_ready_while_it_lacks_entries(network):
+    may_store = anyio.Event()
+
+    class Slow(MemoryStore):
+        async def receive(self, entries, *, snapshot=None):
+            await may_store.wait()
+            await super().receive(entries, snapshot=snapshot)
+
+    async def opened():
+        return Slow()
+
+    async with node_of(network, "a") as a:
+        await a.replicator.update("n", GCounter, GCounter.increment)
+        async with node_of(network, "b", "a", journal=Journal(opened)) as b:
+            await until(b, "it lacks 1 entries")
+            may_store.set()
+            await until(b, "")
+            assert (await b.replicator.get("n", GCounter)).value == 1
+
+
+async def test_a_removed_node_fails_both_probes_and_refuses_writes_but_shows_its_status(network):
+    async with node_of(network, "a") as a, node_of(network, "b", "a") as b, api_of(b) as opened:
+        await opened.do("n", "GCounter", "increment", 1, replicas=2)
+        await a.remove("b")
+        await until(b, "was removed")
+        for path in ("/health", "/ready"):
+            assert (await opened.get(path, 503))["status"] == "removed"
+        await opened.do("n", "GCounter", "increment", 1, status=503)
+        await opened.delete("/keys/n", 503)
+        await opened.post("/streams/room/events", 503, type="Said", data={})
+        result = await status_of(opened)
+    lines = result.stdout.splitlines()
+    assert (result.exit_code, lines[0], lines[-1]) == (1, "node b removed at b", "key  n  GCounter  1")
+    assert "'b' was removed from the cluster" in result.stderr
+
+
+async def test_the_status_shows_the_members_while_the_journal_fails():
+    async with api() as berlin:
+        berlin.fail(StorageError("the disk is gone"))
+        result = await status_of(berlin)
+    assert (result.exit_code, "member  berlin" in result.stdout, "the disk is gone" in result.stderr) == (1, True, True)
+
+
+async def test_the_status_says_what_a_silent_member_holds_back(network):
+    async with node_of(network, "a") as a, api_of(a) as opened:
+        async with node_of(network, "b", "a") as b:
+            await b.replicator.update("n", GCounter, GCounter.increment, replicas=2)
+        await a.replicator.update("n", GCounter, GCounter.increment)
+        with anyio.fail_after(30):
+            while "holds_back" not in (await opened.get("/members"))["members"][1]:  # noqa: ASYNC110
+                await anyio.sleep(0.05)
+        assert "log entries cannot be compacted" in (await status_of(opened)).stdout.partition("silent  b  ")[2]

@@ -1,6 +1,8 @@
-"""Addresses of the form "host:port", with brackets around IPv6 hosts."""
+"""Addresses of the form "host:port", with brackets around IPv6 hosts. A peer's address can also be a URL."""
 
 import ipaddress
+import re
+from typing import NamedTuple
 
 from calliope.limits import checked_text
 
@@ -8,6 +10,60 @@ ADDRESS_BYTES_MAX = 300
 """UTF-8 bytes of an address."""
 
 PORT_MAX = 65_535
+
+_DEFAULT_PORTS = {"ws": 80, "wss": 443}
+_PATH = re.compile(r"(?:[\w\-.~!$&'()*+,;=:@/]|%[0-9A-Fa-f]{2})*", re.ASCII)  # RFC 3986, section 3.3
+
+
+class PeerAddress(NamedTuple):
+    """Where a peer is dialled.
+
+    Attributes:
+        host: a name or an IP address, without brackets.
+        port: the TCP port.
+        scheme: "ws" or "wss"; empty for "host:port".
+        path: the path of a URL; empty if there is none.
+    """
+
+    host: str
+    port: int
+    scheme: str = ""
+    path: str = ""
+
+
+def parsed_peer(address: object) -> PeerAddress:
+    """Return the parts of a peer's address: "host:port", or a URL such as "wss://host/sync".
+
+    Raises:
+        TypeError: the address is not a str.
+        ValueError: the address is invalid; the error says why.
+    """
+    text = checked_text("address", address, ADDRESS_BYTES_MAX)
+    scheme, is_url, rest = text.partition("://")
+    if not is_url:
+        return PeerAddress(*parsed(text))
+    scheme = scheme.lower()
+    place, slash, path = rest.partition("/")
+    if "@" in place or "?" in rest or "#" in rest:  # not quoted: these parts often hold passwords
+        raise ValueError("the URL of a peer must have no user, password, query or fragment; replicas use a secret")
+    if scheme not in _DEFAULT_PORTS:
+        raise ValueError(f"address {text!r} must be host:port, or a URL that begins with ws:// or wss://")
+    if not _PATH.fullmatch(path):
+        raise ValueError(f"address {text!r} must have a path of ASCII characters without spaces; write others as %XX")
+    has_port = ":" in place.rpartition("]")[2]
+    try:
+        host, port = parsed(place if has_port else f"{place}:{_DEFAULT_PORTS[scheme]}")
+    except ValueError as error:
+        raise ValueError(f"the URL {text!r} has no valid host and port: {error}") from None
+    return PeerAddress(host, port, scheme, slash + path)
+
+
+def host_of(address: str) -> str:
+    """Return the host of a peer's address; empty if the address belongs to a transport with another form."""
+    try:
+        return parsed_peer(address).host
+    except ValueError:
+        return ""
 
 
 def parsed(address: object, *, port_minimum: int = 1) -> tuple[str, int]:
@@ -22,6 +78,8 @@ def parsed(address: object, *, port_minimum: int = 1) -> tuple[str, int]:
         ValueError: the address is invalid; the error says why.
     """
     text = checked_text("address", address, ADDRESS_BYTES_MAX)
+    if "://" in text:
+        raise ValueError("this address must be host:port, such as 127.0.0.1:7401, and not a URL")
     host, colon, port = text.rpartition(":")
     if not colon or not host:
         raise ValueError(f"address {text!r} must be host:port, such as 127.0.0.1:7401 or [::1]:7401")

@@ -31,7 +31,7 @@ from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite import Durability
 from calliope.stores.versioned import checked_replica_id
 from crdts.causality.version_vector import LARGE, VersionVector
-from replication.addresses import ADDRESS_BYTES_MAX, parsed
+from replication.addresses import ADDRESS_BYTES_MAX, parsed_peer
 from replication.connections.links import Links
 from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
@@ -67,12 +67,13 @@ class Node:
         journal: stores everything that this replica keeps. The node opens and closes it.
         transport: connects this replica with other replicas.
         replica_id: the id of this replica.
-        peers: addresses of other replicas, "host:port".
+        peers: addresses of other replicas, "host:port" or URLs.
         discovers: the name of the cluster to search for on the local network; None: do not search.
         settings: times and limits of the protocol.
         listens: whether other replicas can connect to this one.
         file: no longer needed: a node finds and locks the file of its journal itself.
         mark_file: as for `open`.
+        announce: as for `open`.
 
     Attributes:
         journal: the journal. Events in its replicated streams reach every replica.
@@ -95,6 +96,7 @@ class Node:
         listens: bool = True,
         file: Path | None = None,
         mark_file: Path | None = None,
+        announce: str | None = None,
     ) -> None:
         self.journal = journal
         self.replica_id = checked_replica_id(replica_id)
@@ -103,6 +105,7 @@ class Node:
         self._discovers = discovers
         self._settings = settings or Settings()
         self._listens = listens
+        self._announce = announce
         self._file = file
         self._mark_file = mark_file
         self._core: ReplicaCore
@@ -120,6 +123,7 @@ class Node:
         *,
         replica_id: str,
         listen: str | None = None,
+        announce: str | None = None,
         peers: Sequence[str] = (),
         discover: bool = False,
         cluster: str = DEFAULT_CLUSTER,
@@ -143,9 +147,11 @@ class Node:
             replica_id: the permanent id of this replica: 1 to 255 bytes, without "~".
             listen: where other replicas can connect, "host:port". With port 0 the system picks a free port; see
                 `address`. None: other replicas cannot connect.
-            peers: where other replicas listen. One address is enough to receive everything, in any topology. The list
-                may contain this node's own address. Until an address has answered, it counts as one more replica for
-                "all" and "majority".
+            announce: the address or URL at which other replicas reach this one, if that is not `listen`: behind a
+                proxy, or in a container with a published port.
+            peers: where other replicas listen: "host:port", or a URL such as "wss://host/sync". One address is enough
+                to receive everything, in any topology. An address may lead to this node itself, or to several replicas.
+                Until an address has answered, it counts as one more replica for "all" and "majority".
             discover: whether to announce this replica on the local network, and find others of its cluster (zeroconf).
             cluster: the name of the cluster. Replicas of other clusters are refused.
             secret: a secret that all replicas of the cluster share. Without a secret and without TLS, a node listens on
@@ -155,8 +161,8 @@ class Node:
             durability: as for `Journal.open`.
             settings: times and limits of the protocol.
             transport: connects replicas instead of WebSockets; see `replication.transports.Transport`. It has its own
-                cluster, security and listening address, so `listen`, `discover`, `cluster`, `secret`, `tls_server` and
-                `tls_client` cannot be combined with it.
+                cluster, security and listening address, so `listen`, `announce`, `discover`, `cluster`, `secret`,
+                `tls_server` and `tls_client` cannot be combined with it.
             mark_file: a small file in which the node notes the end of its log. It lets the replica keep its log when
                 the machine restarts. It must never be restored: keep it out of backups, snapshots and disk images.
             keys: the keys of personal data, as for `Journal.open`. Each replica has its own store, and receives the
@@ -185,18 +191,19 @@ class Node:
             raise ValueError("discover=True announces where this node listens: listen must be an address, not None")
         if transport is None:
             for peer in peers:
-                parsed(peer)
+                parsed_peer(peer)
             connects: Transport = import_module(_WEBSOCKET).WebSocketTransport(
                 checked_replica_id(replica_id),
                 cluster=cluster,
                 listen=listen,
+                announce=announce,
                 secret=secret,
                 tls_server=tls_server,
                 tls_client=tls_client,
             )
         else:
             connects = _checked_transport(transport)
-            given = (listen, discover or None, None if cluster == DEFAULT_CLUSTER else cluster)
+            given = (listen, announce, discover or None, None if cluster == DEFAULT_CLUSTER else cluster)
             _check_left_out(*given, secret, tls_server, tls_client)
         return cls(
             Journal.open(url, durability=durability, keys=keys, archive=archive),
@@ -207,6 +214,7 @@ class Node:
             settings=settings,
             listens=transport is not None or listen is not None,
             mark_file=None if mark_file is None else Path(mark_file),
+            announce=announce,
         )
 
     async def __aenter__(self) -> Self:
@@ -284,7 +292,7 @@ class Node:
             self._confirming = Confirming(self.journal, self.journal.shared_keys, self.replica_id)
             tasks.start_soon(self._confirming.run)
         await tasks.start(links.run)
-        self._engine.listens_at(self.address)
+        self._engine.listens_at(self._announce or self.address)
         if self._discovers is not None:
             discovery = import_module(_DISCOVERY).Discovery(
                 self._discovers, self.replica_id, self.address, links.add, links.discard
@@ -292,12 +300,13 @@ class Node:
             await tasks.start(discovery.run)
 
     async def _serve(self, connection: Connection) -> None:
-        self._engine.listens_at(self.address)  # the transport listens by now; the first message tells the peer where
+        # The transport listens by now, and the first message tells the peer where.
+        self._engine.listens_at(self._announce or self.address)
         await self._engine.serve(connection)
 
     @property
     def address(self) -> str:
-        """Where other replicas connect, "host:port"; empty if this replica does not listen."""
+        """Where this replica listens, "host:port"; empty if this replica does not listen."""
         return self._transport.address
 
     @property
@@ -412,7 +421,7 @@ class Node:
 
     def _checked_address(self, address: str) -> str:
         if _WEBSOCKET in sys.modules and isinstance(self._transport, import_module(_WEBSOCKET).WebSocketTransport):
-            parsed(address)
+            parsed_peer(address)
         return checked_text("address", address, ADDRESS_BYTES_MAX)
 
     @property
@@ -474,7 +483,7 @@ def _checked_transport(transport: Transport) -> Transport:
 
 def _check_left_out(*options: object) -> None:
     """Reject options of the WebSocket transport if the caller passes another transport."""
-    names = ("listen", "discover", "cluster", "secret", "tls_server", "tls_client")
+    names = ("listen", "announce", "discover", "cluster", "secret", "tls_server", "tls_client")
     given = [name for name, option in zip(names, options, strict=True) if option is not None]
     if given:
         raise ValueError(

@@ -49,7 +49,14 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
     "--mark-file", metavar="FILE", help="Lets the replica keep its log over reboots. Never restore this file."
 )
 @click.option("--listen", metavar="HOST:PORT", help="Where other replicas can connect; port 0: any free port.")
-@click.option("--peer", "peers", metavar="HOST:PORT", multiple=True, help="Where another replica listens; repeatable.")
+@click.option("--announce", metavar="ADDRESS", help="Where other replicas reach this one, if not at --listen.")
+@click.option(
+    "--peer",
+    "peers",
+    metavar="ADDRESS",
+    multiple=True,
+    help="Another replica: HOST:PORT or wss://HOST/PATH; repeatable.",
+)
 @click.option("--discover", is_flag=True, help="Find other replicas on the local network, and be found by them.")
 @click.option("--cluster", default="calliope", show_default=True, metavar="NAME", help="The name of the cluster.")
 @click.option("--secret-file", metavar="FILE", help="Contains the secret that all replicas of the cluster share.")
@@ -94,6 +101,7 @@ def run_node(
     discover: bool,
     allow_changes: bool,
     mark_file: str | None,
+    announce: str | None,
     keys: str | None = None,
     archive: str | None = None,
     archive_after_days: int | None = None,
@@ -124,6 +132,7 @@ def run_node(
             data,
             replica_id=known_replica_id(kept) if replica_id is None else replica_id,
             listen=listen,
+            announce=announce,
             peers=peers,
             discover=discover,
             cluster=cluster,

@@ -8,7 +8,12 @@ keeps one connection. Both sides choose the same one without asking each other:
     opened by different sides within `SIMULTANEOUS_SECONDS`    the one that the smaller replica id opened
     otherwise                                                  the newer: a replica reconnects only if it lost the older
 
-While a replica is connected, its known address is not dialled, so this settles at once.
+A second connection competes only after its dialler has sent a message on it. So a dialler can look who answers at an
+address, and hang up without disturbing anything. It does that in two cases:
+
+* It looked for a silent member at that member's old address, and a stranger answered.
+* It *probes* a configured address. A load balancer, or a name with several addresses, leads to another replica each
+  time, also to the dialler itself. Without probes, pairs that found each other would stay separate clusters.
 """
 
 import logging
@@ -22,8 +27,9 @@ from anyio.lowlevel import checkpoint
 
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.operators.retrying import Backoff
-from replication.addresses import is_loopback
+from replication.addresses import host_of, is_loopback
 from replication.complaints import Complaints
+from replication.connections.begun import begun
 from replication.errors import ConnectionLostError, PeerError, PeerRefusedError
 from replication.transports.protocol import Connection, Transport
 
@@ -40,6 +46,11 @@ DIALLING = Backoff(first_seconds=0.1, longest_seconds=10.0, jitter=0.5)
 
 REFUSED = Backoff(first_seconds=10.0, longest_seconds=120.0, jitter=0.5)
 """Pauses after a refusal. They are longer because a person has to change a configuration first."""
+
+PROBING = Backoff(first_seconds=0.1, longest_seconds=300.0, jitter=0.5)
+"""Pauses between probes. They grow while the probes find no further replica."""
+
+_KEPT = "another connection between the two is kept"
 
 _log = logging.getLogger("replication.connections.links")
 
@@ -94,7 +105,7 @@ class Links:
         self._links: dict[str, _Link] = {}
         self._lives_at: dict[str, str] = {}
         self._configured = set(addresses := tuple(addresses))
-        self._sought: set[str] = set()
+        self._sought: dict[str, set[str]] = {}  # the members that are accepted at each address
         self._dropped: set[str] = set()
         self._is_resting = False
         self._dialled: dict[str, anyio.CancelScope] = {address: anyio.CancelScope() for address in addresses}
@@ -113,12 +124,12 @@ class Links:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The addresses that are dialled. This replica's own address is removed once it is recognised."""
+        """The addresses that are dialled. The address at which this replica listens is removed once it has answered."""
         return tuple(self._dialled)
 
     def add(self, address: str) -> bool:
         """Start dialling an address. Return whether it is dialled: there may be too many addresses."""
-        self._sought.discard(address)
+        self._sought.pop(address, None)
         if address in self._dialled:
             return True
         if len(self._dialled) >= ADDRESSES_MAX or address == self._transport.address or self._is_resting:
@@ -135,7 +146,7 @@ class Links:
         """
         if address in self._configured:
             return
-        self._sought.discard(address)
+        self._sought.pop(address, None)
         scope = self._dialled.pop(address, None)
         self._lives_at.pop(address, None)
         if scope is not None:
@@ -178,17 +189,22 @@ class Links:
             link.scope.cancel()
         return True
 
-    def seek(self, addresses: Collection[str]) -> None:
-        """Dial the addresses that other replicas report, and stop dialling those of the last call that are missing now.
+    def seek(self, members: Collection[tuple[str, str]]) -> None:
+        """Dial each address for its member, and stop dialling the addresses of the last call that are missing now.
 
+        Only that member is accepted there, unless the address is also configured or discovered.
         Existing connections are kept. A loopback address from another machine means that machine, so it is not dialled.
         A replica that neither listens nor has configured addresses cannot tell where it is, and dials it.
         """
-        wanted = {address for address in addresses if address not in self._dropped and self._is_reachable(address)}
-        for address in self._sought - wanted:
+        wanted: dict[str, set[str]] = {}
+        for address, replica_id in members:
+            if address not in self._dropped and self._is_reachable(address):
+                wanted.setdefault(address, set()).add(replica_id)
+        for address in self._sought.keys() - wanted.keys():
             self.discard(address)
-        found = {address for address in wanted - self._dialled.keys() if self.add(address)}
-        self._sought = (self._sought & wanted) | found
+        for address, replica_ids in wanted.items():
+            if address in self._sought or (address not in self._dialled and self.add(address)):
+                self._sought[address] = replica_ids
 
     def rest(self) -> None:
         """Stop dialling all addresses."""
@@ -207,10 +223,10 @@ class Links:
         self._expect(len({self._replica_id, *filter(None, found)}) + found.count(None))
 
     def _is_reachable(self, address: str) -> bool:
-        if not is_loopback(_host_of(address)):
+        if not is_loopback(host_of(address)):
             return True
         ours = [each for each in (self._transport.address, *self._configured) if each]
-        return not ours or any(is_loopback(_host_of(each)) for each in ours)
+        return not ours or any(is_loopback(host_of(each)) for each in ours)
 
     async def run(self, *, task_status: TaskStatus[None] = anyio.TASK_STATUS_IGNORED) -> None:
         """Listen, dial and keep connections until cancelled. Then close all connections and the transport.
@@ -237,16 +253,22 @@ class Links:
 
     async def _accept(self, connection: Connection) -> None:
         """Serve a connection that a peer opened. The task of the transport waits for it."""
-        await self._served(connection, connection.replica_id)
+        if connection.replica_id in self._links:
+            try:
+                connection = await begun(connection)
+            except ConnectionLostError:
+                return
+        await (await self._begin(connection, connection.replica_id)).wait()
 
-    async def _served(self, connection: Connection, dialled_by: str) -> None:
-        """Serve a connection in its own task. Cancellation stops only the wait for it."""
+    async def _begin(self, connection: Connection, dialled_by: str) -> anyio.Event:
+        """Serve a connection in its own task; return an event that is set when the connection is over."""
+        over = anyio.Event()
         if self._group is None:
             await connection.aclose()
-            return
-        over = anyio.Event()
-        self._group.start_soon(self._serve, connection, dialled_by, over)
-        await over.wait()
+            over.set()
+        else:
+            self._group.start_soon(self._serve, connection, dialled_by, over)
+        return over
 
     async def _dial(self, address: str, scope: anyio.CancelScope) -> None:
         with scope:
@@ -254,42 +276,80 @@ class Links:
             said_at = logging.INFO
             while True:
                 await self._is_needed(address)
-                begun = self._clock.now()
+                began_at = self._clock.now()
                 backoff = self._dialling
                 try:
                     connection = await self._transport.connect(address)
                     said_at = logging.INFO
-                    self._note_replica(address, connection.replica_id)
-                    await self._served(connection, self._replica_id)
+                    await self._use(address, connection)
                 except PeerRefusedError as error:
+                    backoff = PROBING if error.is_ourselves else self._refused
                     if error.is_ourselves:
                         self._note_replica(address, self._replica_id)
-                        break
-                    backoff = self._refused
+                        if address == self._transport.address:
+                            break
                 except ConnectionLostError as error:
                     _log.log(said_at, "%s; retrying until a replica answers", error)
                     said_at = logging.DEBUG  # say it once until a replica has answered
                 except ValueError as error:
                     self._complaints.add(address, str(error))
                     break
-                failures = 1 if self._clock.now() - begun > STEADY_SECONDS else failures + 1
+                failures = 1 if self._clock.now() - began_at > STEADY_SECONDS else failures + 1
                 await self._clock.sleep(backoff.pause_seconds(failures, self._random()))
         if self._dialled.get(address) is scope:
             del self._dialled[address]
             if address not in self._configured:
                 self._lives_at.pop(address, None)
 
+    async def _use(self, address: str, connection: Connection) -> None:
+        """Serve a connection that this replica opened, unless a stranger answered. Cancellation stops only the wait."""
+        members = self._sought.get(address)
+        if members is not None and connection.replica_id not in members:
+            sought = " or ".join(map(repr, sorted(members)))
+            self._complaints.add(address, f"is {connection.replica_id!r}, not the member {sought}; nothing was sent")
+            await connection.aclose("another replica was expected at this address")
+            return
+        self._note_replica(address, connection.replica_id)
+        await self._wait(address, await self._begin(connection, self._replica_id))
+
     async def _is_needed(self, address: str) -> None:
         """Wait while the replica that is known to listen at an address is connected."""
         while (link := self._links.get(self._lives_at.get(address, ""))) is not None:
-            await link.over.wait()
+            await self._wait(address, link.over)
+
+    async def _wait(self, address: str, over: anyio.Event) -> None:
+        """Wait until the connection with the replica at an address is over, and probe the address meanwhile."""
+        async with anyio.create_task_group() as tasks:
+            # A replica that does not listen is behind no shared address. The replicas there find each other.
+            if address in self._configured and self._transport.address:
+                tasks.start_soon(self._probe, address)
+            await over.wait()
+            tasks.cancel_scope.cancel()
+
+    async def _probe(self, address: str) -> None:
+        """Dial an address again and again, and keep each connection with a replica that is not connected yet."""
+        in_vain = 0
+        while True:
+            in_vain += 1
+            await self._clock.sleep(PROBING.pause_seconds(in_vain, self._random()))
+            try:
+                connection = await self._transport.connect(address)
+            except PeerError as error:
+                _log.debug("a probe of %s found no further replica: %s", address, error)
+                continue
+            if connection.replica_id in self._links:
+                with anyio.CancelScope(shield=True):
+                    await connection.aclose(_KEPT)
+            else:
+                await self._begin(connection, self._replica_id)
+                in_vain = 0
 
     async def _serve(self, connection: Connection, dialled_by: str, over: anyio.Event) -> None:
         link = _Link(connection, dialled_by, self._clock.now(), over)
         older = self._links.get(connection.replica_id)
         try:
             if older is not None and not _replaces(link, older):
-                await connection.aclose("another connection between the two is kept")
+                await connection.aclose(_KEPT)
                 return
             self._links[connection.replica_id] = link
             if connection.peer_address in self._dialled:
@@ -315,10 +375,6 @@ class Links:
         finally:
             with anyio.CancelScope(shield=True):
                 await link.connection.aclose()
-
-
-def _host_of(address: str) -> str:
-    return address.rpartition(":")[0].strip("[]")
 
 
 def _replaces(newer: _Link, older: _Link) -> bool:

@@ -162,9 +162,13 @@ class Stable:
 
 @dataclass(frozen=True, slots=True)
 class Dial:
-    """Dial these addresses until the next `Dial`, and stop dialling those announced before."""
+    """Dial these addresses until the next `Dial`, and stop dialling those announced before.
 
-    addresses: tuple[str, ...]
+    Attributes:
+        members: each address with a member that listened there. Any other replica there is a stranger.
+    """
+
+    members: tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True)

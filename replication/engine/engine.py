@@ -64,8 +64,8 @@ logger = logging.getLogger("calliope.replication")
 class Dialler(Protocol):
     """Connects to addresses."""
 
-    def seek(self, addresses: Collection[str]) -> None:
-        """Dial these addresses until the next call, and stop dialling those of the last call."""
+    def seek(self, members: Collection[tuple[str, str]]) -> None:
+        """Dial each address for its member until the next call, and stop dialling those of the last call."""
         ...
 
     def rest(self) -> None:
@@ -275,7 +275,7 @@ class Engine:
             logger.error("%s", fork_report(announcement))
         elif isinstance(announcement, Dial):
             if self._dialler is not None:
-                self._dialler.seek(announcement.addresses)
+                self._dialler.seek(announcement.members)
         elif announcement.replica_id == self._core.replica_id:
             self._report_removal()
         else:

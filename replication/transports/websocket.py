@@ -17,7 +17,7 @@ from contextlib import suppress
 import aiohttp
 from aiohttp import web
 
-from replication.addresses import is_loopback, is_unspecified, joined, parsed
+from replication.addresses import is_loopback, is_unspecified, joined, parsed, parsed_peer
 from replication.complaints import Complaints
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.transports.dialling import Dialling
@@ -49,6 +49,7 @@ class WebSocketTransport:
         replica_id: this replica.
         cluster: the name of the cluster. Peers of other clusters are refused.
         listen: "host:port" (with port 0 the system picks a free port), or None to not listen.
+        announce: the address or URL that peers are told to dial; None: the address at which the transport listens.
         secret: the secret that all replicas of the cluster share. Without it, and without TLS that checks the
             certificates of both sides, the transport listens on and connects to the loopback interface only.
         tls_server: the TLS context for connections that other replicas open.
@@ -69,6 +70,7 @@ class WebSocketTransport:
         *,
         cluster: str,
         listen: str | None = None,
+        announce: str | None = None,
         secret: str | bytes | None = None,
         tls_server: ssl.SSLContext | None = None,
         tls_client: ssl.SSLContext | None = None,
@@ -77,6 +79,7 @@ class WebSocketTransport:
         self.address = ""
         self._identity = identity(replica_id, cluster, secret)
         self._listen = None if listen is None else parsed(listen, port_minimum=0)
+        self._announce = None if announce is None else _checked_announcement(announce, listen)
         self._tls_server = tls_server
         self._tls_client = tls_client
         self._patience = patience
@@ -119,7 +122,9 @@ class WebSocketTransport:
         Raises:
             ValueError: the address is invalid.
         """
-        host, _ = parsed(address)
+        host, _, scheme, _ = parsed_peer(address)
+        if scheme == "ws" and self._tls_client is not None:
+            raise ValueError(f"address {address!r} must begin with wss://, because this replica uses TLS")
         if self._identity.secret is None and not _asks_both(self._tls_client) and not is_loopback(host):
             raise PeerRefusedError(address, "without a secret or TLS, this replica connects to loopback addresses only")
         if self._closed:
@@ -155,16 +160,18 @@ class WebSocketTransport:
         await self._dialling.aclose()
 
     async def _dialled(self, address: str) -> WebSocketConnection:
-        dialled = await self._dialling.dialled(address)
+        place = parsed_peer(address)
+        dialled = await self._dialling.dialled(place)
         try:
-            return await self._greeted(dialled, "dialler", dialled.abort, parsed(address)[0])
+            return await self._greeted(dialled, "dialler", dialled.abort, address if place.scheme else place.host)
         except BaseException:
             dialled.abort()
             raise
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
         transport = request.transport
-        if "Origin" in request.headers or request.path != PATH or transport is None or self._strangers is None:
+        # Any path is accepted: a proxy may pass on the path of its own URL.
+        if "Origin" in request.headers or transport is None or self._strangers is None:
             return web.Response(status=403)
         accepted: web.WebSocketResponse = web.WebSocketResponse(
             timeout=self._patience.closing, compress=False, max_msg_size=FRAME_BYTES_MAX + 1
@@ -197,7 +204,7 @@ class WebSocketTransport:
     async def _greeted(
         self, made: Socket, role: Role, abort: Callable[[], None], remote_host: str
     ) -> WebSocketConnection:
-        handshake = Handshake(self._identity, role, self.address)
+        handshake = Handshake(self._identity, role, self._announce or self.address)
         answer = handshake.begin()
         while handshake.peer is None or answer is not None:
             if answer is not None:
@@ -247,11 +254,21 @@ class WebSocketTransport:
 
 
 def _reachable(address: str, remote_host: str) -> str:
-    """Return the address of a peer. If the peer listens on all interfaces, use the host from which it connected."""
+    """Return the address of a peer. If the peer listens on all interfaces, use the host or URL of the connection."""
     with suppress(ValueError):
-        host, port = parsed(address)
-        return joined(remote_host, port) if is_unspecified(host) and remote_host else address
+        host, port, _, _ = parsed_peer(address)
+        if not is_unspecified(host) or not remote_host:
+            return address
+        return remote_host if "://" in remote_host else joined(remote_host, port)
     return ""
+
+
+def _checked_announcement(announce: str, listen: str | None) -> str:
+    if is_unspecified(parsed_peer(announce).host):
+        raise ValueError(f"announce must be an address that other replicas can dial, not {announce!r}")
+    if listen is None:
+        raise ValueError(f"announce={announce!r} says where this replica is reached: listen must be an address too")
+    return announce
 
 
 def _refused(address: str, error: PeerRefusedError | aiohttp.ClientSSLError) -> PeerRefusedError:

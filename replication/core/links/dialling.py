@@ -3,6 +3,7 @@
 Not all replicas need a connection to each other: entries reach every replica along any path. So a member that is heard,
 directly or through others, is not dialled. A member that is not heard may be dead. Or the replica between it and us is
 dead, and the member can still be reached at its address. So it is dialled, a few members at a time.
+An unrelated replica may have the address by now, so the shell is told which member to accept there.
 """
 
 from collections.abc import Sequence
@@ -14,6 +15,9 @@ from replication.core.settings import Settings
 
 DIALLED_MAX = 8
 """How many silent members are dialled at a time."""
+
+_Sought = tuple[str, str]
+"""An address, and the member that listened there."""
 
 
 class Dialling:
@@ -29,7 +33,7 @@ class Dialling:
         self._members = members
         self._neighbours = neighbours
         self._settings = settings
-        self._dialled: tuple[str, ...] = ()
+        self._dialled: tuple[_Sought, ...] = ()
         self._chosen_at = float("-inf")
 
     def tick(self, now: float, effects: Effects) -> None:
@@ -37,7 +41,7 @@ class Dialling:
         silent = [] if self._members.are_we_removed else self._silent(now)
         if not silent and not self._dialled:
             return
-        dialled = tuple([address for address in self._dialled if address in silent])
+        dialled = tuple([sought for sought in self._dialled if sought in silent])
         if len(silent) > len(dialled) and (not dialled or now - self._chosen_at > self._settings.dead_after_seconds):
             dialled = self._next(silent)
             self._chosen_at = now
@@ -45,15 +49,15 @@ class Dialling:
             self._dialled = dialled
             effects.announce.append(Dial(dialled))
 
-    def _silent(self, now: float) -> list[str]:
-        """Return the addresses of members that have been silent for a while, in order."""
+    def _silent(self, now: float) -> list[_Sought]:
+        """Return the members that have been silent for a while, in the order of their addresses."""
         unheard, addresses = self._members.unheard(now), self._members.addresses
         if not unheard:
             return []
-        return sorted({addresses[member] for member in unheard if addresses[member] and member not in self._neighbours})
+        return sorted((addresses[one], one) for one in unheard if addresses[one] and one not in self._neighbours)
 
-    def _next(self, silent: Sequence[str]) -> tuple[str, ...]:
-        """Return the next few addresses after those that were dialled last."""
-        last = self._dialled[-1] if self._dialled else ""
-        later = [address for address in silent if address > last]
+    def _next(self, silent: Sequence[_Sought]) -> tuple[_Sought, ...]:
+        """Return the next few members after those that were dialled last."""
+        last = self._dialled[-1] if self._dialled else ("", "")
+        later = [sought for sought in silent if sought > last]
         return tuple([*later, *silent][: min(DIALLED_MAX, len(silent))])

@@ -206,12 +206,12 @@ async def test_a_cancelled_send_leaves_the_connection_usable():
         assert [len(await far.receive()) for _ in range(whole)] == [FRAME_BYTES_MAX] * whole
 
 
-async def test_browsers_and_other_paths_are_refused():
+async def test_browsers_are_refused_at_every_path():
     async with listening() as berlin, aiohttp.ClientSession() as browser, within(SECONDS):
         url = f"http://{berlin.transport.address}"
-        for path, headers in ((PATH, {"Origin": "https://evil.example"}), ("/", {})):
+        for path in (PATH, "/"):
             with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
-                await browser.ws_connect(url + path, headers=headers)
+                await browser.ws_connect(url + path, headers={"Origin": "https://evil.example"})
             assert refused.value.status == 403
         async with browser.get(url + PATH) as answer:
             assert answer.status == 400

@@ -85,15 +85,3 @@ async def test_a_peer_that_was_restarted_is_connected_again_at_its_address():
         await again.until(lambda: again.history == ["+berlin"])
         await berlin.until(lambda: berlin.history == ["+paris", "-paris", "+paris"])
         group.cancel_scope.cancel()
-
-
-async def test_an_address_that_is_our_own_is_forgotten():
-    berlin = Replica("berlin")
-    async with anyio.create_task_group() as group:
-        await group.start(berlin.links.run)
-        own = berlin.transport.address.replace("127.0.0.1", "localhost")  # an alias unknown to the node
-        assert berlin.links.add(own)
-        with anyio.fail_after(SECONDS):
-            while berlin.links.addresses:  # noqa: ASYNC110 - no event announces this
-                await anyio.sleep(0.01)
-        group.cancel_scope.cancel()

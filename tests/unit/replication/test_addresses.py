@@ -3,7 +3,7 @@ import logging
 import pytest
 
 from calliope.testing import ManualClock
-from replication.addresses import is_loopback, is_unspecified, joined, parsed
+from replication.addresses import is_loopback, is_unspecified, joined, parsed, parsed_peer
 from replication.complaints import LINES_MAX, MATTERS_MAX, QUIET_SECONDS, Complaints
 
 
@@ -35,7 +35,7 @@ def test_an_address_is_host_and_port(address, expected):
         ("localhost:99999999999999999999", "a port from"),
         ("::1:7401", "brackets"),
         ("[::g]:7401", "IPv6"),
-        ("http://a:1", "is not a host|brackets"),
+        ("http://a:1", "not a URL"),
         ("a b:1", "is not a host"),
         ("user@a:1", "is not a host"),
         ("a\0:1", "NUL"),
@@ -87,3 +87,36 @@ def test_many_distinct_complaints_use_bounded_log_lines_and_memory(caplog):
             complaints.add(f"peer {minute}.{number}", "garbage")
     assert len(caplog.records) == 10 * LINES_MAX
     assert len(complaints._last) <= MATTERS_MAX
+
+
+@pytest.mark.parametrize(
+    ("address", "parts"),
+    [
+        ("berlin:7401", ("berlin", 7401, "", "")),
+        ("ws://berlin:7401", ("berlin", 7401, "ws", "")),
+        ("ws://berlin/", ("berlin", 80, "ws", "/")),
+        ("WSS://berlin/a/b%20c", ("berlin", 443, "wss", "/a/b%20c")),
+        ("wss://[::1]/sync", ("::1", 443, "wss", "/sync")),
+        ("wss://[::1]:8443/a:b", ("::1", 8443, "wss", "/a:b")),
+    ],
+)
+def test_a_peer_is_an_address_or_a_url(address, parts):
+    assert parsed_peer(address) == parts
+
+
+@pytest.mark.parametrize(
+    ("address", "said"),
+    [
+        ("https://berlin/sync", "ws:// or wss://"),
+        ("wss://anna:hunter2@berlin/sync", "no user, password"),
+        ("wss://berlin/sync?token=hunter2", "no user, password"),
+        ("wss://berlin/a b", "without spaces"),
+        ("wss://berlin/a\r\nHost: b", "without spaces|control"),
+        ("wss:///sync", "no valid host"),
+        ("wss://berlin:0/sync", "a port from 1"),
+    ],
+)
+def test_an_invalid_url_is_refused_without_its_password(address, said):
+    with pytest.raises(ValueError, match=said) as refused:
+        parsed_peer(address)
+    assert "hunter2" not in str(refused.value)

@@ -47,6 +47,7 @@ class Peer:
         self.most_at_once = max(self.most_at_once, self.at_once)
         self.history.append(f"+{connection.replica_id}")
         try:
+            await connection.send(b"greeting")
             while True:
                 await connection.receive()
         finally:
@@ -143,8 +144,10 @@ async def test_the_connection_that_the_smaller_id_dialled_stays(network, clock):
         b.links.add("A")
         await clock.advance(0)
         second = await a.transport.connect("B")  # as if a had dialled at the same moment
+        await second.send(b"greeting")
         await clock.advance(0)
-        assert b.links.connections["a"] is second.other
+        assert await second.receive() == b"greeting"
+        assert b.history == ["+a", "-a", "+a"]
 
 
 async def test_when_a_peer_connects_again_its_older_connection_is_lost(network, clock):
@@ -153,8 +156,9 @@ async def test_when_a_peer_connects_again_its_older_connection_is_lost(network, 
         await clock.advance(SIMULTANEOUS_SECONDS)
         restarted = network.transport("b", address="B2")
         connection = await restarted.connect("A")
+        await connection.send(b"greeting")
         await clock.advance(0)
-        assert a.links.connections["b"] is connection.other
+        assert await connection.receive() == b"greeting"
         assert a.history == ["+b", "-b", "+b"]
         assert a.most_at_once == 1
 
@@ -165,7 +169,7 @@ async def test_the_newest_of_three_connections_waits_until_the_first_is_over_too
     async with running(clock, a, b):
         for _ in range(3):
             await clock.advance(SIMULTANEOUS_SECONDS + 1)
-            await b.transport.connect("a:1")
+            await (await b.transport.connect("a:1")).send(b"greeting")
             await clock.advance(0)
         served = list(a.history)
         a.ends.set()
@@ -236,8 +240,9 @@ async def test_the_number_of_dialled_addresses_is_bounded(network, clock):
 async def test_a_peer_that_breaks_the_protocol_loses_its_connection_and_others_keep_theirs(network, clock, caplog):
     class Strict(Peer):
         async def serve(self, connection: Connection) -> None:
-            if await connection.receive() == b"nonsense":
-                raise PeerError("this is nonsense")
+            while await connection.receive() != b"nonsense":
+                pass
+            raise PeerError("this is nonsense")
 
     a, b, c = Strict(network, clock, "a", "A"), Peer(network, clock, "b", "B", "A"), Peer(network, clock, "c", "C", "A")
     async with running(clock, a, b, c):
@@ -263,7 +268,7 @@ async def test_an_error_of_our_own_ends_the_run(network, clock):
 async def test_addresses_that_others_have_told_are_dialled_until_they_are_not_wanted_any_more(network, clock):
     a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B")
     async with running(clock, a, b):
-        a.links.seek(["B"])
+        a.links.seek([("B", "b")])
         await clock.advance(0)
         assert a.connected == ["b"]
         a.links.seek([])
@@ -280,7 +285,7 @@ async def test_a_loopback_address_that_another_machine_has_told_is_not_dialled(n
     far, near = Peer(network, clock, "a", "10.0.0.1:1"), Peer(network, clock, "b", "127.0.0.1:2")
     async with running(clock, far, near):
         for peer in (far, near):
-            peer.links.seek(["127.0.0.1:1", "10.0.0.9:1"])
+            peer.links.seek([("127.0.0.1:1", "c"), ("10.0.0.9:1", "d")])
         assert far.links.addresses == ("10.0.0.9:1",)
         assert sorted(near.links.addresses) == ["10.0.0.9:1", "127.0.0.1:1"]
 
@@ -288,7 +293,7 @@ async def test_a_loopback_address_that_another_machine_has_told_is_not_dialled(n
 async def test_a_replica_without_any_address_dials_a_loopback_address_that_it_remembers(network, clock):
     device, hub = Peer(network, clock, "a", ""), Peer(network, clock, "b", "127.0.0.1:2")
     async with running(clock, device, hub):
-        device.links.seek(["127.0.0.1:2"])
+        device.links.seek([("127.0.0.1:2", "b")])
         await clock.advance(0)
         assert device.connected == ["b"]
 
@@ -318,7 +323,7 @@ async def test_a_peer_can_be_added_and_dropped_while_links_run(network, clock):
         assert a.links.drop("B")
         await clock.advance(100)
         assert (a.connected, a.links.configured) == ([], ())
-        a.links.seek(["B"])
+        a.links.seek([("B", "b")])
         assert a.links.addresses == ()  # whoever dropped it does not want it back
         assert not a.links.drop("B")
         assert a.links.configure("B")
@@ -334,3 +339,57 @@ async def test_links_at_rest_dial_no_address(network, clock):
             await clock.advance(100)
             assert not a.links.configure("C")
             assert (a.connected, a.links.addresses) == ([], ())
+
+
+def balance(network: MemoryNetwork, peer: Peer, turns: str) -> None:
+    """Let the address "service" lead a peer to each address of `turns` once, and then to the last one."""
+    connect, left = peer.transport.connect, list(turns)
+
+    async def through_the_service(address: str) -> Connection:
+        return await connect(left.pop(0) if len(left) > 1 else left[0])
+
+    peer.transport.connect = through_the_service
+
+
+async def test_an_address_that_led_to_ourselves_is_dialled_again(network, clock):
+    a, b = Peer(network, clock, "a", "A", "service"), Peer(network, clock, "b", "B")
+    balance(network, a, "AAAB")
+    async with running(clock, b, a):
+        assert a.connected == []
+        await clock.advance(1)
+        assert a.connected == ["b"]
+
+
+async def test_pairs_that_found_each_other_behind_one_address_join_without_losing_a_connection(network, clock):
+    pods = [Peer(network, clock, name, name.upper(), "service") for name in "abcd"]
+    for pod, turns in zip(pods, ("BBABC", "BA", "CD", "C"), strict=True):
+        balance(network, pod, turns)
+    async with running(clock, *pods):
+        await clock.advance(3)
+        assert [pod.connected for pod in pods] == [["b", "c"], ["a"], ["a", "d"], ["c"]]
+        before = [list(pod.history) for pod in pods]
+        await clock.advance(1000)
+        assert [pod.history for pod in pods] == before
+
+
+async def test_only_the_member_is_accepted_at_its_old_address(network, clock, caplog):
+    a, stranger, b = Peer(network, clock, "a", "A"), Peer(network, clock, "x", "B"), Peer(network, clock, "b", "B")
+    async with running(clock, a):
+        async with running(clock, stranger):
+            a.links.seek([("B", "b")])
+            await clock.advance(100)
+        assert a.history == []
+        assert "peer B: is 'x', not the member 'b'" in caplog.text
+        async with running(clock, b):
+            await clock.advance(60)
+            assert a.connected == ["b"]
+
+
+async def test_any_replica_is_accepted_at_an_old_address_that_is_configured(network, clock):
+    a, successor = Peer(network, clock, "a", "A"), Peer(network, clock, "x", "B")
+    async with running(clock, a, successor):
+        a.links.seek([("B", "b")])
+        await clock.advance(0)
+        a.links.configure("B")
+        await clock.advance(1)
+        assert a.connected == ["x"]

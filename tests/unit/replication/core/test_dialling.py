@@ -17,7 +17,7 @@ def introduced(*names: str) -> Replica:
 
 
 def dialled(replica: Replica) -> list[tuple[str, ...]]:
-    return [said.addresses for said in replica.announced if isinstance(said, Dial)]
+    return [tuple(address for address, _ in said.members) for said in replica.announced if isinstance(said, Dial)]
 
 
 def test_a_member_that_is_not_heard_for_a_while_is_dialled():

@@ -71,6 +71,7 @@ nav:
       - programs/testing.md
   - Share data:
       - replicas/running-replicas.md
+      - replicas/repeating-changes.md
       - replicas/replicated-events.md
       - replicas/archiving.md
       - replicas/crdts.md

@@ -18,17 +18,21 @@ from replication.errors import (
     QuorumTimeoutError,
     ReplicaRemovedError,
     ReplicationError,
+    RequestIdError,
     StaleValueError,
+    TooManyRequestsError,
     VersionNotKeptError,
     WriteRefusedError,
 )
 from replication.keys.replicator import Replicator
-from replication.keys.updates import Update
+from replication.keys.updates import EndOfPresent, Update
 from replication.keys.version_token import VersionToken
+from replication.keys.writes.request_id import RequestId
 from replication.node import Node
 
 __all__ = [
     "ConnectionLostError",
+    "EndOfPresent",
     "HandoverError",
     "KeyTypeError",
     "ListenError",
@@ -42,9 +46,12 @@ __all__ = [
     "Replicas",
     "ReplicationError",
     "Replicator",
+    "RequestId",
+    "RequestIdError",
     "Settings",
     "SnapshotProgress",
     "StaleValueError",
+    "TooManyRequestsError",
     "Update",
     "VersionNotKeptError",
     "VersionToken",

@@ -7,6 +7,8 @@
     ├── HandoverError                 this replica could not hand over its writes and leave; keep its journal
     ├── KeyTypeError                  the key holds a CRDT of another type
     ├── StaleValueError               changes to this value can no longer be submitted: get the key again
+    ├── RequestIdError                a change with this request id could count twice, or is another change
+    ├── TooManyRequestsError          this replica cannot remember another request id now
     ├── VersionNotKeptError           an earlier value of a key can no longer be read
     ├── MalformedStateError           a state of a key is invalid; nothing was changed
     ├── ListenError                   this replica cannot listen at the address
@@ -116,6 +118,32 @@ class StaleValueError(ReplicationError):
         self.reason = reason
         super().__init__(
             f"the value of key {key!r} cannot be submitted: {reason}; nothing was written, get the key again"
+        )
+
+
+class RequestIdError(ReplicationError):
+    """A request id was used for another change, or is too old to be recognised. Nothing was written.
+
+    Attributes:
+        key: the key.
+        request_id: the id.
+        reason: why the id was refused.
+    """
+
+    def __init__(self, key: str, request_id: str, reason: str) -> None:
+        self.key = key
+        self.request_id = request_id
+        self.reason = reason
+        super().__init__(f"request id {request_id!r} of key {key!r} was refused: {reason}; nothing was written")
+
+
+class TooManyRequestsError(ReplicationError):
+    """This replica cannot remember another request id until older ones may be forgotten. Nothing was written."""
+
+    def __init__(self, count: int, seconds: float) -> None:
+        super().__init__(
+            f"a replica remembers at most about {count:,} request ids, each for {seconds:g} seconds, and this one is "
+            "full; nothing was written, try again later"
         )
 
 

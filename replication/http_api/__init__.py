@@ -27,7 +27,7 @@ GET     /feed                            the events of all streams, live        
 
 A segment of a path is percent-encoded: the key "a/b" is `/keys/a%2Fb`. `/key?name=…` and `/stream/events?name=…` name
 the same keys and streams by a parameter, which is the only way to reach the keys "." and "..". `HEAD` works wherever
-`GET` does.
+`GET` does. A change of a key can have a `request_id`, and the feeds of keys take `?end_of_present=true`.
 
 A refusal is `{"error": "one sentence"}` and facts: 400 the request is wrong, 401 and 403 the caller may not do this,
 404 not found, 409 a conflict with stored data, 410 the events were archived, 412 the condition in If-Match does

@@ -17,7 +17,14 @@ from calliope.errors import (
     StorageFullError,
     StreamKindError,
 )
-from replication.errors import KeyTypeError, QuorumTimeoutError, StaleValueError, WriteRefusedError
+from replication.errors import (
+    KeyTypeError,
+    QuorumTimeoutError,
+    RequestIdError,
+    StaleValueError,
+    TooManyRequestsError,
+    WriteRefusedError,
+)
 
 encoded = msgspec.json.Encoder().encode
 """Returns plain data as JSON."""
@@ -68,6 +75,8 @@ _STATUSES: dict[type[CalliopeError], int] = {
     QuorumTimeoutError: 504,
     KeyTypeError: 409,
     StaleValueError: 409,
+    RequestIdError: 409,
+    TooManyRequestsError: 503,
     ExpectedVersionError: 409,
     StreamKindError: 409,
     EventsRemovedError: 410,

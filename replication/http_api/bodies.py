@@ -36,6 +36,8 @@ class OperationRequest(msgspec.Struct, forbid_unknown_fields=True):
             result is merged with later changes. The default is the current value.
         offsets: how indexes into a `Text` are counted: in "characters" or in "utf-16" units.
         expires_after: after how many seconds the key is deleted. The default changes nothing.
+        request_id: identifies the change. If it is sent again, the key is still changed only once.
+        request_age: in a repetition: how many seconds ago the first attempt began; see `RequestId`.
         replicas: how many replicas, this node included, must have stored the operation before the answer.
         timeout: how many seconds to wait for them.
     """
@@ -48,6 +50,8 @@ class OperationRequest(msgspec.Struct, forbid_unknown_fields=True):
     ) = None
     offsets: Offsets = "characters"
     expires_after: Annotated[float, msgspec.Meta(ge=0, le=EXPIRY_SECONDS_MAX)] | None = None
+    request_id: str | None = None
+    request_age: Annotated[float, msgspec.Meta(ge=0)] | None = None
     replicas: ReplicaCount = 1
     timeout: Seconds = TIMEOUT_DEFAULT
 

@@ -7,9 +7,10 @@ from aiohttp import web
 
 from calliope.limits import POSITION_MAX, RESERVED
 from replication.core.agreement import Replicas
-from replication.http_api.answers import RefusedRequestError
+from replication.http_api.answers import RefusedRequestError, refusing
 from replication.http_api.offsets import Offsets
-from replication.keys.names import EXPIRY, is_hidden
+from replication.keys.names import OWN_PREFIXES, is_hidden
+from replication.keys.writes.request_id import RequestId
 
 LIMIT_DEFAULT, LIMIT_MAX = 100, 1_000
 """How many elements a page has."""
@@ -80,8 +81,10 @@ def key_prefix_in(request: web.Request) -> str:
         RefusedRequestError: the node keeps such keys for itself.
     """
     prefix = text_in(request, "prefix")
-    if prefix.startswith(EXPIRY):
-        raise RefusedRequestError(403, f"keys that begin with {EXPIRY!r} are reserved: the node keeps them for itself")
+    if prefix.startswith(OWN_PREFIXES):
+        raise RefusedRequestError(
+            403, f"keys that begin with {prefix!r:.100} are reserved: the node keeps them for itself"
+        )
     return prefix
 
 
@@ -137,6 +140,36 @@ def offsets_in(request: web.Request) -> Offsets:
 def text_in(request: web.Request, name: str) -> str:
     """Return a parameter as text; empty if it is missing."""
     return request.query.get(name, "")
+
+
+def request_id_in(request: web.Request) -> RequestId | None:
+    """Return the id of a change, if the parameters give one.
+
+    Raises:
+        RefusedRequestError: the id or its age is invalid.
+    """
+    text = request.query.get("request_age")
+    try:
+        age = None if text is None else float(text)
+    except ValueError:
+        raise RefusedRequestError(400, f"request_age must be a number of seconds, not {text!r:.100}") from None
+    return request_id_of(request, request.query.get("request_id"), age)
+
+
+def request_id_of(request: web.Request, text: str | None, age: float | None, content: bytes = b"") -> RequestId | None:
+    """Return the id of a change, from its `request_id` or from the header `Idempotency-Key`.
+
+    Raises:
+        RefusedRequestError: the id or its age is invalid, or the request has two ids.
+    """
+    texts = {each.strip('"') for each in request.headers.getall("Idempotency-Key", ())} | ({text} - {None})
+    if len(texts) > 1:
+        raise RefusedRequestError(400, "a change has one id, but request_id and Idempotency-Key name several")
+    text = next(iter(texts), None)
+    if text is None and age is not None:
+        raise RefusedRequestError(400, "request_age needs a request_id")
+    with refusing():
+        return None if text is None else RequestId(text, age=age, content=content)
 
 
 def timeout_in(request: web.Request) -> float:

@@ -91,6 +91,14 @@ OBSERVED = Parameter(
 OFFSETS = Parameter(
     "offsets", "How the changes count indexes into a Text.", {"enum": ["characters", "utf-16"], "default": "characters"}
 )
+END_OF_PRESENT = Parameter(
+    "end_of_present", 'Whether to send {"end_of_present": true} after the current values.', {"type": "boolean"}
+)
+REQUEST_ID = Parameter("request_id", "Identifies the change, so that a repetition counts once.", _TEXT)
+IDEMPOTENCY_KEY = Parameter("Idempotency-Key", "The same as request_id.", _TEXT)
+REQUEST_AGE = Parameter(
+    "request_age", "In a repetition: how many seconds ago the first attempt began.", {"type": "number", "minimum": 0}
+)
 ETAG = Parameter("ETag", 'The version of the value, for "observed" and If-Match.', _TEXT)
 IF_MATCH = Parameter("If-Match", "Answer 412 unless the key has this version; with *, unless the key exists.", _TEXT)
 IF_STREAM_EXISTS = Parameter("If-Match", "With *, answer 412 unless the stream has events.", _TEXT)

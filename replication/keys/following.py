@@ -55,14 +55,23 @@ class Following:
                 return handed_out(known_type(type_name)(self._keys.log_id), key, self._time, self._keys.owners)
         return None
 
-    def inlet(self, key: str) -> UpdatesInlet:
-        """Return an inlet that yields the value of a key, then its newest value after changes."""
-        return UpdatesInlet(self._keys.watches, key, self.value, self._empty)
+    def _exists(self, key: str) -> bool:
+        """Return whether a key exists. Call it directly after `value`, which leaves the key in the cache."""
+        state = self._keys.cache.peek(key)
+        return state is not None and state.is_listed
 
-    def prefix_inlet(self, prefix: str) -> PrefixUpdatesInlet:
+    def inlet(self, key: str, *, end_of_present: bool = False) -> UpdatesInlet:
+        """Return an inlet that yields the value of a key, then its newest value after changes."""
+        return UpdatesInlet(
+            self._keys.watches, key, self.value, self._empty, self._exists, end_of_present=end_of_present
+        )
+
+    def prefix_inlet(self, prefix: str, *, end_of_present: bool = False) -> PrefixUpdatesInlet:
         """Return an inlet that yields the values of all keys with a prefix, then newest values after changes."""
         names = KeyNames(self._store, self._keys, prefix)
-        return PrefixUpdatesInlet(self._keys.watches, prefix, names, self.value, self._empty)
+        return PrefixUpdatesInlet(
+            self._keys.watches, prefix, names, self.value, self._empty, self._exists, end_of_present=end_of_present
+        )
 
     async def until(self, key: str, predicate: Callable[[Any], object], timeout: float | None) -> Any:
         """Wait until a predicate is true of the value of a key, and return the value; see `Replicator.wait_until`."""

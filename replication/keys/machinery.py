@@ -10,7 +10,7 @@ from calliope.errors import JournalClosedError, JournalError
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.operators.retrying import Backoff
 from calliope.stores.replica_store import ReplicaStore, StoredState
-from calliope.stores.versioned import Versioned
+from calliope.stores.versioned import Versioned, replica_of
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 from calliope.streams.write_gate import WriteGate
 from crdts import VersionVector
@@ -35,6 +35,7 @@ from replication.keys.upkeep import Upkeep
 from replication.keys.writes.committing import Committing
 from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.inheriting import Cluster, Inheriting
+from replication.keys.writes.requests import Requests
 from replication.keys.writes.tidying import Tidying
 from replication.keys.writes.updating import Updating
 
@@ -109,6 +110,7 @@ class KeyMachinery:
         self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time)
         self._committing = Committing(store, self._keys, wall_clock)
         self._updating = Updating(store, self._keys, self._committing, self._time, lambda: others.snapshot_cut)
+        self._requests = Requests(replica_of(store.log_id), wall_clock, clock, cluster)
         self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
         self._tidying = Tidying(self._updating, clock, tidied, garbage_bytes)
         self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)

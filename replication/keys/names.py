@@ -11,6 +11,11 @@ from replication.keys.states.record import DELETED
 EXPIRY = "calliope:expiry:"
 """The beginning of the keys that say when other keys expire; see `expiring.py`. They are not listed."""
 
+REQUESTS = "calliope:requests:"
+"""The beginning of the keys that remember request ids; see `writes/requests.py`. They are not listed."""
+
+OWN_PREFIXES = (EXPIRY, REQUESTS)
+
 PAGE_KEYS = 1_000
 """How many keys to read at once."""
 
@@ -66,4 +71,4 @@ class KeyNames:
 
 def is_hidden(key: str, prefix: str) -> bool:
     """Return whether to leave out a key when the keys with a prefix are listed or followed."""
-    return key in NOTICES or (key.startswith(EXPIRY) and not prefix.startswith(EXPIRY))
+    return key in NOTICES or (key.startswith(OWN_PREFIXES) and not prefix.startswith(OWN_PREFIXES))

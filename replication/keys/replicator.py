@@ -8,13 +8,14 @@ The replicator knows CRDTs. The store only knows bytes, and the core of replicat
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 from calliope.errors import JournalError
 from calliope.flow import Source
 from crdts import Crdt, VersionVector
 from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
+from replication.errors import QuorumTimeoutError
 from replication.keys.arguments import (
     check_change,
     checked_expiry,
@@ -30,9 +31,11 @@ from replication.keys.machinery import KeyMachinery
 from replication.keys.names import KeyNames
 from replication.keys.past_values import past_value
 from replication.keys.states.key_state import known_type
-from replication.keys.updates import Update
+from replication.keys.updates import EndOfPresent, Update
 from replication.keys.version_token import VersionToken
-from replication.keys.writes.local_changes import handed_out
+from replication.keys.writes.local_changes import changes_of, handed_out
+from replication.keys.writes.request_id import RequestId, checked_request_id
+from replication.keys.writes.requests import Request
 from replication.keys.writes.updating import Submitted
 
 C = TypeVar("C", bound=Crdt)
@@ -114,7 +117,14 @@ class Replicator(KeyMachinery):
 
     @overload
     async def update(
-        self, key: str, change: Crdt, /, *, replicas: Replicas = 1, timeout: float = 5.0
+        self,
+        key: str,
+        change: Crdt,
+        /,
+        *,
+        replicas: Replicas = 1,
+        timeout: float = 5.0,
+        request_id: str | RequestId | None = None,
     ) -> VersionToken: ...
     @overload
     async def update(
@@ -126,6 +136,7 @@ class Replicator(KeyMachinery):
         *,
         replicas: Replicas = 1,
         timeout: float = 5.0,
+        request_id: str | RequestId | None = None,
     ) -> VersionToken: ...
     async def update(
         self,
@@ -136,6 +147,7 @@ class Replicator(KeyMachinery):
         *,
         replicas: Replicas = 1,
         timeout: float = 5.0,
+        request_id: str | RequestId | None = None,
     ) -> VersionToken:
         """Submit the changes made to a value from `get`, or those that a function makes to the current value.
 
@@ -157,6 +169,8 @@ class Replicator(KeyMachinery):
             function: with a type: a synchronous function that changes the value it receives.
             replicas: how many replicas, this one included, must have stored the update durably before `update` returns.
             timeout: how many seconds to wait for them at most.
+            request_id: makes a repetition count once; see `RequestId`. A repetition writes nothing and does not call
+                the function, but waits for the replicas again. It discards the changes made to a value from `get`.
 
         Returns:
             A token for `wait_until_version`.
@@ -165,6 +179,8 @@ class Replicator(KeyMachinery):
             KeyTypeError: the key holds another type. Nothing was written.
             StaleValueError: this value can no longer be submitted: get the key again. Nothing was written.
             QuorumTimeoutError: too few replicas confirmed in time. The update is stored here and still spreads.
+                Or the request has an `age`, and not all members answered whether they know it. Nothing was written.
+            RequestIdError, TooManyRequestsError: the change could count twice. Nothing was written.
             JournalError: the subclass says whether the update was written. If not, the value is as it was before.
 
         Cancellation stops the wait. An update that was already submitted is still written as a whole; otherwise nothing
@@ -172,28 +188,38 @@ class Replicator(KeyMachinery):
         """
         _check(key, replicas, timeout)
         check_change(change, function)
+        type_name = change.type_name if function is None else checked_type_name(change)
+        request, timeout = await self._request(key, request_id, type_name, timeout)
         with self._gate:
             if function is None:
-                submitted = await self._updating.with_value(key, change)
+                submitted = await self._updating.with_value(key, change, request)
+                if request is not None and request.is_repeated:
+                    changes_of(change).discard("its changes repeated a request that was already carried out")
             else:
-                submitted = await self._with_function(key, checked_type_name(change), function, timeout)
+                submitted = await self._with_function(key, type_name, function, timeout, request)
         return await self._acknowledged(submitted, replicas, timeout)
 
-    async def delete(self, key: str, *, replicas: Replicas = 1, timeout: float = 5.0) -> VersionToken:
+    async def delete(
+        self, key: str, *, replicas: Replicas = 1, timeout: float = 5.0, request_id: str | RequestId | None = None
+    ) -> VersionToken:
         """Clear everything that this replica knows of a key. `keys` lists the key again only after another update.
 
         Concurrent updates survive on all replicas. The next update can give the key another type. Soon after all
         members hold the deletion, nothing is left of the key, except a small record if it had a text or a list, or if a
         log that has ended had changed it.
 
+        With a `request_id`, a repetition does not delete what was written after the first attempt; see `update`.
+
         Raises:
             MalformedOperationError: this replica cannot read the value, for example because its type is unknown here.
-            QuorumTimeoutError, JournalError: as for `update`.
+            QuorumTimeoutError, RequestIdError, TooManyRequestsError, JournalError: as for `update`.
         """
         _check(key, replicas, timeout)
+        request, timeout = await self._request(key, request_id, "", timeout)
         with self._gate:
-            submitted = await self._updating.delete(key)
-            await self._expiring.forget(key)
+            submitted = await self._updating.delete(key, request=request)
+            if request is None or not request.is_repeated:
+                await self._expiring.forget(key)
         return await self._acknowledged(submitted, replicas, timeout)
 
     async def expire(self, key: str, after: float | timedelta | None) -> VersionToken:
@@ -214,26 +240,40 @@ class Replicator(KeyMachinery):
         with self._gate:
             return (await self._expiring.set(key, checked_expiry(after))).token
 
-    def updates(self, key: str | None = None, *, prefix: str | None = None) -> Source[Update[Any]]:
+    @overload
+    def updates(
+        self, key: str | None = None, *, prefix: str | None = None, end_of_present: Literal[False] = False
+    ) -> Source[Update[Any]]: ...
+    @overload
+    def updates(
+        self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool
+    ) -> Source[Update[Any] | EndOfPresent]: ...
+    def updates(
+        self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool = False
+    ) -> Source[Any]:
         """Yield the current value of a key, if it has one, and then its newest value after each change, without end.
 
         With `prefix`, do so for all keys that begin with it, including keys that are created later. Each `Update` says
-        what has changed. A slow reader skips intermediate values, and delays neither writers nor other readers.
+        what has changed, and whether the key was deleted. A slow reader skips intermediate values, and delays neither
+        writers nor other readers.
 
         Args:
             key: the key to follow; not together with `prefix`.
             prefix: the beginning of the keys to follow; "" for all keys.
+            end_of_present: whether to yield one `EndOfPresent` after the current values, even if there are none.
 
         Raises:
             TypeError, ValueError: an argument is invalid.
         """
         if key is not None and prefix is not None:
             raise TypeError(f"updates takes a key or a prefix, not both: key={key!r:.100}, prefix={prefix!r:.100}")
+        if not isinstance(end_of_present, bool):
+            raise TypeError(f"end_of_present must be True or False, not {end_of_present!r:.100}")
         if prefix is None:
             followed = checked_key(key)
-            return Source.from_inlet(lambda: self._following.inlet(followed))
+            return Source.from_inlet(lambda: self._following.inlet(followed, end_of_present=end_of_present))
         beginning = prefix if prefix == "" else checked_key(prefix, "prefix")
-        return Source.from_inlet(lambda: self._following.prefix_inlet(beginning))
+        return Source.from_inlet(lambda: self._following.prefix_inlet(beginning, end_of_present=end_of_present))
 
     async def wait_until(self, key: str, predicate: Callable[[Any], object], timeout: float | None = None) -> Any:
         """Wait until a predicate is true of the value of a key, and return that value.
@@ -283,17 +323,37 @@ class Replicator(KeyMachinery):
         """How many keys are in memory."""
         return len(self._keys.cache)
 
+    async def _request(
+        self, key: str, request_id: str | RequestId | None, action: str, timeout: float
+    ) -> tuple[Request | None, float]:
+        """Return the request of a change, and the rest of the timeout. Fetch the receipt of an earlier attempt."""
+        if request_id is None:
+            return None, timeout
+        checked, until = checked_request_id(request_id), self._clock.now() + timeout
+        request = Request(self._requests, key, checked, action)
+        if checked.age is not None and await self._updating.earlier(request) is None:
+            request.check_age()
+            try:
+                await self._caught_up(key, "all", timeout)
+            except QuorumTimeoutError as error:
+                if await self._updating.earlier(request) is None:
+                    error.args = (
+                        f"nothing was written, because any member may know request {checked.text!r}: {error}",
+                    )
+                    raise
+        return request, max(0.0, until - self._clock.now())
+
     async def _with_function(
-        self, key: str, type_name: str, function: Callable[[Any], object], timeout: float
+        self, key: str, type_name: str, function: Callable[[Any], object], timeout: float, request: Request | None
     ) -> Submitted:
         try:
-            return await self._updating.with_function(key, type_name, function)
+            return await self._updating.with_function(key, type_name, function, request)
         except JournalError:
             raise  # the update may be written, so it must not be repeated
         except Exception as error:
             if self._inheriting is None or not await self._inheriting.resolves(error, timeout):
                 raise
-        return await self._updating.with_function(key, type_name, function)
+        return await self._updating.with_function(key, type_name, function, request)
 
     async def _caught_up(self, key: str, replicas: Replicas, timeout: float) -> None:
         """Wait until this replica shows at least what enough replicas hold."""

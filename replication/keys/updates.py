@@ -29,9 +29,8 @@ ValueOf = Callable[[str], Awaitable[Crdt | None]]
 Empty = Callable[[str, str], Crdt | None]
 """Returns the empty value of a key and a type, for a reader that comes to a deleted key after it was forgotten."""
 
-
-def _no_value(_key: str, _type_name: str) -> None:
-    return None
+Exists = Callable[[str], bool]
+"""Returns whether the key exists whose value `ValueOf` has just returned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,26 +45,44 @@ class Update(Generic[C_co]):
         changes: what differs from the value that the stream yielded before, or from an empty value if there was none.
             None: more than `REMEMBERED_MAX` other keys came in between, so the stream no longer has that value. In a
             stream of more than `NAMES_REMEMBERED_MAX` keys, a key that is created later can have None too.
+        is_deleted: whether the key no longer exists, because it was deleted, cleared or has expired. `value` is then
+            empty. A key whose elements were removed one by one is empty too, but exists.
     """
 
     key: str
     value: C_co
     origin: str | None
     changes: tuple[ValueChange, ...] | None = field(default=(), compare=False)
+    is_deleted: bool = field(default=False, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class EndOfPresent:
+    """Marks that a stream has yielded every key that existed on this replica from the stream's start until now."""
 
 
 class UpdatesInlet:
     """Yields the current value of a key, then its newest value after changes. A slow reader skips values in between."""
 
-    def __init__(self, watches: Watches, key: str, value_of: ValueOf, empty: Empty = _no_value) -> None:
+    def __init__(
+        self,
+        watches: Watches,
+        key: str,
+        value_of: ValueOf,
+        empty: Empty,
+        exists: Exists,
+        *,
+        end_of_present: bool = False,
+    ) -> None:
         self._empty = empty
-        self._yielded = _Yielded()
+        self._yielded = _Yielded(exists)
+        self._owes_end = end_of_present
         self._watches = watches
         self._key = key
         self._value_of = value_of
         self._watch: Watch | None = None
 
-    async def pull(self, limit: int) -> Sequence[Update]:
+    async def pull(self, limit: int) -> Sequence[Any]:
         """Wait until there is a value that was not returned before, and return the newest."""
         if self._watch is None:
             self._watch = self._watches.open(self._key)
@@ -73,12 +90,15 @@ class UpdatesInlet:
             self._watch.caught_up()
             if value is not None:
                 return (self._yielded.update(self._key, value, None),)
+        if self._owes_end:
+            self._owes_end = False
+            return (EndOfPresent(),)
         while True:
             await self._watch.wait()
             value = await self._value_of(self._key)
             origin = self._watch.caught_up()
             if value is None:
-                value = self._empty(self._key, self._watch.type_name)
+                value = self._empty(self._key, self._watch.type_name or self._yielded.type_name(self._key))
             if value is not None:
                 return (self._yielded.update(self._key, value, origin),)
 
@@ -95,10 +115,19 @@ class PrefixUpdatesInlet:
     """
 
     def __init__(
-        self, watches: Watches, prefix: str, names: KeyNames, value_of: ValueOf, empty: Empty = _no_value
+        self,
+        watches: Watches,
+        prefix: str,
+        names: KeyNames,
+        value_of: ValueOf,
+        empty: Empty,
+        exists: Exists,
+        *,
+        end_of_present: bool = False,
     ) -> None:
         self._empty = empty
-        self._yielded = _Yielded()
+        self._yielded = _Yielded(exists)
+        self._owes_end = end_of_present
         self._watches = watches
         self._prefix = prefix
         self._names = names
@@ -106,17 +135,21 @@ class PrefixUpdatesInlet:
         self._watch: PrefixWatch | None = None
         self._present: list[str] | None = []
 
-    async def pull(self, limit: int) -> Sequence[Update]:
+    async def pull(self, limit: int) -> Sequence[Any]:
         """Wait until there is a value that was not returned before, and return it."""
         if self._watch is None:  # opened first, so that no change between listing and following is missed
             self._watch = self._watches.open_prefix(self._prefix)
         while True:
-            key, origin = await self._next(self._watch)
+            present = await self._next_present()
+            if present is None and self._owes_end:
+                self._owes_end = False
+                return (EndOfPresent(),)
+            key, origin = await self._watch.changed() if present is None else (present, None)
             if is_hidden(key, self._prefix):
                 continue
             value = await self._value_of(key)
             if value is None:
-                value = self._empty(key, self._watch.type_name)
+                value = self._empty(key, self._watch.type_name or self._yielded.type_name(key))
             if value is not None:
                 return (self._yielded.update(key, value, origin, is_new=self._present is not None),)
 
@@ -126,23 +159,28 @@ class PrefixUpdatesInlet:
             self._watches.drop_prefix(self._watch)
         await self._names.aclose()
 
-    async def _next(self, watch: PrefixWatch) -> tuple[str, str | None]:
+    async def _next_present(self) -> str | None:
         if self._present is not None:
             if not self._present:
                 self._present = [*await self._names.pull(1)][::-1]
             if self._present:
-                return self._present.pop(), None
+                return self._present.pop()
             self._present = None
-        return await watch.changed()
+        return None
 
 
 class _Yielded:
     """The values that a stream yielded last, of a limited number of keys. An empty value counts like no value."""
 
-    def __init__(self) -> None:
+    def __init__(self, exists: Exists) -> None:
+        self._exists = exists
         self._values: OrderedDict[str, tuple[str, Any]] = OrderedDict()
         self._dropped = array("q")  # the sorted hashes of the keys that have left `_values`
         self._has_forgotten_names = False
+
+    def type_name(self, key: str) -> str:
+        """Return the type of the value that is remembered of a key; empty if there is none."""
+        return self._values.get(key, ("", None))[0]
 
     def update(self, key: str, value: Crdt, origin: str | None, *, is_new: bool = False) -> Update:
         """Return the update with the new value of a key, and remember the value.
@@ -158,7 +196,7 @@ class _Yielded:
             self._values[key] = value.type_name, shown
         if len(self._values) > REMEMBERED_MAX:
             self._drop_oldest()
-        return Update(key, value, None if origin is None else replica_of(origin), changes)
+        return Update(key, value, None if origin is None else replica_of(origin), changes, not self._exists(key))
 
     def _drop_oldest(self) -> None:
         key, _ = self._values.popitem(last=False)

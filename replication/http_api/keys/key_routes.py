@@ -1,12 +1,14 @@
 """`/keys`: the CRDT keys of a node."""
 
+from contextlib import nullcontext
 from typing import Any, cast
 
+import msgspec
 from aiohttp import web
 
-from calliope.flow import Source
-from crdts import Crdt, InsufficientRightsError
+from crdts import Crdt, CrdtError, InsufficientRightsError
 from replication.core.agreement import Replicas
+from replication.errors import KeyTypeError, StaleValueError
 from replication.http_api.answers import RefusedRequestError, answer, encoded, refusing
 from replication.http_api.bodies import OperationRequest, body_of
 from replication.http_api.feeds import feed
@@ -23,6 +25,8 @@ from replication.http_api.parameters import (
     limit_in,
     offsets_in,
     replicas_in,
+    request_id_in,
+    request_id_of,
     text_in,
     timeout_in,
 )
@@ -31,20 +35,25 @@ from replication.http_api.preconditions import IfMatch, if_match_in
 from replication.http_api.route_declarations import (
     AFTER_NAME,
     CRDT_TYPE,
+    END_OF_PRESENT,
     ETAG,
     FEED,
+    IDEMPOTENCY_KEY,
     IF_MATCH,
     LIMIT,
     OFFSETS,
     PREFIX,
     REPLICAS,
+    REQUEST_AGE,
+    REQUEST_ID,
     TIMEOUT,
     VERSION,
     takes,
 )
 from replication.http_api.route_declarations import OBSERVED as WITH_OBSERVED
-from replication.keys.updates import Update
+from replication.keys.updates import EndOfPresent, Update
 from replication.keys.version_token import VersionToken
+from replication.keys.writes.request_id import RequestId
 from replication.node import Node
 
 routes = web.RouteTableDef()
@@ -90,7 +99,7 @@ async def show_key(request: web.Request) -> web.Response:
 
 @routes.post("/keys/{key}")
 @routes.post("/key")
-@takes(body=OperationRequest, is_named=True, headers=(IF_MATCH,))
+@takes(body=OperationRequest, is_named=True, headers=(IDEMPOTENCY_KEY, IF_MATCH))
 async def update_key(request: web.Request) -> web.Response:
     """Apply an operation to a key. Other nodes can wait for the `version` in the answer.
 
@@ -103,13 +112,14 @@ async def update_key(request: web.Request) -> web.Response:
     # The quorum comes last: the time is set even if the quorum fails, and the next conditional change need not wait.
     replicas = asked.replicas if asked.expires_after is None and condition is None else 1
     with refusing():
-        if condition is None:
-            token = await _update(request, key, asked, crdt_type, change, replicas)
-        else:
-            async with request.app[CONDITIONAL].turn(key):
-                if condition.is_star:
+        request_id = request_id_of(request, asked.request_id, asked.request_age, _content_of(asked))
+        async with nullcontext() if condition is None else request.app[CONDITIONAL].turn(key):
+            try:
+                if condition is not None and condition.is_star:
                     await _required(node, key)
-                token = await _update(request, key, asked, crdt_type, change, replicas)
+                token = await _update(request, key, asked, crdt_type, change, replicas, request_id)
+            except (RefusedRequestError, CrdtError, KeyTypeError, StaleValueError) as error:
+                token = await _if_repeated(node, key, crdt_type, request_id, error, replicas, asked.timeout)
         if asked.expires_after is not None:
             await node.replicator.expire(key, asked.expires_after)
         if replicas != asked.replicas:
@@ -120,14 +130,16 @@ async def update_key(request: web.Request) -> web.Response:
 
 @routes.delete("/keys/{key}")
 @routes.delete("/key")
-@takes(REPLICAS, TIMEOUT, is_named=True, headers=(IF_MATCH,))
+@takes(REPLICAS, TIMEOUT, REQUEST_ID, REQUEST_AGE, is_named=True, headers=(IDEMPOTENCY_KEY, IF_MATCH))
 async def delete_key(request: web.Request) -> web.Response:
     """Clear the value of a key. With an `If-Match` header, the status is 412 if the key has changed since."""
     node, key, condition = request.app[NODE], key_in(request), if_match_in(request)
-    replicas, timeout = replicas_in(request), timeout_in(request)
+    replicas, timeout, request_id = replicas_in(request), timeout_in(request), request_id_in(request)
+    if request_id is not None and condition is not None:
+        raise RefusedRequestError(400, "a deletion takes request_id or If-Match, not both; nothing was written")
     with refusing():
         if condition is None:
-            token = await node.replicator.delete(key, replicas=replicas, timeout=timeout)
+            token = await node.replicator.delete(key, replicas=replicas, timeout=timeout, request_id=request_id)
         else:
             async with request.app[CONDITIONAL].turn(key):
                 token = await _delete_if_unchanged(node, key, condition)
@@ -138,17 +150,25 @@ async def delete_key(request: web.Request) -> web.Response:
 
 @routes.get("/keys/{key}/feed")
 @routes.get("/key/feed")
-@takes(WITH_OBSERVED, is_named=True, answers=FEED)
+@takes(WITH_OBSERVED, END_OF_PRESENT, is_named=True, answers=FEED)
 async def follow_key(request: web.Request) -> web.StreamResponse:
     """Send the value of a key, and its newest value after each change, until the client leaves."""
     observed = request.app[OBSERVED] if flag_in(request, "observed") else None
     with refusing():
-        source: Source[Update[Any]] = request.app[NODE].replicator.updates(key_in(request))
+        source = request.app[NODE].replicator.updates(
+            key_in(request), end_of_present=flag_in(request, "end_of_present")
+        )
     return await feed(request, source.map(lambda update: (None, _updated(update, observed))))
 
 
 async def _update(
-    request: web.Request, key: str, asked: OperationRequest, crdt_type: type[Crdt], change: Change, replicas: Replicas
+    request: web.Request,
+    key: str,
+    asked: OperationRequest,
+    crdt_type: type[Crdt],
+    change: Change,
+    replicas: Replicas,
+    request_id: RequestId | None,
 ) -> VersionToken:
     """Change the observed value, or the current one unless the client may have meant an earlier one."""
     replicator, condition = request.app[NODE].replicator, if_match_in(request)
@@ -165,15 +185,46 @@ async def _update(
         change(current)
 
     if asked.observed is None:
-        return await replicator.update(key, crdt_type, check_and_change, replicas=replicas, timeout=asked.timeout)
+        return await replicator.update(
+            key, crdt_type, check_and_change, replicas=replicas, timeout=asked.timeout, request_id=request_id
+        )
     if versions is not None:
         await replicator.update(key, crdt_type, check)  # unlike `get`, this sees changes that are not yet durable
     value = await _observed(request, key, crdt_type, asked.observed.removeprefix("W/").strip('"'))
     change(value)
     try:
-        return await replicator.update(key, value, replicas=replicas, timeout=asked.timeout)
+        return await replicator.update(key, value, replicas=replicas, timeout=asked.timeout, request_id=request_id)
     except InsufficientRightsError as error:  # they were spent after the observed version
         raise lack_of_rights(error) from None
+
+
+def _content_of(asked: OperationRequest) -> bytes:
+    """Return what a repetition must have in common with the first attempt."""
+    return msgspec.json.encode([asked.method, asked.arguments], order="sorted")
+
+
+async def _if_repeated(
+    node: Node,
+    key: str,
+    crdt_type: type[Crdt],
+    request_id: RequestId | None,
+    error: Exception,
+    replicas: Replicas,
+    timeout: float,
+) -> VersionToken:
+    """Return the outcome of an earlier attempt, or raise the error that refused this one.
+
+    A condition or an observed version can fail just because an earlier attempt has changed the key.
+    """
+
+    def refuse(_value: Crdt) -> None:  # `update` does not call the function of a repetition
+        raise error
+
+    if request_id is None:
+        raise error
+    return await node.replicator.update(
+        key, crdt_type, refuse, replicas=replicas, timeout=timeout, request_id=request_id
+    )
 
 
 async def _delete_if_unchanged(node: Node, key: str, condition: IfMatch) -> VersionToken:
@@ -217,7 +268,7 @@ def _connection(request: web.Request) -> str:
 
 
 @routes.get("/updates")
-@takes(PREFIX, WITH_OBSERVED, OFFSETS, answers=FEED)
+@takes(PREFIX, WITH_OBSERVED, OFFSETS, END_OF_PRESENT, answers=FEED)
 async def follow_keys(request: web.Request) -> web.StreamResponse:
     """Send the values of all keys with a prefix, then the newest value of each key that changes.
 
@@ -226,11 +277,10 @@ async def follow_keys(request: web.Request) -> web.StreamResponse:
     observed = request.app[OBSERVED] if flag_in(request, "observed") else None
     offsets = offsets_in(request)
     with refusing():
-        source: Source[Update[Any]] = request.app[NODE].replicator.updates(prefix=key_prefix_in(request))
-    return await feed(
-        request,
-        source.map(lambda update: (None, {**_updated(update, observed), "changes": _changes(update, offsets)})),
-    )
+        source = request.app[NODE].replicator.updates(
+            prefix=key_prefix_in(request), end_of_present=flag_in(request, "end_of_present")
+        )
+    return await feed(request, source.map(lambda update: (None, _updated(update, observed, offsets))))
 
 
 async def _wait_for(node: Node, text: str, timeout: float) -> None:
@@ -252,8 +302,17 @@ def _changes(update: Update[Any], offsets: Offsets) -> Any:
     return as_json(update.changes)
 
 
-def _updated(update: Update[Any], observed: ObservedValues | None) -> dict[str, Any]:
+def _updated(
+    update: Update[Any] | EndOfPresent, observed: ObservedValues | None, offsets: Offsets | None = None
+) -> dict[str, Any]:
+    """Return an element of a feed; with `offsets`, it includes the changes."""
+    if isinstance(update, EndOfPresent):
+        return {"end_of_present": True}
     shown = {**_shown(update.key, update.value), "origin": update.origin}
     if observed is not None:
         shown["observed"] = observed.add(update.key, update.value, len(encoded(shown)))
+    if offsets is not None:
+        shown["changes"] = _changes(update, offsets)
+    if update.is_deleted:
+        shown["deleted"] = True
     return shown

@@ -2,6 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 from replication.keys.states.key_state import KeyState
 
@@ -20,7 +21,7 @@ class KeyCache:
 
     A dropped state can be built again from its stored state and the operations behind it.
 
-    Invariant: a key with unfinished updates is not dropped.
+    Invariant: a key with unfinished updates is not dropped, nor is a pinned one.
 
     Args:
         keys_max: how many keys to keep.
@@ -33,6 +34,7 @@ class KeyCache:
         self._states: OrderedDict[str, KeyState] = OrderedDict()
         self._byte_counts: dict[str, int] = {}
         self._byte_count = 0
+        self._pinned: dict[str, int] = {}
 
     def __len__(self) -> int:
         return len(self._states)
@@ -64,6 +66,17 @@ class KeyCache:
         if state.byte_count != self._byte_counts[state.key]:
             self._count(state, kept="")
 
+    @contextmanager
+    def pinned(self, key: str) -> Iterator[None]:
+        """Keep a key during a block, so that a caller can load a second key however large both are."""
+        self._pinned[key] = self._pinned.get(key, 0) + 1
+        try:
+            yield
+        finally:
+            self._pinned[key] -= 1
+            if not self._pinned[key]:
+                del self._pinned[key]
+
     def clear(self) -> None:
         """Drop everything."""
         self._states.clear()
@@ -81,7 +94,7 @@ class KeyCache:
         for searched, (key, state) in enumerate(self._states.items()):
             if searched == SEARCHED_MAX or key == kept or len(self._states) == 1:
                 return False
-            if not state.is_promised:
+            if not (state.is_promised or key in self._pinned):
                 del self._states[key]
                 self._byte_count -= self._byte_counts.pop(key)
                 return True

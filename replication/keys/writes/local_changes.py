@@ -48,6 +48,11 @@ class LocalChanges:
         operations, self.operations = self.operations, []
         return operations
 
+    def discard(self, reason: str) -> None:
+        """Drop the operations. The value still shows them, so it can no longer be submitted."""
+        if self.take():
+            self.lost = reason
+
     def give_back(self, value: Crdt, operations: Sequence[Operation], state: Crdt) -> None:
         """Restore a value after its commit failed, so that its operations can be submitted again.
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import anyio
 
 from calliope.stores.replica_store import ReplicaStore
-from crdts import Crdt, MalformedOperationError, Operation, VersionVector
+from crdts import Crdt, LWWMap, MalformedOperationError, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.crdt import TIDIED_MAX
 from crdts.forgetting import Ending, count_as_unseen, ending_of
@@ -27,6 +27,7 @@ from replication.keys.writes.commit_batch import CommitBatch, encoded_items
 from replication.keys.writes.committing import Committing
 from replication.keys.writes.garbage import worth_tidying
 from replication.keys.writes.local_changes import LocalChanges, changes_of
+from replication.keys.writes.requests import Request
 
 LOOKING_SECONDS = 0.5
 """How often an update that waits for a snapshot checks whether it has ended."""
@@ -43,6 +44,19 @@ class Submitted(NamedTuple):
 
     token: VersionToken
     held: Mapping[str, int]
+
+
+_AddReceipt = Callable[[CommitBatch | None], CommitBatch | None]
+"""Takes the batch that a prepared change waits for, adds its receipt, and returns the batch to wait for now."""
+
+
+def _no_receipt(batch: CommitBatch | None) -> CommitBatch | None:
+    return batch
+
+
+def _receipts_in(register: KeyState) -> TypedState:
+    register.check_type(LWWMap.type_name)
+    return register.typed(LWWMap.type_name)
 
 
 class Updating:
@@ -73,7 +87,7 @@ class Updating:
         self._committing = committing
         self._time = time
 
-    async def with_value(self, key: str, value: Crdt) -> Submitted:
+    async def with_value(self, key: str, value: Crdt, request: Request | None = None) -> Submitted:
         """Submit the changes made to a value from `get`, and wait until they are durable.
 
         Raises:
@@ -82,45 +96,74 @@ class Updating:
         changes = changes_of(value)
         if changes.key != key:
             raise ValueError(f"this value belongs to key {changes.key!r}, not to {key!r}")
-        state = await self._state(key)
+        state, receipt = await self._state_for(key, request)
+        if isinstance(receipt, Submitted):
+            return receipt
         self._check_current(changes)
         state.check_type(value.type_name)
         self._submit(state, value, changes)
         try:
-            return await self._outcome(state, changes.under_way)  # another task may have submitted them already
+            # Another task may have submitted the changes already.
+            return await self._outcome(state, receipt(changes.under_way))
         except StaleValueError as error:
             raise StaleValueError(key, error.reason) from None
 
-    async def with_function(self, key: str, type_name: str, function: Callable[[Any], object]) -> Submitted:
+    async def with_function(
+        self, key: str, type_name: str, function: Callable[[Any], object], request: Request | None = None
+    ) -> Submitted:
         """Submit the changes that a function makes to the current value, and wait until they are durable.
 
         Raises:
             KeyTypeError, JournalError: see `Replicator.update`.
         """
         while True:
-            state = await self._state(key)
+            state, receipt = await self._state_for(key, request)
+            if isinstance(receipt, Submitted):
+                return receipt
             state.check_type(type_name)
             batch = self._prepare(state, type_name, function)
             if batch is None and state.is_promised:  # the function saw, and relies on, updates that may still fail
                 batch = self._committing.carrying(key)
             try:
-                return await self._outcome(state, batch)
+                return await self._outcome(state, receipt(batch))
             except StaleValueError:
                 continue  # the replica has moved to another log
 
-    async def delete(self, key: str, unless: Callable[[KeyState], bool] = lambda _state: False) -> Submitted:
+    async def delete(
+        self, key: str, unless: Callable[[KeyState], bool] = lambda _state: False, request: Request | None = None
+    ) -> Submitted:
         """Clear everything known of a key unless its state meets a condition, and wait until that is durable.
 
         Raises:
             MalformedOperationError, JournalError: see `Replicator.delete`.
         """
         while True:
-            state = await self._state(key)
+            state, receipt = await self._state_for(key, request)
+            if isinstance(receipt, Submitted):
+                return receipt
             batch = None if unless(state) else self._prepare_deletion(state)
             try:
-                return await self._outcome(state, batch)
+                return await self._outcome(state, receipt(batch))
             except StaleValueError:
                 continue  # the replica has moved to another log
+
+    async def earlier(self, request: Request) -> Submitted | None:
+        """Return the outcome of an earlier attempt of a request, or None if this replica knows of none.
+
+        Raises:
+            RequestIdError, JournalError: see `Replicator.update`.
+        """
+        while True:
+            register = await self._state(request.register)
+            receipts = _receipts_in(register)
+            log_id = request.find(receipts.promised)
+            if log_id is None:
+                return None
+            batch = None if request.find(receipts.shown) else self._committing.carrying(request.register)
+            if batch is None:
+                token = VersionToken(log_id, register.entries[log_id])
+                return Submitted(token, {token.log_id: token.number})
+            await batch.done.wait()  # the earlier attempt counts only if its commit succeeds
 
     @property
     def log_id(self) -> str:
@@ -173,11 +216,35 @@ class Updating:
             await self._committing.room()
             await self._keys.reach()
             state = await self._keys.state(key)
-            cut = self._snapshot_cut()
-            if cut is None or self._store.vector.merge(cut).descends(VersionVector.wrap(state.entries)):
+            if self._is_complete(state):
                 return state
             with anyio.move_on_after(LOOKING_SECONDS):  # the snapshot can end without another entry
                 await self._store.log_tail.wait(self._keys.position)
+
+    def _is_complete(self, state: KeyState) -> bool:
+        cut = self._snapshot_cut()
+        return cut is None or self._store.vector.merge(cut).descends(VersionVector.wrap(state.entries))
+
+    async def _state_for(self, key: str, request: Request | None) -> tuple[KeyState, Submitted | _AddReceipt]:
+        """Return the state of a key as `_state` does, and the outcome of an earlier attempt or how to add a receipt."""
+        if request is None:
+            return await self._state(key), _no_receipt
+        while True:
+            with self._keys.cache.pinned(request.register):
+                register = await self._state(request.register)
+                state = await self._state(key)
+            if self._keys.cache.peek(request.register) is not register or not self._is_complete(register):
+                continue  # the replica has moved to another log, or a snapshot has changed the register
+            receipts = _receipts_in(register)
+            if request.find(receipts.promised) is None:
+                return state, partial(self._add_receipt, register, request.receipting(receipts.promised))
+            if (earlier := await self.earlier(request)) is not None:
+                return state, earlier
+
+    def _add_receipt(self, register: KeyState, add: Callable[[Any], object], _batch: object) -> CommitBatch | None:
+        # A batch can become several log entries. The receipt must not be in an earlier one than its change.
+        self._committing.gathering.end_change(register.key, LWWMap.type_name)
+        return self._prepare(register, LWWMap.type_name, add)
 
     def _begin(self, state: KeyState, typed: TypedState) -> dict[str, Any]:
         """Make the promised state ready for this replica's next operation, and return the metadata of its change."""

@@ -1,0 +1,47 @@
+"""`RequestId`: names a change of a key, so that a repetition of the change counts once."""
+
+from dataclasses import KW_ONLY, dataclass
+
+from calliope.limits import EVENT_ID_BYTES_MAX, checked_text
+
+
+@dataclass(frozen=True, slots=True)
+class RequestId:
+    """The id of a change of a key, with what the caller knows about earlier attempts.
+
+    The replica that makes the change remembers the id for at least ten minutes, also after a restart or a kill. Other
+    replicas receive the id with the change. A replica that knows the id does not make the change again.
+
+    Attributes:
+        text: the id, 1 to 128 bytes. It needs to be unique only among the changes of one key.
+        age: in a repetition: how many seconds ago the first attempt began. A replica that does not know the id then
+            asks all members for it before it makes the change, and refuses if the id may have been forgotten.
+        content: any description of the change. The same id with another description is refused.
+
+    Raises:
+        TypeError, ValueError: an attribute is invalid.
+    """
+
+    text: str
+    _: KW_ONLY
+    age: float | None = None
+    content: bytes = b""
+
+    def __post_init__(self) -> None:
+        checked_text("request_id", self.text, EVENT_ID_BYTES_MAX)
+        expected = f"the age of a request must be a number of seconds of at least 0, not {self.age!r:.100}"
+        if isinstance(self.age, bool) or not isinstance(self.age, int | float | None):
+            raise TypeError(expected)
+        if self.age is not None and not 0 <= self.age < 2**63:
+            raise ValueError(expected)
+        if not isinstance(self.content, bytes):
+            raise TypeError(f"the content of a request must be bytes, not {self.content!r:.100}")
+
+
+def checked_request_id(request_id: str | RequestId) -> RequestId:
+    """Return a request id, which may be given as its text.
+
+    Raises:
+        TypeError, ValueError: it is invalid.
+    """
+    return request_id if isinstance(request_id, RequestId) else RequestId(request_id)

@@ -1,0 +1,159 @@
+"""`Requests`: remembers the ids of changes, so that a repetition of a change counts once.
+
+A change with an id leaves a *receipt* in a hidden CRDT key, one of `REGISTERS_MAX` maps:
+
+    hash of the key and the id ──► (time in seconds since 1970 UTC, replica id, checksum of the content)
+
+The receipt follows the change in the same commit. So a kill leaves both or neither, and a replica that holds the entry
+of the receipt holds the change. Checkpoints, snapshots and backups carry receipts like any other key.
+
+Only the replica that receives a request decides whether it is a repetition. Replicas never skip an operation of the log
+because of its id, so they cannot come to differ.
+
+A replica removes its own old receipts when it adds new ones, and those of replicas that are no members. So the clock of
+one member never removes the receipts of another.
+"""
+
+from collections.abc import Callable
+from hashlib import blake2b
+from typing import Any
+from zlib import crc32
+
+from calliope.flow.clock import Clock
+from calliope.streams.event_stream import MicrosecondClock
+from crdts import LWWMap
+from replication.errors import RequestIdError, TooManyRequestsError
+from replication.keys.names import REQUESTS
+from replication.keys.writes.inheriting import Cluster
+from replication.keys.writes.request_id import RequestId
+
+REMEMBERED_SECONDS = 600
+"""How long a replica keeps a receipt at least."""
+
+REGISTERS_MAX = 256
+"""Over how many keys the receipts are distributed. It is part of the stored format."""
+
+KEPT_MIN = 128
+"""How many of its newest receipts a replica keeps in each register, however old they are."""
+
+KEPT_MAX = 1024
+"""How many receipts a replica has in each register at most. It then refuses new ids, because none may be removed."""
+
+ADDED_BETWEEN_SEARCHES = 16
+"""How many receipts to add to a register before it is searched for old ones again."""
+
+Receipting = Callable[[LWWMap[bytes, Any]], None]
+"""Adds a receipt to a register."""
+
+
+class Requests:
+    """Writes the receipts of a replica, and limits their number.
+
+    Args:
+        replica_id: this replica.
+        wall_clock: returns the time of receipts.
+        clock: measures how long a request has waited.
+        cluster: knows the members.
+    """
+
+    def __init__(self, replica_id: str, wall_clock: MicrosecondClock, clock: Clock, cluster: Cluster | None) -> None:
+        self._replica_id = replica_id
+        self.clock = clock
+        self._wall_clock = wall_clock
+        self._cluster = cluster
+        self._room: dict[str, int] = {}  # for each register: how many receipts to add before the next search
+
+    def change(self, name: str, register: LWWMap[bytes, Any], digest: bytes, checksum: int) -> Receipting:
+        """Return the function that adds a receipt to a register, and removes old ones if a search is due.
+
+        Raises:
+            TooManyRequestsError: the register is full of receipts that must be kept.
+        """
+        now, room = self._wall_clock() // 1_000_000, self._room.get(name, 0)
+        old: list[bytes] = []
+        if not room:
+            ours = self._removable(register)
+            # A time far in the future comes from a wrong clock, and would keep its receipt for ever.
+            old = [each for time, each in ours[:-KEPT_MIN] if abs(now - time) > REMEMBERED_SECONDS]
+            room = min(ADDED_BETWEEN_SEARCHES, KEPT_MAX - len(ours) + len(old))
+        if room <= 0:
+            raise TooManyRequestsError(REGISTERS_MAX * KEPT_MAX, REMEMBERED_SECONDS)
+
+        def add(promised: LWWMap[bytes, Any]) -> None:
+            self._room[name] = room - 1
+            for each in old:
+                promised.remove(each)
+            promised.assign(digest, (now, self._replica_id, checksum))
+
+        return add
+
+    def _removable(self, register: LWWMap[bytes, Any]) -> list[tuple[int, bytes]]:
+        """Return the time and the hash of each receipt that is not another member's, the oldest first."""
+        others = set() if self._cluster is None else self._cluster.member_logs().keys() - {self._replica_id}
+        receipts = register.value.items()
+        return sorted((each[0], digest) for digest, each in receipts if _is_receipt(each) and each[1] not in others)
+
+
+class Request:
+    """One attempt to make a change that has an id.
+
+    Args:
+        requests: the requests of this replica.
+        key: the key to change.
+        request_id: the id.
+        action: the name of the type that is updated; empty for a deletion.
+
+    Attributes:
+        register: the key that holds the receipt.
+        is_repeated: whether `find` has found the receipt of an earlier attempt.
+    """
+
+    def __init__(self, requests: Requests, key: str, request_id: RequestId, action: str) -> None:
+        self._requests = requests
+        self._key = key
+        self._id = request_id
+        self._begun = requests.clock.now()
+        self._digest = blake2b(f"{key}\0{request_id.text}".encode(), digest_size=16).digest()
+        self._checksum = crc32(f"{action}\0".encode() + request_id.content)
+        self.register = f"{REQUESTS}{self._digest[0] % REGISTERS_MAX:x}"
+        self.is_repeated = False
+
+    def find(self, register: Any) -> str | None:
+        """Return the log that wrote the receipt of an earlier attempt, or None if a register has no such receipt.
+
+        Raises:
+            RequestIdError: the id was used for another change.
+        """
+        writes = [write for write in register.writes(self._digest) if _is_receipt(write.value)]
+        if writes and writes[0].value[2] != self._checksum:
+            raise RequestIdError(self._key, self._id.text, "it was already used for another change of this key")
+        self.is_repeated = bool(writes)
+        return writes[0].replica_id if writes else None
+
+    def check_age(self) -> None:
+        """Check that the receipt of an earlier attempt would still exist.
+
+        Raises:
+            RequestIdError: it may have been removed.
+        """
+        age = self._id.age
+        if age is not None and age + self._requests.clock.now() - self._begun >= REMEMBERED_SECONDS:
+            reason = (
+                f"its first attempt was {age:g} seconds ago and ids can be forgotten after {REMEMBERED_SECONDS}, "
+                "so only the value of the key can show whether that attempt counted"
+            )
+            raise RequestIdError(self._key, self._id.text, reason)
+
+    def receipting(self, register: Any) -> Receipting:
+        """Return the function that adds the receipt to a register that lacks it.
+
+        Raises:
+            RequestIdError, TooManyRequestsError: the change must not be made.
+        """
+        self.check_age()
+        return self._requests.change(self.register, register, self._digest, self._checksum)
+
+
+def _is_receipt(value: Any) -> bool:
+    """Return whether a value of a register is a receipt; another program may have written it."""
+    return isinstance(value, list) and [type(each) for each in value] == [int, str, int]

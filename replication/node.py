@@ -51,7 +51,7 @@ from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
 from replication.restarts.choice import begin_log
 from replication.restarts.mark import Mark, opened_mark
-from replication.transports.protocol import Connection, Transport
+from replication.transports.protocol import Connection, Secret, Transport
 
 DEFAULT_CLUSTER = "calliope"
 
@@ -127,7 +127,7 @@ class Node:
         peers: Sequence[str] = (),
         discover: bool = False,
         cluster: str = DEFAULT_CLUSTER,
-        secret: str | bytes | None = None,
+        secret: Secret | None = None,
         tls_server: ssl.SSLContext | None = None,
         tls_client: ssl.SSLContext | None = None,
         durability: Durability = "full",
@@ -154,8 +154,8 @@ class Node:
                 Until an address has answered, it counts as one more replica for "all" and "majority".
             discover: whether to announce this replica on the local network, and find others of its cluster (zeroconf).
             cluster: the name of the cluster. Replicas of other clusters are refused.
-            secret: a secret that all replicas of the cluster share. Without a secret and without TLS, a node listens on
-                and connects to loopback addresses only.
+            secret: a secret that all replicas of the cluster share, or a list of two of which a peer needs one. Without
+                a secret and without TLS, a node listens on and connects to loopback addresses only.
             tls_server: the TLS context for connections that other replicas open.
             tls_client: the TLS context for connections that this replica opens.
             durability: as for `Journal.open`.
@@ -419,8 +419,28 @@ class Node:
         if not self._links.drop(address):
             raise ValueError(f"{address!r} is not among the peers of this node: {', '.join(self.peer_addresses)}")
 
+    async def replace_credentials(
+        self,
+        *,
+        secret: Secret | None = None,
+        tls_server: ssl.SSLContext | None = None,
+        tls_client: ssl.SSLContext | None = None,
+    ) -> None:
+        """Replace these arguments of `open`; None keeps one. Peers that relied on an earlier one must connect again.
+
+        Raises:
+            TypeError, ValueError: an argument is invalid, or the node was opened without it; nothing was changed.
+        """
+        if not self._uses_websockets:
+            raise ValueError("a transport of your own has its own credentials; nothing was changed")
+        await cast(Any, self._transport).replace_credentials(secret, tls_server, tls_client)
+
+    @property
+    def _uses_websockets(self) -> bool:
+        return _WEBSOCKET in sys.modules and isinstance(self._transport, import_module(_WEBSOCKET).WebSocketTransport)
+
     def _checked_address(self, address: str) -> str:
-        if _WEBSOCKET in sys.modules and isinstance(self._transport, import_module(_WEBSOCKET).WebSocketTransport):
+        if self._uses_websockets:
             parsed_peer(address)
         return checked_text("address", address, ADDRESS_BYTES_MAX)
 

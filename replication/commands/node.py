@@ -3,29 +3,38 @@
 import secrets
 import signal
 import sys
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import anyio
 import click
 
 from calliope.domain import Retention, RetentionRule
 from calliope.journal import Journal
+from calliope.runtime.background_tasks import owned
 from calliope.shared_keys.stream import replica_id_of
 from calliope.stores.opening import is_on_server, path_of
 from calliope.stores.replica_store import ReplicaStore
+from replication.commands.credentials import CredentialFiles, Credentials
 from replication.commands.journals import VARIABLE, archive_option, changes_option, checked_arguments
 from replication.commands.output import echo, log_to_terminal
 from replication.commands.signals import received
-from replication.commands.tls import tls_contexts
+from replication.core.settings import Settings
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import checked_place, serving
+from replication.http_api.tokens import Tokens
 from replication.node import Node
 
 HTTP_ADDRESS = "127.0.0.1:7400"
 
-SECRET_FILE_BYTES_MAX = 64 * 1024
+RELOADING = [number for number in signal.Signals if number.name == "SIGHUP"]
+"""The signals at which a node reads its credentials again. Windows has none."""
+
+SECONDS_MAX = 10**9
 
 ARCHIVE_DAYS_MAX = 10_000
 
@@ -82,6 +91,21 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
     metavar="DAYS",
     help="Every hour, move older events to --archive; replicated ones once all members hold them.",
 )
+@click.option("--leave-on-stop", is_flag=True, help="At a stop, hand over all writes and leave the cluster for ever.")
+@click.option(
+    "--leave-timeout",
+    type=click.IntRange(1, SECONDS_MAX),
+    default=20,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long --leave-on-stop waits for a member that stays.",
+)
+@click.option(
+    "--remove-silent-after",
+    type=click.IntRange(10, SECONDS_MAX),
+    metavar="SECONDS",
+    help="Remove a member that is silent for this long while a majority is heard.  [default: never]",
+)
 @changes_option
 @click.option("--log-level", type=click.Choice(LOG_LEVELS), default="info", show_default=True)
 def run_node(
@@ -105,12 +129,14 @@ def run_node(
     keys: str | None = None,
     archive: str | None = None,
     archive_after_days: int | None = None,
+    leave_on_stop: bool = False,
+    leave_timeout: int = 20,
+    remove_silent_after: int | None = None,
 ) -> None:
     """Run a replica as a service, until SIGTERM or Ctrl-C.
 
-    Other processes use it over HTTP: values, events, live feeds, /health and /metrics. GET / lists the routes. /ui is a
-    web page that shows events, views and replicas.
-    `calliope status` shows its cluster.
+    Other processes use it over HTTP: values, events, live feeds, /health, /ready and /metrics. GET / lists the routes.
+    /ui is a web page that shows events, views and replicas. `calliope status` shows its cluster.
 
     Without --secret-file or TLS, the replica listens on and connects to loopback addresses only. Without
     --http-token-file, it serves the HTTP API on a loopback address only. Clients send the header "Authorization:
@@ -119,14 +145,17 @@ def run_node(
     --tls-certificate, --tls-key and --tls-ca must be used together. Replicas then use TLS, and both sides must show a
     certificate signed by --tls-ca. A replica that others connect to needs a certificate for the host name or address
     that they use.
+
+    SIGHUP reads the secret, the token and the TLS files again. To replace a secret or a token without downtime, write
+    the new one to FILE.next, where it is valid too. When all replicas or clients have it, move FILE.next to FILE.
     """
     if archive_after_days is not None and archive is None:
         raise click.UsageError("--archive-after-days needs --archive.")
     with checked_arguments():
-        secret = None if secret_file is None else contents(secret_file)
-        token = b"" if http_token_file is None else contents(http_token_file)
-        checked_place(http, token)
-        tls = tls_contexts(tls_certificate, tls_key, tls_ca)
+        files = CredentialFiles(secret_file, http_token_file, tls_certificate, tls_key, tls_ca)
+        credentials = files.read()
+        tokens = Tokens(*credentials.tokens)
+        checked_place(http, tokens)
         kept = data if is_on_server(data) else path_of(data)
         node = Node.open(
             data,
@@ -136,32 +165,51 @@ def run_node(
             peers=peers,
             discover=discover,
             cluster=cluster,
-            secret=secret,
-            tls_server=tls.server,
-            tls_client=tls.client,
+            secret=credentials.secrets or None,
+            tls_server=credentials.tls.server,
+            tls_client=credentials.tls.client,
+            settings=Settings(remove_silent_after_seconds=remove_silent_after),
             mark_file=mark_file,
             keys=keys,
             archive=archive,
         )
     log_to_terminal(log_level.upper())
-    if anyio.run(_run, node, http, token, PageSettings(allow_changes), archive_after_days) == signal.SIGINT:
+    reloading = partial(_reload_at_signals, files, credentials, node, tokens)
+    served = serving(node, http, tokens, page=PageSettings(allow_changes))
+    leave_seconds = leave_timeout if leave_on_stop else None
+    if anyio.run(_run, node, served, reloading, archive_after_days, leave_seconds) == signal.SIGINT:
         raise KeyboardInterrupt
 
 
 async def _run(
-    node: Node, http: str, token: bytes, page: PageSettings, archive_after_days: int | None
+    node: Node,
+    served: AbstractAsyncContextManager[str],
+    reloading: Callable[[AsyncIterable[signal.Signals]], Coroutine[Any, Any, None]],
+    archive_after_days: int | None,
+    leave_seconds: float | None,
 ) -> signal.Signals:
-    with received(signal.SIGTERM, signal.SIGINT) as signals:
+    with received(signal.SIGTERM, signal.SIGINT) as signals, received(*RELOADING) as hangups:
         async with AsyncExitStack() as stack:
             await stack.enter_async_context(node)
             if archive_after_days is not None:
                 rule = RetentionRule("archive", older_than=timedelta(days=archive_after_days))
                 await stack.enter_async_context(Retention(node.journal, rule).running())
-            url = await stack.enter_async_context(serving(node, http, token, page=page))
+            url = await stack.enter_async_context(served)
+            await stack.enter_async_context(owned(lambda: reloading(hangups)))
             place = f"listens at {node.address}" if node.address else "listens nowhere"
             echo(f"{node.replica_id} {place}, HTTP at {url}")
             sys.stdout.flush()
-            return await signals.receive()
+            stopped_by = await signals.receive()
+            if leave_seconds is not None:
+                await node.leave(leave_seconds)
+            return stopped_by
+
+
+async def _reload_at_signals(
+    files: CredentialFiles, used: Credentials, node: Node, tokens: Tokens, signals: AsyncIterable[signal.Signals]
+) -> None:
+    async for _ in signals:
+        used = await files.reload(node, tokens, used)
 
 
 def known_replica_id(kept: Path | str | None) -> str:
@@ -180,18 +228,3 @@ async def _recorded_replica_id(kept: Path | str | None) -> str:
     async with Journal.open(kept or "memory://") as journal:
         store = journal.store
         return replica_id_of(store) if isinstance(store, ReplicaStore) else ""
-
-
-def contents(file: str) -> bytes:
-    """Return the secret in a file, without the end of the line.
-
-    Raises:
-        ValueError: the file is empty, or too large for a secret.
-        OSError: the file cannot be read.
-    """
-    with open(file, "rb") as opened:
-        secret = opened.read(SECRET_FILE_BYTES_MAX + 1).strip()
-    if not secret or len(secret) > SECRET_FILE_BYTES_MAX:
-        what = "is empty" if not secret else f"has more than {SECRET_FILE_BYTES_MAX} bytes"
-        raise ValueError(f"{file} {what}; it must contain a secret")
-    return secret

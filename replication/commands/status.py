@@ -14,8 +14,9 @@ from rich.text import Text
 
 from calliope.errors import CalliopeError
 from replication.addresses import parsed
+from replication.commands.credentials import contents
 from replication.commands.journals import checked_arguments
-from replication.commands.node import HTTP_ADDRESS, contents
+from replication.commands.node import HTTP_ADDRESS
 from replication.commands.output import echo
 from replication.complaints import printable
 from replication.core.snapshots.progress import SnapshotProgress

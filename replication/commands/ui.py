@@ -10,8 +10,8 @@ import click
 
 from calliope.domain import Repository
 from calliope.journal import Journal
+from replication.commands.credentials import contents
 from replication.commands.journals import changes_option, checked_arguments, chosen, existing, journal_option
-from replication.commands.node import contents
 from replication.commands.output import echo, log_to_terminal
 from replication.commands.signals import received
 from replication.errors import ListenError

@@ -7,7 +7,6 @@ asks its user for the token.
 """
 
 import asyncio
-import hmac
 import logging
 import re
 from collections.abc import Awaitable, Callable
@@ -22,6 +21,7 @@ from calliope import CalliopeError
 from replication.addresses import is_loopback
 from replication.complaints import printable
 from replication.http_api.answers import RefusedRequestError, refusal, refused
+from replication.http_api.tokens import Tokens
 from replication.http_api.traffic import TRAFFIC
 
 SENDING_SECONDS = 60.0
@@ -33,8 +33,8 @@ ON_ASKED = web.AppKey[Callable[[asyncio.BaseTransport], None]]("on_asked")
 IS_BEYOND_LIMIT = web.AppKey[Callable[[web.Request], bool]]("is_beyond_limit")
 """Returns whether a request came over more connections than the node serves at the same time."""
 
-TOKEN = web.AppKey("token", bytes)
-"""The token that clients must send; empty: no token is needed."""
+TOKEN = web.AppKey("token", Tokens)
+"""The tokens of which clients must send one."""
 
 OPEN_PATHS = ("/health", "/ready")
 
@@ -139,9 +139,9 @@ def _check_host(request: web.Request) -> None:
         raise RefusedRequestError(403, f"Host must be a loopback address or localhost, not {request.host!r:.100}")
 
 
-def _check_token(request: web.Request, token: bytes) -> None:
+def _check_token(request: web.Request, tokens: Tokens) -> None:
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
-    if scheme.lower() != "bearer" or not hmac.compare_digest(given.strip().encode(errors="surrogateescape"), token):
+    if scheme.lower() != "bearer" or not tokens.admit(given.strip().encode(errors="surrogateescape")):
         raise RefusedRequestError(401, "the Authorization header must be 'Bearer' and the token of this node")
 
 

@@ -25,6 +25,7 @@ from replication.http_api.node_key import NODE
 from replication.http_api.page.routes import HEADERS, add_page, show_file
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.protocol import protocol_of
+from replication.http_api.tokens import TOKEN_BYTES_MIN, Tokens, tokens_of
 from replication.http_api.traffic import TRAFFIC, Traffic
 from replication.node import Node
 from replication.transports.listening import listening
@@ -42,6 +43,7 @@ __all__ = [
     "IsBeyondLimit",
     "OnAsked",
     "RefusedRequestError",
+    "Tokens",
     "answer",
     "application",
     "checked_place",
@@ -51,9 +53,6 @@ __all__ = [
     "serving_journal",
     "show_file",
 ]
-
-TOKEN_BYTES_MIN = 16
-"""A shorter token could be guessed."""
 
 ASKING_SECONDS = 10.0
 """How long a new connection may take to send a request."""
@@ -83,7 +82,7 @@ IsBeyondLimit = Callable[[web.Request], bool]
 
 def application(
     node: Node,
-    token: bytes = b"",
+    token: bytes | Tokens = b"",
     on_asked: OnAsked = lambda transport: None,
     is_beyond_limit: IsBeyondLimit = lambda request: False,
     page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
@@ -92,7 +91,7 @@ def application(
 
     Args:
         node: the node to serve.
-        token: the token that clients must send; empty: no token is needed.
+        token: the token that clients must send; empty: no token is needed. `Tokens` can be replaced while it runs.
         on_asked: called with each connection that sends a request.
         is_beyond_limit: returns whether to refuse a request because there are too many connections.
         page: what the web page shows and may change.
@@ -105,19 +104,19 @@ def application(
     return app
 
 
-def guarded(token: bytes, on_asked: OnAsked, is_beyond_limit: IsBeyondLimit) -> web.Application:
+def guarded(token: bytes | Tokens, on_asked: OnAsked, is_beyond_limit: IsBeyondLimit) -> web.Application:
     """Return an application without routes that checks and answers requests as the HTTP API does.
 
     The arguments are those of `application`.
     """
     app = web.Application(middlewares=[greeting, sending, counting, answering], client_max_size=BODY_BYTES_MAX)
-    app[TOKEN], app[TRAFFIC], app[FEEDS] = token, Traffic(), Feeds()
+    app[TOKEN], app[TRAFFIC], app[FEEDS] = tokens_of(token), Traffic(), Feeds()
     app[ON_ASKED], app[IS_BEYOND_LIMIT] = on_asked, is_beyond_limit
     app.on_shutdown.append(app[FEEDS].end)
     return app
 
 
-def checked_place(address: str, token: bytes) -> tuple[str, int]:
+def checked_place(address: str, token: bytes | Tokens) -> tuple[str, int]:
     """Return the host and port at which to serve the API.
 
     Raises:
@@ -125,9 +124,7 @@ def checked_place(address: str, token: bytes) -> tuple[str, int]:
             too short.
     """
     host, port = parsed(address, port_minimum=0)
-    if token and len(token) < TOKEN_BYTES_MIN:
-        raise ValueError(f"the token must have at least {TOKEN_BYTES_MIN} bytes, not {len(token)}")
-    if not token and not is_loopback(host):
+    if not tokens_of(token) and not is_loopback(host):
         raise ValueError(
             f"the HTTP API must be served on a loopback address such as 127.0.0.1, not on {host!r}: "
             "without a token any client could write"
@@ -138,7 +135,7 @@ def checked_place(address: str, token: bytes) -> tuple[str, int]:
 def serving(
     node: Node,
     address: str,
-    token: bytes = b"",
+    token: bytes | Tokens = b"",
     *,
     page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
 ) -> AbstractAsyncContextManager[str]:
@@ -162,7 +159,7 @@ def serving(
 def serving_journal(
     journal: Journal,
     address: str,
-    token: bytes = b"",
+    token: bytes | Tokens = b"",
     *,
     page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
 ) -> AbstractAsyncContextManager[str]:
@@ -178,7 +175,7 @@ def serving_journal(
 
 @asynccontextmanager
 async def serving_application(
-    made: Callable[[OnAsked, IsBeyondLimit], web.Application], address: str, token: bytes
+    made: Callable[[OnAsked, IsBeyondLimit], web.Application], address: str, token: bytes | Tokens
 ) -> AsyncIterator[str]:
     """Serve an application, made by `guarded`, during a block, which receives the URL."""
     host, port = checked_place(address, token)

@@ -53,7 +53,7 @@ class Dialling:
 
     def __init__(self, path: str, tls: ssl.SSLContext | None, closing_seconds: float) -> None:
         self._path = path
-        self._tls = tls
+        self.tls = tls
         self._closing_seconds = closing_seconds
         self._session: aiohttp.ClientSession | None = None
 
@@ -63,10 +63,10 @@ class Dialling:
         Raises:
             aiohttp.ClientError, OSError: no connection could be made.
         """
-        scheme = address.scheme or ("ws" if self._tls is None else "wss")
+        scheme = address.scheme or ("ws" if self.tls is None else "wss")
         dialled = await self._dialler().ws_connect(
             f"{scheme}://{joined(address.host, address.port)}{address.path or self._path}",
-            ssl=True if self._tls is None else self._tls,
+            ssl=True if self.tls is None else self.tls,
             max_msg_size=FRAME_BYTES_MAX + 1,
             timeout=aiohttp.ClientWSTimeout(ws_close=self._closing_seconds),
         )

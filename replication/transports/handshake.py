@@ -14,6 +14,9 @@ fails because the challenge is new, and a reflected proof fails because its labe
 and both greetings also give two session keys, one for each direction. `replication.transports.seal` seals every later
 frame with them.
 
+While a secret is replaced, a replica has two. The dialler then sends a proof for each, in one message. The listener
+answers with the first of its own secrets that fits. So one common secret is enough.
+
 Without a secret, replicas exchange only greetings, and frames carry no MAC. TLS or the loopback interface must then
 provide the security. A secret does not encrypt the data; TLS does. An attacker who has seen a proof can guess a short
 secret offline.
@@ -30,6 +33,7 @@ from calliope.limits import checked_text
 from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX
 from replication.errors import MalformedMessageError, PeerRefusedError
+from replication.transports.protocol import Secret
 from replication.transports.seal import Seal
 
 HANDSHAKE_VERSION = 3
@@ -43,6 +47,9 @@ CLUSTER_BYTES_MAX = 200
 
 REASON_BYTES_MAX = 400
 """UTF-8 bytes of the reason in a refusal."""
+
+SECRETS_MAX = 2
+"""How many secrets are valid at a time."""
 
 _MAGIC = "calliope"
 _CHALLENGE_BYTES = 32
@@ -84,17 +91,17 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         replica_id: its id.
         cluster: the name of its cluster.
-        secret: the secret that all replicas of the cluster share, or None.
+        valid_secrets: a peer must have one of them; empty in a cluster without a secret.
         instance: random bytes for each start.
     """
 
     replica_id: str
     cluster: str
-    secret: bytes | None = None
+    valid_secrets: tuple[bytes, ...] = ()
     instance: bytes = msgspec.field(default_factory=lambda: secrets.token_bytes(_INSTANCE_BYTES))
 
 
-def identity(replica_id: str, cluster: str, secret: str | bytes | None) -> Identity:
+def identity(replica_id: str, cluster: str, secret: Secret | None) -> Identity:
     """Return the identity of this replica.
 
     Raises:
@@ -102,15 +109,26 @@ def identity(replica_id: str, cluster: str, secret: str | bytes | None) -> Ident
     """
     checked_replica_id(replica_id)
     checked_text("cluster", cluster, CLUSTER_BYTES_MAX)
-    if secret is None:
-        return Identity(replica_id=replica_id, cluster=cluster)
-    if not isinstance(secret, str | bytes):
-        raise TypeError(f"secret must be a str, bytes or None, not a {type(secret).__name__}")
-    if not secret:
-        raise ValueError("secret must not be empty; omit it for a cluster without a secret")
-    return Identity(
-        replica_id=replica_id, cluster=cluster, secret=secret.encode() if isinstance(secret, str) else secret
-    )
+    return Identity(replica_id=replica_id, cluster=cluster, valid_secrets=() if secret is None else secrets_in(secret))
+
+
+def secrets_in(secret: Secret) -> tuple[bytes, ...]:
+    """Return the secrets that an argument names.
+
+    Raises:
+        ValueError, TypeError: it is not a secret, or a list of one or two.
+    """
+    several = secret if isinstance(secret, list | tuple) else [secret]
+    if not 1 <= len(several) <= SECRETS_MAX:
+        raise ValueError(f"secret must be a list of 1 or {SECRETS_MAX} secrets, not of {len(several)}")
+    found = []
+    for one in several:
+        if not isinstance(one, str | bytes):
+            raise TypeError(f"secret must be a str, bytes or None, not a {type(one).__name__}")
+        if not one:
+            raise ValueError("secret must not be empty; omit it for a cluster without a secret")
+        found.append(one.encode() if isinstance(one, str) else one)
+    return tuple(found)
 
 
 class Handshake:
@@ -124,6 +142,7 @@ class Handshake:
 
     Attributes:
         peer: the greeting of the peer once everything is proven; None before.
+        secret: the secret that the peer has proven; None before, and without secrets.
     """
 
     def __init__(
@@ -141,7 +160,7 @@ class Handshake:
             identity.cluster,
             identity.replica_id,
             address,
-            identity.secret is not None,
+            bool(identity.valid_secrets),
             identity.instance,
             secrets.token_bytes(_CHALLENGE_BYTES) if challenge is None else challenge,
         )
@@ -150,6 +169,7 @@ class Handshake:
         self._candidate: Greeting | None = None
         self._transcript = b""
         self.peer: Greeting | None = None
+        self.secret: bytes | None = None
 
     def begin(self) -> bytes | None:
         """Return the first message to send, or None if the peer begins."""
@@ -183,9 +203,9 @@ class Handshake:
 
     def seals(self) -> tuple[Seal, Seal]:
         """Return the seal for frames to send, and the seal for frames that arrive."""
-        if self._identity.secret is None:
+        if self.secret is None:
             return Seal(None), Seal(None)
-        dialler, listener = (Seal(self._hmac(f"session {role}")) for role in ("dialler", "listener"))
+        dialler, listener = (Seal(self._hmac(self.secret, f"session {role}")) for role in ("dialler", "listener"))
         return (dialler, listener) if self._role == "dialler" else (listener, dialler)
 
     def _greeted(self, data: bytes) -> bytes | None:
@@ -194,18 +214,21 @@ class Handshake:
         self._candidate = greeting
         both = (self._greeting, data) if self._role == "dialler" else (data, self._greeting)
         self._transcript = b"".join(len(part).to_bytes(4, "big") + part for part in both)
-        if self._identity.secret is None:
+        if not self._identity.valid_secrets:
             self.peer = greeting
         if self._role == "listener":
             return self._greeting
-        return None if self._identity.secret is None else self._hmac("proof dialler")
+        return b"".join(self._hmac(secret, "proof dialler") for secret in self._identity.valid_secrets) or None
 
     def _proven(self, proof: bytes, candidate: Greeting) -> bytes | None:
         theirs = "proof listener" if self._role == "dialler" else "proof dialler"
-        if len(proof) != _PROOF_BYTES or not hmac.compare_digest(proof, self._hmac(theirs)):
-            raise PeerRefusedError(candidate.address, "the secrets differ")
-        self.peer = candidate
-        return self._hmac("proof listener") if self._role == "listener" else None
+        has_two = self._role == "listener" and len(proof) == SECRETS_MAX * _PROOF_BYTES
+        proofs = [proof[:_PROOF_BYTES], proof[_PROOF_BYTES:]] if has_two else [proof]
+        for secret in self._identity.valid_secrets:
+            if any(hmac.compare_digest(one, self._hmac(secret, theirs)) for one in proofs):
+                self.peer, self.secret = candidate, secret
+                return self._hmac(secret, "proof listener") if self._role == "listener" else None
+        raise PeerRefusedError(candidate.address, "the secrets differ")
 
     def _check(self, theirs: Greeting) -> None:
         ours = self._identity
@@ -217,15 +240,14 @@ class Handshake:
             if theirs.instance == ours.instance:
                 raise PeerRefusedError(theirs.address, "both ends are this replica", is_ourselves=True)
             raise PeerRefusedError(theirs.address, f"two replicas have the id {ours.replica_id!r}")
-        if theirs.proves is not (ours.secret is not None):
+        if theirs.proves is not bool(ours.valid_secrets):
             raise PeerRefusedError(theirs.address, "only one of the two has a secret")
         if hmac.compare_digest(theirs.challenge, self._challenge):
             raise PeerRefusedError(theirs.address, "a challenge was sent back as it came")
 
-    def _hmac(self, label: str) -> bytes:
-        assert self._identity.secret is not None
+    def _hmac(self, secret: bytes, label: str) -> bytes:
         purpose = f"calliope {HANDSHAKE_VERSION} {label}\0".encode()
-        return hmac.digest(self._identity.secret, purpose + self._transcript, "sha256")
+        return hmac.digest(secret, purpose + self._transcript, "sha256")
 
 
 def _greeting_in(data: bytes) -> Greeting:

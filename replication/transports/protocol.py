@@ -14,8 +14,11 @@ connection could acknowledge what the peer does not hold any more. A transport t
 `Settings(ordered=False)`; the third rule holds for it as well.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, runtime_checkable
+
+Secret = str | bytes | Sequence[str | bytes]
+"""The secret of a cluster, or a list of two while one replaces the other."""
 
 
 class Connection(Protocol):

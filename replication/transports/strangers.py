@@ -43,7 +43,7 @@ class Strangers:
         strangers_max: int = STRANGERS_MAX,
     ) -> None:
         self._server = server
-        self._tls = tls
+        self.tls = tls
         self._greeting_seconds = greeting_seconds
         self._complaints = complaints
         self._is_full = is_full
@@ -102,8 +102,8 @@ class Strangers:
                 transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
                     self._server,
                     accepted,
-                    ssl=self._tls,
-                    ssl_handshake_timeout=None if self._tls is None else self._greeting_seconds,
+                    ssl=self.tls,
+                    ssl_handshake_timeout=None if self.tls is None else self._greeting_seconds,
                 )
                 await known.wait()
         except TimeoutError:

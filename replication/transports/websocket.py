@@ -16,15 +16,16 @@ from contextlib import suppress
 
 import aiohttp
 from aiohttp import web
+from msgspec.structs import replace
 
 from replication.addresses import is_loopback, is_unspecified, joined, parsed, parsed_peer
 from replication.complaints import Complaints
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.transports.dialling import Dialling
 from replication.transports.framing import FRAME_BYTES_MAX
-from replication.transports.handshake import Handshake, Role, identity
+from replication.transports.handshake import Handshake, Role, identity, secrets_in
 from replication.transports.listening import listening
-from replication.transports.protocol import Accept
+from replication.transports.protocol import Accept, Secret
 from replication.transports.room import Room
 from replication.transports.server_log import ServerLog
 from replication.transports.strangers import Strangers
@@ -71,7 +72,7 @@ class WebSocketTransport:
         cluster: str,
         listen: str | None = None,
         announce: str | None = None,
-        secret: str | bytes | None = None,
+        secret: Secret | None = None,
         tls_server: ssl.SSLContext | None = None,
         tls_client: ssl.SSLContext | None = None,
         patience: Patience = Patience(),  # noqa: B008 - immutable
@@ -83,16 +84,15 @@ class WebSocketTransport:
         self._tls_server = tls_server
         self._tls_client = tls_client
         self._patience = patience
-        _check_context("tls_server", tls_server, ssl.PROTOCOL_TLS_CLIENT, "ssl.Purpose.CLIENT_AUTH")
-        _check_context("tls_client", tls_client, ssl.PROTOCOL_TLS_SERVER, "ssl.Purpose.SERVER_AUTH")
-        self._check_listening()
+        _check_contexts(tls_server, tls_client)
+        self._check_listening(tls_server)
         self._accept: Accept | None = None
         self._listener: socket.socket | None = None
         self._server: web.Server | None = None
         self._dialling = Dialling(PATH, tls_client, patience.closing)
         self._taking: asyncio.Task[None] | None = None
         self._strangers: Strangers | None = None
-        self._connections: set[WebSocketConnection] = set()
+        self._connections: dict[WebSocketConnection, bytes | None] = {}  # each with the secret that its peer proved
         self._room = Room(PARTS_BYTES_MAX)
         self._closed = False
         self.complaints = Complaints(_log, lambda: asyncio.get_running_loop().time())
@@ -125,7 +125,7 @@ class WebSocketTransport:
         host, _, scheme, _ = parsed_peer(address)
         if scheme == "ws" and self._tls_client is not None:
             raise ValueError(f"address {address!r} must begin with wss://, because this replica uses TLS")
-        if self._identity.secret is None and not _asks_both(self._tls_client) and not is_loopback(host):
+        if not self._identity.valid_secrets and not _asks_both(self._tls_client) and not is_loopback(host):
             raise PeerRefusedError(address, "without a secret or TLS, this replica connects to loopback addresses only")
         if self._closed:
             raise ConnectionLostError("the transport is closed")
@@ -143,6 +143,35 @@ class WebSocketTransport:
             raise ConnectionLostError(f"no replica answered at {address} within {self._patience.greeting} s") from None
         except (aiohttp.ClientError, OSError) as error:
             raise ConnectionLostError(f"cannot connect to {address}: {error}") from None
+
+    async def replace_credentials(
+        self, secret: Secret | None, tls_server: ssl.SSLContext | None, tls_client: ssl.SSLContext | None
+    ) -> None:
+        """Replace the credentials that are not None, and close connections that rely on the earlier ones.
+
+        Raises:
+            ValueError, TypeError: an argument is invalid, or the transport was made without it; nothing was changed.
+        """
+        valid = self._identity.valid_secrets
+        for name, new, old in (
+            ("secret", secret, valid),
+            ("tls_server", tls_server, self._tls_server),
+            ("tls_client", tls_client, self._tls_client),
+        ):
+            if new is not None and not old:
+                raise ValueError(f"{name} cannot be replaced, because this node was opened without one")
+        valid = valid if secret is None else secrets_in(secret)
+        _check_contexts(tls_server, tls_client)
+        self._check_listening(tls_server or self._tls_server)
+        self._identity = replace(self._identity, valid_secrets=valid)
+        self._tls_server = tls_server or self._tls_server
+        self._tls_client = self._dialling.tls = tls_client or self._tls_client
+        if self._strangers is not None:
+            self._strangers.tls = self._tls_server
+        # Otherwise a peer with a withdrawn secret or certificate would stay connected. The other peers connect again.
+        has_new_tls = tls_server is not None or tls_client is not None
+        outdated = [each for each, used in self._connections.items() if has_new_tls or (used and used not in valid)]
+        await asyncio.gather(*(connection.aclose("the credentials were replaced") for connection in outdated))
 
     async def aclose(self) -> None:
         """Stop listening and close all connections, within a bounded time."""
@@ -225,6 +254,8 @@ class WebSocketTransport:
         self, handshake: Handshake, made: Socket, abort: Callable[[], None], remote_host: str
     ) -> WebSocketConnection:
         assert handshake.peer is not None
+        if handshake.secret is not None and handshake.secret not in self._identity.valid_secrets:
+            raise ConnectionLostError("the secret was replaced during the handshake")
         connection = WebSocketConnection(
             handshake.peer.replica_id,
             _reachable(handshake.peer.address, remote_host),
@@ -234,19 +265,22 @@ class WebSocketTransport:
             self._room,
             self._patience,
             self.complaints,
-            self._connections.discard,
+            self._forget,
         )
-        self._connections.add(connection)
+        self._connections[connection] = handshake.secret
         return connection
+
+    def _forget(self, connection: WebSocketConnection) -> None:
+        self._connections.pop(connection, None)
 
     def _complain(self, who: str, error: PeerRefusedError | MalformedMessageError) -> None:
         if not (isinstance(error, PeerRefusedError) and error.is_ourselves):
             self.complaints.add(who, error.reason)
 
-    def _check_listening(self) -> None:
-        if self._listen is None or self._identity.secret is not None or is_loopback(self._listen[0]):
+    def _check_listening(self, tls_server: ssl.SSLContext | None) -> None:
+        if self._listen is None or self._identity.valid_secrets or is_loopback(self._listen[0]):
             return
-        if not _asks_both(self._tls_server):
+        if not _asks_both(tls_server):
             raise ValueError(
                 f"listen must be a loopback address such as 127.0.0.1, not {self._listen[0]!r}: without a secret, or a "
                 "tls_server that requires certificates of clients (verify_mode CERT_REQUIRED), any client could write"
@@ -275,6 +309,11 @@ def _refused(address: str, error: PeerRefusedError | aiohttp.ClientSSLError) -> 
     if isinstance(error, PeerRefusedError):
         return PeerRefusedError(address, error.reason, is_ourselves=error.is_ourselves)
     return PeerRefusedError(address, f"TLS: {error}")
+
+
+def _check_contexts(tls_server: ssl.SSLContext | None, tls_client: ssl.SSLContext | None) -> None:
+    _check_context("tls_server", tls_server, ssl.PROTOCOL_TLS_CLIENT, "ssl.Purpose.CLIENT_AUTH")
+    _check_context("tls_client", tls_client, ssl.PROTOCOL_TLS_SERVER, "ssl.Purpose.SERVER_AUTH")
 
 
 def _check_context(name: str, context: ssl.SSLContext | None, wrong: int, purpose: str) -> None:

@@ -78,7 +78,7 @@ def test_a_listener_that_does_not_know_the_secret_is_refused_by_the_dialler():
     _, other = sides()
     other.receive(dialler.begin())
     with pytest.raises(PeerRefusedError, match="the secrets differ"):
-        dialler.receive(rogue._hmac("proof listener"))
+        dialler.receive(rogue._hmac(rogue._identity.valid_secrets[0], "proof listener"))
     assert dialler.peer is None
     assert listener.peer is None
 
@@ -89,7 +89,7 @@ def test_the_listener_sends_its_proof_only_after_that_of_the_client():
     said.append(listener.receive(said[0]))
     with pytest.raises(PeerRefusedError):
         listener.receive(dialler.receive(said[1]))
-    assert not any(listener._hmac("proof listener") in message for message in said)
+    assert not any(listener._hmac(SECRET.encode(), "proof listener") in message for message in said)
 
 
 def test_a_replica_detects_that_it_dialled_itself():

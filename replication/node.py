@@ -9,7 +9,6 @@ Every replica of the cluster receives the events in the replicated streams of `n
 
 import os
 import ssl
-import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AsyncExitStack
 from importlib import import_module
@@ -23,7 +22,6 @@ from uuid import UUID
 
 from calliope import Journal, JournalClosedError
 from calliope.inspection import Remains, wait_until_forgotten
-from calliope.limits import checked_text
 from calliope.personal import KeyStore
 from calliope.runtime.background_tasks import OwnedTasks
 from calliope.stores.replica.log_state import new_node_log_id
@@ -31,7 +29,6 @@ from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite import Durability
 from calliope.stores.versioned import checked_replica_id
 from crdts.causality.version_vector import LARGE, VersionVector
-from replication.addresses import ADDRESS_BYTES_MAX, parsed_peer
 from replication.connections.links import Links
 from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
@@ -51,12 +48,12 @@ from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
 from replication.restarts.choice import begin_log
 from replication.restarts.mark import Mark, opened_mark
+from replication.transports.choosing import checked_address, checked_transport, is_websocket, websocket_transport
 from replication.transports.protocol import Connection, Secret, Transport
 
 DEFAULT_CLUSTER = "calliope"
 
-# A node imports these modules when it needs them: aiohttp and zeroconf take as long to import as all the rest.
-_WEBSOCKET = "replication.transports.websocket"
+# A node imports this module when it needs it: zeroconf is slow to import.
 _DISCOVERY = "replication.connections.discovery"
 
 
@@ -189,22 +186,13 @@ class Node:
             raise TypeError(f"mark_file must be a path or None, not {mark_file!r:.100}")
         if discover and listen is None:
             raise ValueError("discover=True announces where this node listens: listen must be an address, not None")
+        options: dict[str, object] = {"listen": listen, "announce": announce, "secret": secret}
+        options |= {"tls_server": tls_server, "tls_client": tls_client}
         if transport is None:
-            for peer in peers:
-                parsed_peer(peer)
-            connects: Transport = import_module(_WEBSOCKET).WebSocketTransport(
-                checked_replica_id(replica_id),
-                cluster=cluster,
-                listen=listen,
-                announce=announce,
-                secret=secret,
-                tls_server=tls_server,
-                tls_client=tls_client,
-            )
+            connects = websocket_transport(replica_id, cluster, peers, options)
         else:
-            connects = _checked_transport(transport)
-            given = (listen, announce, discover or None, None if cluster == DEFAULT_CLUSTER else cluster)
-            _check_left_out(*given, secret, tls_server, tls_client)
+            others = {"discover": discover or None, "cluster": None if cluster == DEFAULT_CLUSTER else cluster}
+            connects = checked_transport(transport, options | others)
         return cls(
             Journal.open(url, durability=durability, keys=keys, archive=archive),
             connects,
@@ -404,7 +392,7 @@ class Node:
         Raises:
             TypeError, ValueError: the address is invalid or this node's own, or there are too many addresses.
         """
-        checked = self._checked_address(address)
+        checked = checked_address(self._transport, address)
         if not self._links.configure(checked):
             raise ValueError(f"peer {address!r} was not added: it is this node itself, or there are too many addresses")
 
@@ -431,18 +419,9 @@ class Node:
         Raises:
             TypeError, ValueError: an argument is invalid, or the node was opened without it; nothing was changed.
         """
-        if not self._uses_websockets:
+        if not is_websocket(self._transport):
             raise ValueError("a transport of your own has its own credentials; nothing was changed")
         await cast(Any, self._transport).replace_credentials(secret, tls_server, tls_client)
-
-    @property
-    def _uses_websockets(self) -> bool:
-        return _WEBSOCKET in sys.modules and isinstance(self._transport, import_module(_WEBSOCKET).WebSocketTransport)
-
-    def _checked_address(self, address: str) -> str:
-        if self._uses_websockets:
-            parsed_peer(address)
-        return checked_text("address", address, ADDRESS_BYTES_MAX)
 
     @property
     def sent_bytes(self) -> int:
@@ -493,19 +472,3 @@ class Node:
 
     def __repr__(self) -> str:
         return f"<Node {self.replica_id!r} at {self.address or 'no address'}>"
-
-
-def _checked_transport(transport: Transport) -> Transport:
-    if not isinstance(transport, Transport):
-        raise TypeError(f"transport must implement replication.transports.Transport, not {transport!r:.100}")
-    return transport
-
-
-def _check_left_out(*options: object) -> None:
-    """Reject options of the WebSocket transport if the caller passes another transport."""
-    names = ("listen", "announce", "discover", "cluster", "secret", "tls_server", "tls_client")
-    given = [name for name, option in zip(names, options, strict=True) if option is not None]
-    if given:
-        raise ValueError(
-            f"{', '.join(given)} must be left out with a transport of your own: it has its own settings for them"
-        )

@@ -205,7 +205,11 @@ class WebSocketTransport:
         accepted: web.WebSocketResponse = web.WebSocketResponse(
             timeout=self._patience.closing, compress=False, max_msg_size=FRAME_BYTES_MAX + 1
         )
-        await accepted.prepare(request)
+        try:
+            await accepted.prepare(request)
+        except ConnectionError:  # the peer has hung up, as one does that stops while it dials
+            self._strangers.make_known(transport)
+            return web.Response(status=400)
         remote = request.remote or ""
         try:
             connection = await self._greeted(accepted, "listener", transport.abort, remote)

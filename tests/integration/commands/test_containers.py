@@ -174,13 +174,11 @@ async def test_no_acknowledged_write_is_lost_while_nodes_come_and_go_and_the_sec
             [last] = platform.running
             numbers = (await asked(session.get(f"{last.url}/keys/numbers")))["value"]
             events: list[int] = []
-            while page := (await asked(session.get(f"{last.url}/streams/numbers/events?after={len(events)}")))[
-                "events"
-            ]:
+            after = f"{last.url}/streams/numbers/events?after="
+            while page := (await asked(session.get(f"{after}{len(events)}")))["events"]:
                 events += [event["data"] for event in page]
-            assert (
-                platform.acknowledged["keys"] - set(numbers) == platform.acknowledged["events"] - set(events) == set()
-            )
+            assert set() < platform.acknowledged["keys"] <= set(numbers)
+            assert set() < platform.acknowledged["events"] <= set(events)
             assert len(events) == len(set(events))
             members = (await asked(session.get(f"{last.url}/members")))["members"]
             assert [member["state"] for member in members] == ["alive", *["removed"] * 9]

@@ -21,6 +21,7 @@ from replication.errors import (
     RequestIdError,
     StaleValueError,
     TooManyRequestsError,
+    UnconfirmedExpiryError,
     VersionNotKeptError,
     WriteRefusedError,
 )
@@ -52,6 +53,7 @@ __all__ = [
     "SnapshotProgress",
     "StaleValueError",
     "TooManyRequestsError",
+    "UnconfirmedExpiryError",
     "Update",
     "VersionNotKeptError",
     "VersionToken",

@@ -9,6 +9,7 @@
     ├── StaleValueError               changes to this value can no longer be submitted: get the key again
     ├── RequestIdError                a change with this request id could count twice, or is another change
     ├── TooManyRequestsError          this replica cannot remember another request id now
+    ├── UnconfirmedExpiryError        the key has expired, but only by this replica's clock; nothing was written
     ├── VersionNotKeptError           an earlier value of a key can no longer be read
     ├── MalformedStateError           a state of a key is invalid; nothing was changed
     ├── ListenError                   this replica cannot listen at the address
@@ -144,6 +145,28 @@ class TooManyRequestsError(ReplicationError):
         super().__init__(
             f"a replica remembers at most about {count:,} request ids, each for {seconds:g} seconds, and this one is "
             "full; nothing was written, try again later"
+        )
+
+
+class UnconfirmedExpiryError(ReplicationError):
+    """A key has expired by the clock of this replica, and no other clock confirms that. Nothing was written.
+
+    An update would begin by deleting the old value on all replicas, and one wrong clock must not do that.
+
+    Attributes:
+        key: the key.
+        setter: the id of the replica that set the time.
+        overdue_seconds: how long ago the time passed, by the clock of this replica.
+    """
+
+    def __init__(self, key: str, setter: str, overdue_seconds: float) -> None:
+        self.key = key
+        self.setter = setter
+        self.overdue_seconds = overdue_seconds
+        super().__init__(
+            f"key {shortened(key)} expired {overdue_seconds:,.0f} seconds ago by the clock of this replica, but no "
+            f"other clock agrees with it (replica {shortened(setter)} set the time); nothing was written. "
+            "Check the clocks. If this one is right, delete the key and write it again"
         )
 
 

@@ -261,7 +261,6 @@ class Node:
             cluster=core,
             forgetting=core,
             gate=self.journal.gate,
-            facts=facts,
         )
         self._links = links = Links(
             self._transport, self.replica_id, self._serve, addresses=self._peers, expect=self._engine.expect
@@ -377,6 +376,12 @@ class Node:
     def peers(self) -> frozenset[str]:
         """The ids of the replicas that are connected now."""
         return self._engine.connected
+
+    @property
+    def clock_differences(self) -> dict[str, float]:
+        """By how many seconds the clock of each connected replica is ahead of the clock here; negative: behind."""
+        peers = self.peers
+        return {peer: ahead for peer, ahead in self.replicator.clocks.differences().items() if peer in peers}
 
     @property
     def peer_addresses(self) -> tuple[str, ...]:

@@ -197,6 +197,9 @@ def _silent_lines(status: dict[str, Any]) -> list[str]:
 
 def _member_cells(member: dict[str, Any]) -> tuple[str, ...]:
     state = member["state"] if member["connected"] or member["lag"] == 0 else f"{member['state']}, not connected"
+    if member.get("clock_differs"):  # a node of 0.2.4 does not say
+        ahead = member["clock_ahead_seconds"]
+        state += f", clock {abs(ahead):,.0f} s {'ahead' if ahead > 0 else 'behind'}"
     return (
         printable(member["replica_id"]),
         state,

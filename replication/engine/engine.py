@@ -43,7 +43,7 @@ from replication.core.effects import (
     Send,
     Stable,
 )
-from replication.core.messages import Digest, SnapshotRequest
+from replication.core.messages import SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
 from replication.engine.fork_report import fork_report
@@ -162,7 +162,7 @@ class Engine:
 
         Cancellation closes it. Entries that were received but are not durable yet will be requested again.
         """
-        peer, greeter = connection.replica_id, Greeter(connection, self._core.settings)
+        peer, greeter = connection.replica_id, Greeter(connection, self._core.settings, clocks=self._replicator.clocks)
         if not await self._is_greeted(connection, greeter):
             return
         outbox = Outbox()
@@ -385,17 +385,12 @@ class Engine:
             progress_log.note(self._core.snapshot_progress, self._clock())
 
     async def _receive_from(self, peer: str, greeter: Greeter, outbox: Outbox) -> None:
-        connected_at, log_id = self._clock(), ""
         while not outbox.closed:
-            data = await greeter.receive()
             try:
-                message = wire.decode(data)
+                message = wire.decode(await greeter.receive())
             except MalformedMessageError as error:
                 self._refuse(Refuse(peer, str(error)))
                 return
-            if type(message) is Digest and message.own.log_id != log_id:
-                log_id = message.own.log_id
-                self._replicator.meet(log_id, message.own.vector[log_id], self._clock() - connected_at)
             self._do(self._core.receive(self._clock(), peer, message))
 
     async def _end_when_closed(self, outbox: Outbox, tasks: TaskGroup) -> None:

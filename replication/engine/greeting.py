@@ -8,6 +8,9 @@ they have in common. If there is none, each logs both ranges, and they exchange 
 Every later release must begin with these bytes. The fields are a map, and a reader ignores fields that it does not
 know. So a field with a default can be added within a protocol version.
 
+The field "time" has the sender's time (`replication/clocks.py`). To keep it current, the greeting is repeated
+before the next message when `TIME_AGAIN_SECONDS` have passed, or when the sender's clock was set.
+
 Replicas of protocol version 2 send no greeting, and begin every message with the byte 1. They take `NOTICE` for an
 unknown kind of message, and log it.
 """
@@ -20,6 +23,7 @@ import anyio
 import msgspec
 from msgspec import Meta
 
+from replication.clocks import Clocks
 from replication.core.message_fields import VERSION_MAX
 from replication.core.messages import NEWEST_VERSION, OLDEST_VERSION
 from replication.core.settings import Settings
@@ -33,20 +37,28 @@ GREETING_BYTES_MAX = 4096
 PARTING_SECONDS = 1.0
 """How long the connection to a refused peer stays open. Closing it at once could drop our own greeting."""
 
+TIME_AGAIN_SECONDS = 60.0
+"""How often a replica tells a peer its time."""
+
+JUMP_SECONDS = 1.0
+"""From which jump of its clock on a replica tells a peer its time at once."""
+
 _BEFORE_GREETINGS = b"\x01"
 _OPENING = _BEFORE_GREETINGS + b"\x92" + msgspec.msgpack.encode(NOTICE)
 
 
-class Greeting(msgspec.Struct, frozen=True):
+class Greeting(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a replica says first.
 
     Attributes:
         oldest: the oldest protocol version that it speaks.
         newest: the newest one.
+        time: what its clock shows, in seconds since 1970 UTC; None if it does not say.
     """
 
     oldest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
     newest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
+    time: Annotated[float, Meta(ge=-1e15, le=1e15)] | None = None
 
     def encoded(self) -> bytes:
         """Return the bytes to send."""
@@ -109,13 +121,18 @@ class Greeter:
         connection: a new connection.
         settings: says whether messages can be lost, and how often to repeat the greeting.
         ours: our greeting.
+        clocks: gives the time for our greetings, and takes the times of the peer.
     """
 
-    def __init__(self, connection: Connection, settings: Settings, ours: Greeting = OUR_GREETING) -> None:
+    def __init__(
+        self, connection: Connection, settings: Settings, ours: Greeting = OUR_GREETING, clocks: Clocks | None = None
+    ) -> None:
         self._connection = connection
         self._settings = settings
         self._ours = ours
         self._may_be_lost = not settings.ordered
+        self._clocks = clocks
+        self._told = (-inf, 0.0)  # our monotonic clock and our time in the last greeting
 
     async def greet(self) -> Greeting:
         """Send our greeting, and return that of the peer.
@@ -127,10 +144,11 @@ class Greeter:
         """
         theirs = None
         while theirs is None:
-            await self._connection.send(self._ours.encoded())
+            await self._send_greeting()
             with anyio.move_on_after(self._settings.gossip_interval_seconds if self._may_be_lost else inf):
                 theirs = await self._next_greeting()
         common_version(self._ours, theirs, self._connection.peer_address)
+        self._hear(theirs)
         return theirs
 
     async def part(self) -> None:
@@ -141,16 +159,38 @@ class Greeter:
 
     async def send(self, data: bytes) -> None:
         """Send a message; see `Connection.send`."""
-        if self._may_be_lost:
-            await self._connection.send(self._ours.encoded())
+        if self._may_be_lost or self._is_time_outdated():
+            await self._send_greeting()
         await self._connection.send(data)
 
     async def receive(self) -> bytes:
-        """Return the next message that is not a repeated greeting; see `Connection.receive`."""
+        """Return the next message that is not a repeated greeting; see `Connection.receive`.
+
+        Raises:
+            MalformedMessageError: a repeated greeting is not valid.
+        """
         while is_greeting(data := await self._connection.receive()):
-            pass
+            self._hear(greeting_in(data))
         self._may_be_lost = False
         return data
+
+    async def _send_greeting(self) -> None:
+        ours = self._ours
+        if self._clocks is not None:
+            self._told = self._clocks.monotonic(), self._clocks.now()
+            self._clocks.report(self._connection.replica_id)  # our own clock may have been set
+            ours = msgspec.structs.replace(ours, time=self._told[1])
+        await self._connection.send(ours.encoded())
+
+    def _is_time_outdated(self) -> bool:
+        if self._clocks is None:
+            return False
+        passed = self._clocks.monotonic() - self._told[0]
+        return passed >= TIME_AGAIN_SECONDS or abs(self._clocks.now() - self._told[1] - passed) > JUMP_SECONDS
+
+    def _hear(self, theirs: Greeting | None) -> None:
+        if self._clocks is not None and theirs is not None and theirs.time is not None:
+            self._clocks.hear(self._connection.replica_id, theirs.time)
 
     async def _next_greeting(self) -> Greeting:
         while (greeting := greeting_in(data := await self._connection.receive())) is None:

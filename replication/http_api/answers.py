@@ -23,6 +23,7 @@ from replication.errors import (
     RequestIdError,
     StaleValueError,
     TooManyRequestsError,
+    UnconfirmedExpiryError,
     WriteRefusedError,
 )
 
@@ -77,6 +78,7 @@ _STATUSES: dict[type[CalliopeError], int] = {
     StaleValueError: 409,
     RequestIdError: 409,
     TooManyRequestsError: 503,
+    UnconfirmedExpiryError: 409,
     ExpectedVersionError: 409,
     StreamKindError: 409,
     EventsRemovedError: 410,

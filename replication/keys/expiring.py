@@ -1,143 +1,147 @@
-"""`Expiring`: deletes keys at a time that was set for them.
+"""`Expiring`: sets the times at which keys expire, and deletes the keys then.
 
-The times are in CRDT keys of their own, `REGISTERS_MAX` maps from keys to times, so every replica knows them. The
-replica that set the time deletes the key. If it is away, another one does so after `GRACE_SECONDS`, once its own clock
-and a change by another replica are both past that time. So a replica whose clock is ahead does not delete the keys of
-others too early. The only member of a cluster has no other clock to compare with, and trusts its own.
+Readers get no key whose time has passed (`expiry_times.py`), so a deletion is never urgent. It reaches all replicas,
+so it needs more than the clock of this machine. One of these must hold:
+
+* This replica is the only member.
+* It set the time in this run, and its monotonic clock shows that the period is over.
+* It set the time, and the clock of another member agrees with its own.
+* The time passed `GRACE_SECONDS` ago, also for the replica that set it, and the clocks of a majority agree.
+
+In the last two cases this replica may know only an old time, so it first catches up with as many replicas.
 
 A deletion clears what the deleting replica has seen. A concurrent update keeps the key alive, and a concurrent time
-applies to it. A replica that was switched off or restored may know only an old time, so it first asks another replica.
+applies to it. An update of an expired key deletes the key first, and is refused if that rests on one clock alone.
 """
 
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from heapq import heapify, heappop, heappush, nsmallest
-from itertools import count
-from typing import Any, NamedTuple
-from zlib import crc32
+from math import inf, nextafter
+from typing import Any
 
 import anyio
 
 from calliope.errors import JournalClosedError, JournalError
 from calliope.flow.clock import Clock
-from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, CrdtError, LWWMap
-from crdts.registers import Write
+from replication.clocks import Clocks, agree
 from replication.core.agreement import Agreement
-from replication.errors import KeyTypeError, QuorumTimeoutError
+from replication.errors import KeyTypeError, QuorumTimeoutError, UnconfirmedExpiryError
+from replication.keys.expiry_times import EXPIRY, Expiry, ExpiryTimes, as_expiry, expiry_in, register_of
 from replication.keys.following import Following
-from replication.keys.names import EXPIRY
-from replication.keys.shared_time import SharedTime
-from replication.keys.states.key_state import KeyState
+from replication.keys.key_space import KeySpace
 from replication.keys.writes.inheriting import Cluster
 from replication.keys.writes.updating import Submitted, Updating
 
-REGISTERS_MAX = 256
-"""Over how many keys the times are distributed, so that one change does not rewrite all of them."""
-
 GRACE_SECONDS = 60.0
-"""How long other replicas wait for the one that set the time."""
+"""How long other replicas wait for the one that set the time. It covers the difference between clocks that agree."""
 
-CATCHING_UP_SECONDS = 10.0
-"""How long to wait for another replica after a start, before deleting the keys that expired before it."""
+RETRY_SECONDS = 10.0
+"""How often to check whether the keys that wait for other replicas can be deleted."""
+
+CATCHING_UP_SECONDS = 5.0
+"""How long to wait for the times that other replicas have set."""
 
 LOOKING_SECONDS = 60.0
 """How long to wait at most before reading the clock again, because it may be set in the meantime."""
 
-RENEWING_SECONDS = 2.0
-"""How long to wait for a new time if a key that expired before the start is changed here before it is deleted."""
+DRIFT_SECONDS = 1.0
+"""By how much the monotonic clock may fall short of a period that the wall clock has measured."""
 
 REPLACED_MIN = 1024
-"""From how many deletions on those are dropped whose time was replaced."""
+"""From how many planned deletions on those are dropped whose time was replaced."""
 
 _log = logging.getLogger(__name__)
-
-
-class _Due(NamedTuple):
-    """When to delete a key.
-
-    Attributes:
-        time: when, in seconds since 1970 UTC.
-        number: distinguishes deletions at the same time.
-        key: the key.
-        entry: its entry in the register. If that has changed, the key is not deleted.
-        was_spared: whether the deletion has already waited for a new time.
-    """
-
-    time: float
-    number: int
-    key: str
-    entry: Any
-    was_spared: bool = False
 
 
 class Expiring:
     """Knows when keys expire, and deletes them.
 
     Args:
-        store: the store of the journal.
+        keys: the keys of the journal.
         updating: submits changes of keys.
         following: follows the times that replicas set.
-        time: the time.
+        clocks: the clocks of this machine and of its peers.
         clock: measures pauses.
         agreement: catches up with other replicas.
-        cluster: knows the members.
+        cluster: knows the members. Without it, this replica deletes only the keys whose time it has set.
     """
 
     def __init__(
         self,
-        store: ReplicaStore,
+        keys: KeySpace,
         updating: Updating,
         following: Following,
-        time: SharedTime,
+        clocks: Clocks,
         clock: Clock,
-        agreement: Agreement | None = None,
+        agreement: Agreement,
         cluster: Cluster | None = None,
     ) -> None:
-        self._store = store
+        self._keys = keys
         self._updating = updating
         self._following = following
-        self._time = time
+        self._clocks = clocks
+        self._times = ExpiryTimes(keys, clocks.now)
         self._clock = clock
         self._agreement = agreement
         self._cluster = cluster
-        self._has_asked = False
         self._registers: dict[str, dict[str, Any]] = {}
-        self._due: list[_Due] = []  # a heap
+        self._due: list[tuple[Expiry, str]] = []  # a heap
         self._kept_count = 0
-        self._held_at_start = store.vector
-        self._numbers = count()
+        self._overdue: dict[str, Expiry] = {}  # expired keys that this replica could not delete by itself
+        self._set_here: dict[str, tuple[Expiry, float]] = {}  # with the end of the period on the monotonic clock
+        self._deleting = anyio.Lock()  # or a second deletion could clear what was written after the first
         self._changed = anyio.Event()
+        self._has_overdue = anyio.Event()
 
     async def set(self, key: str, seconds: float | None) -> Submitted:
-        """Let a key expire after some seconds, or not at all."""
-        who = replica_of(self._store.log_id)
-
-        def change(register: LWWMap[str, Any]) -> None:
-            if seconds is None:
-                register.remove(key)
-            else:
-                register.assign(key, (self._time.now() + seconds, who))
-
-        return await self._updating.with_function(_register_of(key), LWWMap.type_name, change)
+        """Let a key expire after some seconds, or not at all. An expired key is deleted first, if that is allowed."""
+        with suppress(UnconfirmedExpiryError):  # then the caller's new time keeps the key
+            await self.make_way(key, 0.0)
+        return await self._write(key, seconds)
 
     async def forget(self, key: str) -> None:
         """Forget the time of a key, if it has one."""
-        if await self._entry_of(key) is not None:
-            await self.set(key, None)
+        if await self._promised(key) is not None:
+            await self._write(key, None)
+
+    async def make_way(self, key: str, timeout: float) -> None:
+        """Delete a key and its time if that time has passed, so that an update begins with an empty value.
+
+        Args:
+            key: the key.
+            timeout: how many seconds to wait at most for a first peer, whose clock can confirm the time.
+
+        Raises:
+            UnconfirmedExpiryError: only the clock of this machine says that the time has passed.
+            JournalError, CrdtError: the key could not be deleted.
+        """
+        await self._keys.reach()
+        expiry = await self._times.passed(key)
+        if expiry is not None and timeout and not self._may_replace(key, expiry) and not self._differences():
+            await self._catch_up(2, timeout)
+            await self._keys.reach()
+            expiry = await self._times.passed(key)
+        if expiry is None:
+            return
+        if not self._may_replace(key, expiry) and await self._times.hides(key):
+            raise UnconfirmedExpiryError(key, expiry.setter, self._clocks.now() - expiry.time)
+        await self._delete(key, expiry)
 
     async def run(self) -> None:
         """Delete keys that expire, until cancelled."""
         async with anyio.create_task_group() as tasks:
-            started = self._time.now()
             tasks.start_soon(self._follow)
+            tasks.start_soon(self._retry)
             while True:
                 self._changed = anyio.Event()
-                await self._delete_expired(started)
+                while self._due and self._due[0][0].time <= self._clocks.now():
+                    await self._end(*heappop(self._due))
                 if self._due:
-                    await self._wait(min(max(self._due[0].time - self._time.now(), 0.0), LOOKING_SECONDS))
+                    await self._wait(min(max(self._due[0][0].time - self._clocks.now(), 0.0), LOOKING_SECONDS))
                 else:
                     await self._changed.wait()
 
@@ -155,9 +159,46 @@ class Expiring:
             return
         for name, register in registers.items():
             self._take(name, register)
-        for due in nsmallest(most, self._due):
-            if due.time <= self._time.now():
-                await self._delete(due, spares=False)
+        for expiry, key in nsmallest(most, self._due):
+            if expiry.time <= self._clocks.now():
+                await self._delete(key, expiry)
+
+    # Which clocks say that a time has passed.
+
+    def _is_own(self, expiry: Expiry) -> bool:
+        return expiry.setter == replica_of(self._keys.log_id)
+
+    def _is_certain(self, key: str, expiry: Expiry) -> bool:
+        """Return whether this replica can delete an expired key without any other replica."""
+        if self._is_own(expiry) if self._cluster is None else self._cluster.member_count == 1:
+            return True
+        measured, end = self._set_here.get(key, (None, inf))
+        return measured == expiry and self._clocks.monotonic() >= end - DRIFT_SECONDS
+
+    def _may_replace(self, key: str, expiry: Expiry) -> bool:
+        """Return whether an update may delete an expired key."""
+        differences = self._differences()
+        if self._is_certain(key, expiry) or any(map(agree, differences)):
+            return True
+        # A device that works offline must be able to use its own keys again, unless its clock is known to be off.
+        return self._is_own(expiry) and not differences and key not in self._set_here
+
+    def _differences(self) -> list[float]:
+        """Return how far the known clocks of the other members are from the clock here."""
+        members = {} if self._cluster is None else self._cluster.member_logs()
+        return [ahead for peer, ahead in self._clocks.differences().items() if peer in members]
+
+    def _replicas_needed(self, key: str, expiry: Expiry) -> float:
+        """Return how many replicas, this one included, must agree on the time before an expired key is deleted."""
+        if self._is_certain(key, expiry):
+            return 1
+        if self._is_own(expiry):
+            return 2
+        at_setter = self._clocks.time_of(expiry.setter)
+        is_over = min(self._clocks.now(), inf if at_setter is None else at_setter) >= expiry.time + GRACE_SECONDS
+        return self._cluster.member_count // 2 + 1 if is_over and self._cluster is not None else inf
+
+    # Following the times.
 
     async def _follow(self) -> None:
         while True:
@@ -165,7 +206,8 @@ class Expiring:
             try:
                 while True:
                     for update in await inlet.pull(1):
-                        self._take(update.key, update.value)
+                        for key in self._take(update.key, update.value):
+                            await self._tell_readers(key)
             except JournalClosedError:
                 raise
             except JournalError as error:
@@ -174,26 +216,29 @@ class Expiring:
                 await inlet.aclose()
             await self._clock.sleep(LOOKING_SECONDS)
 
-    def _take(self, name: str, register: Crdt) -> None:
-        """Take note of the times in a register."""
+    def _take(self, name: str, register: Crdt) -> list[str]:
+        """Take note of the times in a register, and return the overdue keys whose time has changed."""
         if not isinstance(register, LWWMap):
-            return
+            return []
         former, current = self._registers.get(name, {}), register.value
         self._registers[name] = current
-        for key, entry in current.items():
-            if entry != former.get(key) and _is_entry(entry):
-                time, who = entry
-                is_own = who == replica_of(self._store.log_id)
-                heappush(self._due, _Due(time if is_own else time + GRACE_SECONDS, next(self._numbers), key, entry))
+        changed = [key for key in {**former, **current} if former.get(key) != current.get(key) and type(key) is str]
+        for key in changed:
+            expiry = as_expiry(current.get(key))
+            if expiry is not None:
+                heappush(self._due, (expiry, key))
+            if key in self._set_here and self._set_here[key][0] == as_expiry(former.get(key)):
+                del self._set_here[key]
         if len(self._due) > max(REPLACED_MIN, 2 * self._kept_count):  # each renewal of a session leaves one behind
-            self._due = [due for due in self._due if self._is_current(due)]
+            self._due = [due for due in self._due if self._is_current(*due)]
             self._kept_count = len(self._due)
             heapify(self._due)
         self._changed.set()
+        return [key for key in changed if self._overdue.pop(key, None) is not None]
 
-    def _is_current(self, due: _Due) -> bool:
+    def _is_current(self, expiry: Expiry, key: str) -> bool:
         """Return whether a key still has the time for which a deletion was planned."""
-        return bool(self._registers[_register_of(due.key)].get(due.key) == due.entry)
+        return as_expiry(self._registers.get(register_of(key), {}).get(key)) == expiry
 
     async def _wait(self, seconds: float) -> None:
         """Wait for some seconds, or until a time was set."""
@@ -207,87 +252,104 @@ class Expiring:
             await self._clock.sleep(seconds)
             tasks.cancel_scope.cancel()
 
-    async def _delete_expired(self, started: float) -> None:
-        while self._due and self._due[0].time <= self._time.now():
-            due = heappop(self._due)
-            if not self._is_current(due):
-                continue
-            time, who = due.entry
-            is_alone = self._cluster is not None and self._cluster.member_count == 1
-            if who != replica_of(self._store.log_id) and self._time.latest_elsewhere < time and not is_alone:
-                self._put_off(due)
-                continue
-            try:
-                if time < started and not is_alone:
-                    await self._ask_once()
-                await self._delete(due, spares=time < started and not due.was_spared)
-            except JournalClosedError:
-                raise
-            except (JournalError, CrdtError) as error:
-                _log.warning("key %r has expired and could not be deleted; retrying: %s", due.key, error)
-                self._put_off(due)
+    async def _tell_readers(self, key: str) -> None:
+        """Wake the readers of a key that has disappeared or returned without a change of its own."""
+        if self._keys.watches.has(key) and (state := await self._keys.state(key)).is_listed:
+            self._keys.watches.notify(key, None, state.type_name or "")
 
-    async def _ask_once(self) -> None:
-        """Fetch the times that were set while this replica was away, if another replica answers soon."""
-        if self._has_asked or self._agreement is None or self._cluster is None:
+    # Deleting.
+
+    async def _end(self, expiry: Expiry, key: str) -> None:
+        """Delete a key whose time has come, or leave it to `_retry`."""
+        if not self._is_current(expiry, key):
             return
-        self._has_asked = True
+        if self._is_certain(key, expiry) and await self._has_deleted(key, expiry):
+            return
+        self._overdue[key] = expiry
+        self._has_overdue.set()
+        with suppress(JournalError):  # a reader of the key gets this error itself
+            await self._tell_readers(key)
+
+    async def _retry(self) -> None:
+        while True:
+            await self._has_overdue.wait()
+            await self._clock.sleep(RETRY_SECONDS)
+            await self._delete_overdue()
+            if not self._overdue:
+                self._has_overdue = anyio.Event()
+
+    async def _delete_overdue(self) -> None:
+        agreeing = 1 + sum(map(agree, self._differences()))
+        offset = self._clocks.now() - self._clocks.monotonic()
+        answered = {1: True}  # by the number of replicas: whether this round has caught up with so many
+        for key, expiry in list(self._overdue.items()):
+            if expiry.time > self._clocks.now():  # the clock was set back
+                self._overdue.pop(key, None)
+                heappush(self._due, (expiry, key))
+                self._changed.set()
+                with suppress(JournalError):  # as in `_end`
+                    await self._tell_readers(key)
+            elif (needed := self._replicas_needed(key, expiry)) <= agreeing:
+                if needed not in answered:
+                    answered[int(needed)] = await self._catch_up(int(needed), CATCHING_UP_SECONDS)
+                if abs(self._clocks.now() - self._clocks.monotonic() - offset) > DRIFT_SECONDS:
+                    return  # the clock was set during this round, so `agreeing` no longer holds
+                if answered[int(needed)] and await self._has_deleted(key, expiry) and self._overdue.get(key) == expiry:
+                    del self._overdue[key]
+
+    async def _catch_up(self, replicas: int, timeout: float) -> bool:
+        """Fetch the times that other replicas have set, and return whether enough of them answered."""
         try:
-            await self._agreement.caught_up(2, CATCHING_UP_SECONDS)
-        except QuorumTimeoutError as error:
-            _log.warning(
-                "could not fetch newer expiry times from another replica within %g seconds; keys that expired while "
-                "this replica was switched off are deleted now, even if another replica has set a later time: %s",
-                CATCHING_UP_SECONDS,
-                error,
-            )
+            await self._agreement.caught_up(replicas, timeout)
+        except QuorumTimeoutError:
+            return False
+        return True
 
-    async def _delete(self, due: _Due, *, spares: bool) -> None:
-        """Delete a key and its time, unless it has another time by now.
+    async def _has_deleted(self, key: str, expiry: Expiry) -> bool:
+        try:
+            await self._delete(key, expiry)
+        except JournalClosedError:
+            raise
+        except (JournalError, CrdtError) as error:
+            _log.warning("key %r has expired and could not be deleted; retrying: %s", key, error)
+            return False
+        return True
 
-        Args:
-            due: the deletion.
-            spares: whether to wait for a new time if the key was changed here since the start. A program that writes a
-                key and then sets its time would otherwise lose what it wrote, although the old time was long over.
-        """
-        is_spared = False
-
-        def is_kept(state: KeyState) -> bool:
-            nonlocal is_spared
-            log_id = state.log_id
-            is_spared = spares and (state.is_promised or state.entries.get(log_id, 0) > self._held_at_start[log_id])
-            return is_spared
+    async def _delete(self, key: str, expiry: Expiry) -> None:
+        """Delete a key and its time, unless it has another time by now."""
 
         def remove(register: LWWMap[str, Any]) -> None:
-            writes = register.writes(due.key)
-            if writes and writes[0].value == due.entry:
-                register.remove(due.key, writes[0].timestamp)  # so early that a concurrent new time wins
+            if expiry_in(register, key) == expiry:
+                register.remove(key, register.writes(key)[0].timestamp)  # so early that a concurrent new time wins
 
-        if await self._entry_of(due.key) != due.entry:
-            return
-        await self._updating.delete(due.key, unless=is_kept)
-        if is_spared:
-            heappush(self._due, due._replace(time=self._time.now() + RENEWING_SECONDS, was_spared=True))
-        else:
-            await self._updating.with_function(_register_of(due.key), LWWMap.type_name, remove)
+        async with self._deleting:
+            await self._keys.state(key)  # loaded first, so that no new time can arrive during the load
+            if await self._promised(key) == expiry:
+                await self._updating.delete(key)
+                await self._updating.with_function(register_of(key), LWWMap.type_name, remove)
+            if key in self._set_here and self._set_here[key][0] == expiry:
+                del self._set_here[key]
 
-    async def _entry_of(self, key: str) -> Any:
-        """Return the newest entry of a key, or None. `_registers` can be behind, most of all after a start."""
-        writes: list[Write] = []
+    async def _write(self, key: str, seconds: float | None) -> Submitted:
+        def change(register: LWWMap[str, Any]) -> None:
+            now = self._clocks.now()
+            # Also on a slow clock, this write must beat a concurrent removal, which keeps the old timestamp.
+            timestamp = max([now, *(nextafter(write.timestamp, inf) for write in register.writes(key))])
+            if seconds is None:
+                register.remove(key, timestamp)
+                self._set_here.pop(key, None)
+            else:
+                expiry = Expiry(now + seconds, replica_of(self._keys.log_id))
+                register.assign(key, list(expiry), timestamp)
+                self._set_here[key] = expiry, self._clocks.monotonic() + seconds
+
+        return await self._updating.with_function(register_of(key), LWWMap.type_name, change)
+
+    async def _promised(self, key: str) -> Expiry | None:
+        """Return the newest expiry of a key, durable or not. `_registers` can be behind, most of all after a start."""
+        found: list[Expiry | None] = [None]
         with suppress(KeyTypeError):  # another program may have written the register
             await self._updating.with_function(
-                _register_of(key), LWWMap.type_name, lambda register: writes.extend(register.writes(key))
+                register_of(key), LWWMap.type_name, lambda register: found.append(expiry_in(register, key))
             )
-        return writes[0].value if writes else None
-
-    def _put_off(self, due: _Due) -> None:
-        heappush(self._due, due._replace(time=self._time.now() + GRACE_SECONDS))
-
-
-def _is_entry(entry: Any) -> bool:
-    """Return whether an entry of a register is a time and a replica; another program may have written it."""
-    return isinstance(entry, list) and len(entry) == 2 and isinstance(entry[0], float)
-
-
-def _register_of(key: str) -> str:
-    return f"{EXPIRY}{crc32(key.encode()) % REGISTERS_MAX:x}"
+        return found[-1]

@@ -13,9 +13,10 @@ import anyio
 from calliope.errors import JournalClosedError
 from calliope.stores.replica_store import ReplicaStore
 from crdts import Crdt, MalformedOperationError
+from replication.clocks import Clocks
+from replication.keys.expiry_times import ExpiryTimes
 from replication.keys.key_space import KeySpace
 from replication.keys.names import KeyNames
-from replication.keys.shared_time import SharedTime
 from replication.keys.states.key_state import known_type
 from replication.keys.states.plain_functions import check_has_run
 from replication.keys.updates import PrefixUpdatesInlet, UpdatesInlet
@@ -32,26 +33,31 @@ class Following:
         time: the time for changes to values that readers get.
     """
 
-    def __init__(self, store: ReplicaStore, keys: KeySpace, time: SharedTime) -> None:
+    def __init__(self, store: ReplicaStore, keys: KeySpace, time: Clocks) -> None:
         self._store = store
         self._keys = keys
         self._time = time
+        self._expiry = ExpiryTimes(keys, time.now)
         self._moved = anyio.Event()
         self._is_over = False
 
     async def value(self, key: str) -> Crdt | None:
-        """Return an independent copy of the current durable value of a key, or None if the key has no value."""
+        """Return an independent copy of the current durable value of a key, or None if it has none or has expired."""
         await self._keys.reach()
+        if await self._expiry.hides(key):
+            return None
         typed = (await self._keys.state(key)).current
         if typed is None or not typed.shown.version:
             return None
         return handed_out(typed.shown, key, self._time, self._keys.owners)
 
     def _empty(self, key: str, type_name: str) -> Crdt | None:
-        """Return the value of a key that was deleted and forgotten; None if the key exists or the type is unknown."""
+        """Return the value of a key that has expired, or was deleted and forgotten; None if its type is unknown."""
         state = self._keys.cache.peek(key)
         with suppress(MalformedOperationError):
-            if state is None or state.is_empty:
+            if state is not None and state.is_listed and state.current is not None:
+                type_name = state.current.shown.type_name
+            if state is None or state.is_empty or state.current is not None:
                 return handed_out(known_type(type_name)(self._keys.log_id), key, self._time, self._keys.owners)
         return None
 
@@ -68,7 +74,7 @@ class Following:
 
     def prefix_inlet(self, prefix: str, *, end_of_present: bool = False) -> PrefixUpdatesInlet:
         """Return an inlet that yields the values of all keys with a prefix, then newest values after changes."""
-        names = KeyNames(self._store, self._keys, prefix)
+        names = KeyNames(self._store, self._keys, self._expiry, prefix)
         return PrefixUpdatesInlet(
             self._keys.watches, prefix, names, self.value, self._empty, self._exists, end_of_present=end_of_present
         )

@@ -28,7 +28,6 @@ from replication.keys.forgotten import FORGOTTEN, Forgotten
 from replication.keys.log_stretches import LogStretches
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX, Behind, OperationsBehind
 from replication.keys.quarantine import Quarantine
-from replication.keys.shared_time import SharedTime
 from replication.keys.states.cache import KeyCache
 from replication.keys.states.endings import FORGETS, endings_in, forgets_itself, forgetting_in
 from replication.keys.states.held_back import HELD_BACK, HeldBack
@@ -60,7 +59,6 @@ class KeySpace:
         cache: keeps the keys in use in memory.
         quarantine: counts operations that cannot be read.
         behind_bytes_max: how many bytes of operations may wait for a checkpoint.
-        time: learns from the changes whether the clock of this machine is ahead.
 
     Attributes:
         behind: the operations that stored states may lack.
@@ -84,7 +82,6 @@ class KeySpace:
         cache: KeyCache,
         quarantine: Quarantine,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
-        time: SharedTime | None = None,
     ) -> None:
         self.store = store
         self.cache = cache
@@ -110,7 +107,6 @@ class KeySpace:
         self._head_at_start = store.log_tail.position
         self._left_bytes = 0
         self._event_bytes = 0
-        self._time = time
 
     async def reach(self) -> None:
         """Follow the log to its current end. After a cancellation, the next call continues where this one stopped.
@@ -164,6 +160,10 @@ class KeySpace:
         self.renew()
         found = self.cache.peek(key)
         return await self._loaded(key) if found is None else found
+
+    def may_exist(self, key: str) -> bool:
+        """Return False if there is certainly no durable state of a key. This never reads the store."""
+        return self.cache.peek(key) is not None or key in self.behind or self._stored_keys.may_hold(key)
 
     @property
     def has_stored_deletions(self) -> bool:
@@ -282,8 +282,6 @@ class KeySpace:
         except ValueError as error:
             self.quarantine.add(behind.log_id, behind.number, behind.change.stream_id, error)
             return
-        if self._time is not None:
-            self._time.follow(behind.change, self.log_id, behind.number)
         key = behind.change.stream_id
         if FORGETS in behind.change.metadata:
             self.forgotten.follow(behind.change)

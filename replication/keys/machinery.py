@@ -15,18 +15,19 @@ from calliope.streams.event_stream import MicrosecondClock, system_clock
 from calliope.streams.write_gate import WriteGate
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
+from replication.clocks import Clocks
 from replication.core.agreement import Agreement
 from replication.core.forgetting import ForgettingCluster, NeverForgetting
 from replication.core.settings import GARBAGE_BYTES
 from replication.keys.changed_states import changed_states
 from replication.keys.checkpoints import Checkpoints
 from replication.keys.expiring import Expiring
+from replication.keys.expiry_times import ExpiryTimes
 from replication.keys.following import Following
 from replication.keys.key_space import KeySpace
 from replication.keys.log_stretches import LOG_KEPT_BYTES
 from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX
 from replication.keys.quarantine import Quarantine
-from replication.keys.shared_time import SharedTime
 from replication.keys.snapshots import ExportedStates, KeySnapshots
 from replication.keys.states.cache import CACHED_BYTES_MAX, CACHED_KEYS_MAX, KeyCache
 from replication.keys.states.key_state import KeyState
@@ -74,7 +75,10 @@ class KeyMachinery:
         cached_bytes_max: about how many bytes of states stay in memory.
         behind_bytes_max: about how many bytes of operations wait for a checkpoint.
         log_kept_bytes: how many bytes of the newest operations stay in the log even though all replicas hold them.
-        facts: the facts that the journal stored before this start. They say whether its clock is far ahead.
+        facts: ignored; a replica does not correct its clock.
+
+    Attributes:
+        clocks: the clock of this machine, and what is known of the clocks of peers.
         gate: admits the changes that callers make.
     """
 
@@ -105,11 +109,12 @@ class KeyMachinery:
         self._clock = clock
         cache = KeyCache(cached_keys_max, cached_bytes_max)
         self._quarantine = Quarantine(clock.now)
-        self._time = SharedTime(wall_clock, clock.now, facts)
+        self.clocks = Clocks(wall_clock, clock.now)
         others = forgetting or NeverForgetting()
-        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max, self._time)
+        self._keys = KeySpace(store, cache, self._quarantine, behind_bytes_max)
+        self._expiry = ExpiryTimes(self._keys, self.clocks.now)
         self._committing = Committing(store, self._keys, wall_clock)
-        self._updating = Updating(store, self._keys, self._committing, self._time, lambda: others.snapshot_cut)
+        self._updating = Updating(store, self._keys, self._committing, self.clocks, lambda: others.snapshot_cut)
         self._requests = Requests(replica_of(store.log_id), wall_clock, clock, cluster)
         self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
         self._tidying = Tidying(self._updating, clock, tidied, garbage_bytes)
@@ -119,8 +124,8 @@ class KeyMachinery:
         self._snapshots = KeySnapshots(
             store, self._keys, self._checkpoints, lambda: others.snapshot_cut, self._forgetting.search
         )
-        self._following = Following(store, self._keys, self._time)
-        self._expiring = Expiring(store, self._updating, self._following, self._time, clock, agreement, cluster)
+        self._following = Following(store, self._keys, self.clocks)
+        self._expiring = Expiring(self._keys, self._updating, self._following, self.clocks, clock, agreement, cluster)
         self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting, self._expiring, clock)
 
     async def run(self) -> None:
@@ -133,7 +138,6 @@ class KeyMachinery:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._committing.run)
                 tasks.start_soon(self._upkeep.run)
-                tasks.start_soon(self._time.keep, self._store)
                 if self._inheriting is not None:
                     tasks.start_soon(self._inheriting.run)
                 await self._follow()
@@ -159,8 +163,7 @@ class KeyMachinery:
             self._keys.renew()
 
     def meet(self, log_id: str, number: int, age_seconds: float) -> None:
-        """Note that a peer's log had at most `number` entries some seconds ago. Later ones show the peer's time."""
-        self._time.meet(log_id, number, age_seconds)
+        """Do nothing. Programs written for 0.2.4 may call it; a replica takes no time from its peers."""
 
     async def in_full(self, change: Versioned) -> Versioned:
         """Return a change from the log with all that it has seen; a short context omits ended logs."""

@@ -4,12 +4,10 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from calliope.stores.replica_store import ReplicaStore
+from replication.keys.expiry_times import EXPIRY, ExpiryTimes
 from replication.keys.key_space import KeySpace
 from replication.keys.states.old_forgetting import NOTICES
 from replication.keys.states.record import DELETED
-
-EXPIRY = "calliope:expiry:"
-"""The beginning of the keys that say when other keys expire; see `expiring.py`. They are not listed."""
 
 REQUESTS = "calliope:requests:"
 """The beginning of the keys that remember request ids; see `writes/requests.py`. They are not listed."""
@@ -21,15 +19,16 @@ PAGE_KEYS = 1_000
 
 
 class KeyNames:
-    """Yields the keys that begin with a prefix and follow a given key.
+    """Yields the keys that begin with a prefix and follow a given key, except those that have expired.
 
     A key that exists during the whole run is yielded once. A key that is created or deleted meanwhile may be yielded or
     not. Memory is limited to one page, plus the names of the keys that wait for a checkpoint.
     """
 
-    def __init__(self, store: ReplicaStore, keys: KeySpace, prefix: str, after: str = "") -> None:
+    def __init__(self, store: ReplicaStore, keys: KeySpace, expiry: ExpiryTimes, prefix: str, after: str = "") -> None:
         self._store = store
         self._keys = keys
+        self._expiry = expiry
         self._prefix = prefix
         self._after = after
         self._behind: list[str] | None = None
@@ -66,7 +65,8 @@ class KeyNames:
             (listed.add if state.is_listed else listed.discard)(key)
         if not self._ended:
             self._after = stored[-1].key
-        return sorted(key for key in listed if not is_hidden(key, self._prefix))
+        names = sorted(key for key in listed if not is_hidden(key, self._prefix))
+        return [key for key in names if await self._expiry.passed(key) is None]
 
 
 def is_hidden(key: str, prefix: str) -> bool:

@@ -50,7 +50,7 @@ class Replicator(KeyMachinery):
     """
 
     async def get(self, key: str, crdt_type: type[C], replicas: Replicas = 1, timeout: float = 5.0) -> C:
-        """Return the value of a key, or an empty value if the key does not exist.
+        """Return the value of a key, or an empty value if the key does not exist or has expired.
 
         To submit changes to the value, call `update(key, value)`.
 
@@ -67,11 +67,7 @@ class Replicator(KeyMachinery):
         """
         name = checked_type_name(crdt_type)
         await self._caught_up(key, replicas, timeout)
-        state = await self._keys.state(key)
-        state.check_type(name)
-        typed = state.types.get(name)
-        shown: Any = typed.shown if typed is not None else known_type(name)(self._keys.log_id)
-        value: C = handed_out(shown, key, self._time, self._keys.owners)
+        value: C = await self._value(key, name, is_hidden=await self._expiry.hides(key))
         return value
 
     async def find(self, key: str, replicas: Replicas = 1, timeout: float = 5.0) -> Crdt | None:
@@ -92,7 +88,7 @@ class Replicator(KeyMachinery):
         """
         checked_key(key)
         await self._keys.reach()
-        types = (await self._keys.state(key)).types
+        types = {} if await self._expiry.hides(key) else (await self._keys.state(key)).types
         return {name: types[name].shown.copy() for name in sorted(types) if types[name].shown.version}
 
     async def get_past(self, key: str, crdt_type: type[C], until: VersionVector | datetime) -> C:
@@ -112,7 +108,10 @@ class Replicator(KeyMachinery):
             TypeError, ValueError: an argument is invalid.
         """
         checked_until(until)
-        current = await self.get(key, crdt_type)
+        name = checked_type_name(crdt_type)
+        checked_key(key)
+        await self._keys.reach()
+        current: C = await self._value(key, name)
         return await past_value(self._store, await self._keys.state(key), current, until)
 
     @overload
@@ -178,6 +177,7 @@ class Replicator(KeyMachinery):
         Raises:
             KeyTypeError: the key holds another type. Nothing was written.
             StaleValueError: this value can no longer be submitted: get the key again. Nothing was written.
+            UnconfirmedExpiryError: the key has expired, but only by this replica's clock. Nothing was written.
             QuorumTimeoutError: too few replicas confirmed in time. The update is stored here and still spreads.
                 Or the request has an `age`, and not all members answered whether they know it. Nothing was written.
             RequestIdError, TooManyRequestsError: the change could count twice. Nothing was written.
@@ -191,6 +191,7 @@ class Replicator(KeyMachinery):
         type_name = change.type_name if function is None else checked_type_name(change)
         request, timeout = await self._request(key, request_id, type_name, timeout)
         with self._gate:
+            await self._expiring.make_way(key, timeout)
             if function is None:
                 submitted = await self._updating.with_value(key, change, request)
                 if request is not None and request.is_repeated:
@@ -225,8 +226,9 @@ class Replicator(KeyMachinery):
     async def expire(self, key: str, after: float | timedelta | None) -> VersionToken:
         """Let a key be deleted after some time, even if it is updated until then. Another call sets a new time.
 
-        This replica deletes the key, or another one if this one is away then. Readers may see the key a little longer.
-        An update that is concurrent with the deletion survives.
+        No replica returns the key once its own clock has passed that time. A later update begins with an empty value
+        that does not expire. This replica deletes the key, or a majority does if this one is away. An update that is
+        concurrent with the deletion survives.
 
         Args:
             key: the key, which need not exist yet.
@@ -307,7 +309,7 @@ class Replicator(KeyMachinery):
         for name, text in (("prefix", prefix), ("after", after)):
             if text != "":
                 checked_key(text, name)
-        return Source.from_inlet(lambda: KeyNames(self._store, self._keys, prefix, after))
+        return Source.from_inlet(lambda: KeyNames(self._store, self._keys, self._expiry, prefix, after))
 
     def stable(self) -> VersionVector:
         """Return the stable version, which all replicas have held, as a version vector of log ids."""
@@ -342,6 +344,15 @@ class Replicator(KeyMachinery):
                     )
                     raise
         return request, max(0.0, until - self._clock.now())
+
+    async def _value(self, key: str, type_name: str, *, is_hidden: bool = False) -> Any:
+        typed = None
+        if not is_hidden:
+            state = await self._keys.state(key)
+            state.check_type(type_name)
+            typed = state.types.get(type_name)
+        shown = typed.shown if typed is not None else known_type(type_name)(self._keys.log_id)
+        return handed_out(shown, key, self.clocks, self._keys.owners)
 
     async def _with_function(
         self, key: str, type_name: str, function: Callable[[Any], object], timeout: float, request: Request | None

@@ -16,9 +16,9 @@ from calliope.flow.clock import LOOP_CLOCK, Clock
 from crdts import Crdt, CrdtError
 from replication.errors import MalformedStateError
 from replication.keys.checkpoints import Checkpoints
-from replication.keys.expiring import REGISTERS_MAX, Expiring
+from replication.keys.expiring import Expiring
+from replication.keys.expiry_times import EXPIRY, REGISTERS_MAX
 from replication.keys.key_space import KeySpace
-from replication.keys.names import EXPIRY
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.sweeping import Sweeping

@@ -8,6 +8,7 @@ import msgspec
 from aiohttp import web
 
 from calliope import CalliopeError
+from replication.clocks import agree
 from replication.core.replica import MemberReport
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.cluster.erasures import unfinished
@@ -104,10 +105,11 @@ async def list_erasures(request: web.Request) -> web.Response:
 async def list_members(request: web.Request) -> web.Response:
     """List the replicas of the cluster: this one first, removed ones last."""
     node = request.app[NODE]
-    members = []
+    members, clocks = [], node.clock_differences
     for member in await node.members():
         what = held_back(member, node.settings)
-        members.append(_shown(member, node.peers) | ({"holds_back": what} if what else {}))
+        shown = _shown(member, node.peers) | _clock(clocks.get(member.replica_id))
+        members.append(shown | ({"holds_back": what} if what else {}))
     return answer({"members": members})
 
 
@@ -152,6 +154,12 @@ def _address_in(request: web.Request) -> str:
 
 def _shown_node(node: Node) -> dict[str, Any]:
     return {"replica_id": node.replica_id, "address": node.address}
+
+
+def _clock(ahead: float | None) -> dict[str, Any]:
+    if ahead is None:
+        return {"clock_ahead_seconds": None, "clock_differs": False}
+    return {"clock_ahead_seconds": round(ahead, 3), "clock_differs": not agree(ahead)}
 
 
 def _shown(member: MemberReport, connected: frozenset[str]) -> dict[str, Any]:

@@ -30,6 +30,12 @@ async def metrics(node: Node, traffic: Traffic, feeds: Feeds) -> str:
     families = [
         *_of_members(await node.members()),
         *await _of_erasures(node),
+        _family(
+            "calliope_member_clock_ahead_seconds",
+            "gauge",
+            "Seconds by which the clock of the connected replica is ahead of the clock here.",
+            [({"replica_id": peer}, ahead) for peer, ahead in sorted(node.clock_differences.items())],
+        ),
         _family("calliope_peers", "gauge", "Replicas that are connected now.", len(node.peers)),
         _family("calliope_sent_bytes", "counter", "Bytes of messages sent to peers.", node.sent_bytes),
         _family(

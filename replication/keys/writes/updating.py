@@ -14,9 +14,9 @@ from crdts import Crdt, LWWMap, MalformedOperationError, Operation, VersionVecto
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.crdt import TIDIED_MAX
 from crdts.forgetting import Ending, count_as_unseen, ending_of
+from replication.clocks import Clocks
 from replication.errors import StaleValueError
 from replication.keys.key_space import KeySpace
-from replication.keys.shared_time import SharedTime
 from replication.keys.states.endings import ANEW, FORGETS, Endings, forgetting, metadata_after
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.list_clocks import LIFT, lifted
@@ -78,7 +78,7 @@ class Updating:
         store: ReplicaStore,
         keys: KeySpace,
         committing: Committing,
-        time: SharedTime,
+        time: Clocks,
         snapshot_cut: Callable[[], VersionVector | None] = lambda: None,
     ) -> None:
         self._snapshot_cut = snapshot_cut
@@ -129,10 +129,8 @@ class Updating:
             except StaleValueError:
                 continue  # the replica has moved to another log
 
-    async def delete(
-        self, key: str, unless: Callable[[KeyState], bool] = lambda _state: False, request: Request | None = None
-    ) -> Submitted:
-        """Clear everything known of a key unless its state meets a condition, and wait until that is durable.
+    async def delete(self, key: str, request: Request | None = None) -> Submitted:
+        """Clear everything known of a key, and wait until that is durable.
 
         Raises:
             MalformedOperationError, JournalError: see `Replicator.delete`.
@@ -141,7 +139,7 @@ class Updating:
             state, receipt = await self._state_for(key, request)
             if isinstance(receipt, Submitted):
                 return receipt
-            batch = None if unless(state) else self._prepare_deletion(state)
+            batch = self._prepare_deletion(state)
             try:
                 return await self._outcome(state, receipt(batch))
             except StaleValueError:

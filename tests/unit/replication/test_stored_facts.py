@@ -7,7 +7,6 @@ from crdts import VersionVector
 from replication.core.members.recalled import Held, decode_held
 from replication.core.stability import HELD
 from replication.keys.log_stretches import STRETCHES, LogStretches
-from replication.keys.shared_time import EARLIEST, SharedTime
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "replica-facts-1.json"
 FACTS = {name: bytes.fromhex(fact) for name, fact in json.loads(SAMPLE.read_text()).items()}
@@ -26,8 +25,3 @@ def test_what_the_members_hold():
         "ben": Held(7, VersionVector({"anna~1": 4})),
         "cora": Held(9, VersionVector({"anna~1": 9, "cora~1": 2})),
     }
-
-
-def test_the_correction_of_a_clock_that_is_five_years_ahead():
-    time = SharedTime(lambda: EARLIEST + 5 * 365 * 86_400 * 1_000_000, lambda: 0.0, FACTS)
-    assert time.now() == EARLIEST / 1_000_000

@@ -5,6 +5,12 @@ import { ask } from "/ui/files/data.js";
 import { drawing } from "/ui/files/drawing.js";
 import { brief, json, table, time } from "/ui/files/parts.js";
 
+/** How the clock of a connected member compares with the clock of this node. */
+function clockOf({ clock_ahead_seconds: ahead, clock_differs: differs }) {
+  if (!differs) return ahead === null ? "" : "agrees";
+  return html`<strong>${Math.round(Math.abs(ahead)).toLocaleString()} s ${ahead > 0 ? "ahead" : "behind"}</strong>`;
+}
+
 /** The members of the cluster, what each has and lacks, and the keys. */
 export async function replicas(parameters) {
   const prefix = parameters.get("prefix") ?? "";
@@ -23,6 +29,7 @@ export async function replicas(parameters) {
         ["Replica", (member) => member.replica_id],
         ["State", (member) => (member.connected ? `${member.state}, connected` : member.state)],
         ["Last heard", (member) => `${member.age_seconds.toFixed(1)} s ago`],
+        ["Clock", clockOf],
         ["Has", (member) => `${Object.values(member.version).reduce((sum, number) => sum + number, 0).toLocaleString()} changes`],
         ["Lacks", (member) => lacks(member).map(([log, number]) => html`${number - (member.version[log] ?? 0)} of ${log}<br>`)],
       ],

@@ -42,6 +42,7 @@ async def test_the_members_are_listed_with_their_lag():
         [(log_id, number)] = first.pop("version").items()
         assert (log_id.startswith("lisbon~"), number) == (True, 1)
         expected = {"replica_id": "berlin", "state": "alive", "address": "berlin", "connected": False, "lag": 0}
+        expected |= {"clock_ahead_seconds": None, "clock_differs": False}
         assert first == {**expected, "age_seconds": 0.0, "protocol_version": 3}
         assert (second["replica_id"], second["connected"]) == ("lisbon", True)
 

@@ -6,7 +6,7 @@ import pytest
 
 from crdts import RGA, Text
 from replication.http_api.keys.observed import OBSERVED_MAX, ObservedValues
-from replication.keys.names import EXPIRY
+from replication.keys.expiry_times import EXPIRY
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
 pytestmark = pytest.mark.anyio

@@ -1,13 +1,12 @@
-"""Keys that expire: deleted in time by the replica that said so, or by another one if it is away."""
+"""Keys that expire: how their times are set, changed and taken back."""
 
 from datetime import timedelta
 
 import anyio
 import pytest
 
-from crdts import GCounter, ORSet
-from replication.keys.expiring import GRACE_SECONDS
-from tests.unit.replication.keys.replicators import Peers, exchange, names, new_store, running, two_replicas
+from crdts import ORSet
+from tests.unit.replication.keys.replicators import exchange, names, new_store, running, two_replicas
 
 pytestmark = pytest.mark.anyio
 
@@ -19,7 +18,7 @@ class Wall:
 
     def __init__(self, replica, start=START):
         self.now, self._clock = start, replica.clock
-        time = replica.replicator._time
+        time = replica.replicator.clocks
         time._wall_clock = replica.replicator._committing._clock = lambda: int(self.now * 1_000_000)
 
     async def advance(self, seconds):
@@ -33,6 +32,13 @@ async def add(replica, key):
     await anyio.wait_all_tasks_blocked()
 
 
+async def stored(replica):
+    """Return the keys that are not deleted, whatever the replica's clock shows."""
+    keys = replica.replicator._keys
+    await keys.reach()
+    return [key for key in ("cart", "other") if (await keys.look(key)).is_listed]
+
+
 async def test_a_key_is_deleted_when_its_time_has_passed():
     async with running() as a:
         wall = Wall(a)
@@ -42,7 +48,7 @@ async def test_a_key_is_deleted_when_its_time_has_passed():
         await wall.advance(59)
         assert await names(a) == ["cart", "other"], "what says when keys expire is not listed"
         await wall.advance(2)
-        assert await names(a) == ["other"]
+        assert await names(a) == await stored(a) == ["other"]
         await add(a, "cart")
         await wall.advance(3600)
         assert await names(a) == ["cart", "other"], "the time was for the former value"
@@ -64,64 +70,14 @@ async def test_the_time_can_be_changed_or_taken_back():
         assert await names(a) == ["deleted", "never"]
 
 
-async def test_another_replica_deletes_the_key_if_the_first_is_away():
-    async with two_replicas() as (a, b):
-        Wall(a)
-        wall, far_ahead = Wall(b), 1800
-        await add(a, "cart")
-        await a.replicator.expire("cart", far_ahead)
-        await exchange(a, b)
-        await anyio.wait_all_tasks_blocked()
-        await wall.advance(far_ahead + 2 * GRACE_SECONDS)
-        assert await names(b) == ["cart"], "its own clock alone may be wrong"
-        a.replicator._committing._clock = lambda: (START + far_ahead + 1) * 1_000_000
-        await a.replicator.update("visits", GCounter, GCounter.increment)
-        await exchange(a, b)
-        await anyio.wait_all_tasks_blocked()
-        await wall.advance(2 * GRACE_SECONDS)
-        assert await names(b) == ["visits"]
-
-
 class Cluster:
-    """Some members that all run this release."""
+    """The members of a cluster, one letter each."""
 
-    def __init__(self, member_count):
-        self.member_count = member_count
+    def __init__(self, members):
+        self._members, self.member_count = members, len(members)
 
-
-class LatePeers(Peers):
-    """Peers that answer, or turn out to be silent, when the test says so."""
-
-    def __init__(self, *stores):
-        super().__init__(*stores)
-        self.decided = anyio.Event()
-
-    async def caught_up(self, replicas, timeout):
-        await self.decided.wait()
-        await super().caught_up(replicas, timeout)
-
-
-@pytest.mark.parametrize("is_connected", [True, False])
-async def test_after_a_start_a_replica_asks_another_one_before_it_deletes_keys(is_connected, caplog):
-    async with two_replicas() as (a, b):
-        Wall(a), Wall(b, START + 5)
-        for key in ("renewed", "over"):
-            await add(a, key)
-            await a.replicator.expire(key, 10)
-        await exchange(a, b)
-        await b.replicator.expire("renewed", 3600)
-    peers = LatePeers(a.store, b.store)
-    async with running(a.store, agreement=peers, cluster=Cluster(2)) as a:
-        Wall(a, START + 60)
-        await anyio.wait_all_tasks_blocked()
-        assert await names(a) == ["over", "renewed"]
-        peers.silent = [] if is_connected else [b.store]
-        peers.decided.set()
-        await anyio.wait_all_tasks_blocked()
-        assert await names(a) == (["renewed"] if is_connected else [])
-    warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
-    assert len(warnings) == (0 if is_connected else 1)
-    assert all("deleted now, even if another replica has set a later time" in warning for warning in warnings)
+    def member_logs(self):
+        return dict.fromkeys(self._members, "")
 
 
 async def test_a_time_that_is_set_during_the_deletion_stays():
@@ -159,15 +115,15 @@ async def test_a_key_that_is_renewed_during_a_partition_expires_at_its_new_time(
 
 
 async def test_the_only_member_deletes_the_keys_of_a_removed_one():
-    async with running() as a, running(await new_store("b~01"), cluster=Cluster(1)) as b:
+    async with running() as a, running(await new_store("b~01"), cluster=Cluster("b")) as b:
         Wall(a)
         wall = Wall(b)
         await add(a, "cart")
         await a.replicator.expire("cart", 10)
         await exchange(a, b)
         await anyio.wait_all_tasks_blocked()
-        await wall.advance(10 + GRACE_SECONDS)
-        assert await names(b) == []
+        await wall.advance(10)
+        assert await stored(b) == []
 
 
 async def store_with_an_expiring_cart():

@@ -5,7 +5,7 @@ import pytest
 
 from crdts import ORSet
 from replication.keys import expiring
-from tests.unit.replication.keys.replicators import names, running
+from tests.unit.replication.keys.replicators import names, running, value_of
 from tests.unit.replication.keys.test_expiring import START, Wall, add, store_with_an_expiring_cart
 
 pytestmark = pytest.mark.anyio
@@ -29,7 +29,7 @@ async def test_times_that_were_replaced_take_no_memory(monkeypatch):
 
 
 @pytest.mark.parametrize("is_renewed", [True, False])
-async def test_a_key_that_is_written_right_after_a_start_can_still_get_a_new_time(is_renewed):
+async def test_an_expired_key_that_is_written_right_after_a_start_begins_anew(is_renewed):
     store, listed = await store_with_an_expiring_cart()
     async with running(store) as a:
         wall = Wall(a, START + 60)
@@ -37,6 +37,8 @@ async def test_a_key_that_is_written_right_after_a_start_can_still_get_a_new_tim
         listed.set()
         await anyio.wait_all_tasks_blocked()
         if is_renewed:
-            await a.replicator.expire("cart", 3600)
+            await a.replicator.expire("cart", 100)
         await wall.advance(60)
-        assert await names(a) == (["cart"] if is_renewed else [])
+        assert await value_of(a, "cart", ORSet) == {"tea"}
+        await wall.advance(100)
+        assert await names(a) == ([] if is_renewed else ["cart"])

@@ -110,6 +110,7 @@ async def test_keys_in_use_stay_in_the_cache():
         await earlier.replicator.checkpoint()
     earlier.store.state_loads = 0
     async with running(earlier.store, cached_keys_max=2) as a:
+        await anyio.wait_all_tasks_blocked()  # until it knows the stored keys, a read also looks for an expiry time
         for key in "abacaa":
             await value_of(a, key, GCounter)
         assert a.store.state_loads == 3

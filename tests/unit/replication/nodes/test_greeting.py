@@ -75,7 +75,7 @@ async def test_a_refused_peer_gets_only_the_greeting_and_becomes_no_member(first
         with suppress(ConnectionLostError):
             while True:
                 received.append(await connection.receive())
-        assert received == [OUR_GREETING.encoded()]
+        assert [greeting_in(data).versions for data in received] == [OUR_GREETING.versions]
         assert [member.replica_id for member in await node.members()] == ["berlin"]
         assert node.refusals == 1
     assert reason in caplog.text

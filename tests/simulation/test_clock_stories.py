@@ -1,0 +1,40 @@
+"""No key disappears early on a replica with a right clock, if its writer's clock was right."""
+
+import pytest
+
+from replication.keys import expiring
+from tests.scale import scaled
+from tests.simulation.clock_stories import tell
+
+QUICK_SEEDS = 3
+SOAK_SEEDS = 60
+
+
+@pytest.mark.parametrize("seed", range(QUICK_SEEDS))
+def test_the_first_stories_end_well(seed):
+    tell(seed)
+
+
+@pytest.mark.soak
+def test_many_more_stories_end_well():
+    for seed in range(QUICK_SEEDS, QUICK_SEEDS + scaled(SOAK_SEEDS)):
+        tell(seed)
+
+
+BUGS = {
+    "a replica trusts its own clock": (expiring.Expiring, "_is_certain", lambda *_: True),
+    "all clocks count as agreeing": (expiring, "agree", lambda _: True),
+}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", BUGS)
+def test_a_planted_bug_is_found(name, monkeypatch):
+    def tell_some():
+        for seed in range(20):
+            tell(seed)
+
+    monkeypatch.setattr(*BUGS[name])
+    with pytest.raises(ExceptionGroup) as found:
+        tell_some()
+    assert found.group_contains(AssertionError)

@@ -196,7 +196,8 @@ class _Yielded:
             self._values[key] = value.type_name, shown
         if len(self._values) > REMEMBERED_MAX:
             self._drop_oldest()
-        return Update(key, value, None if origin is None else replica_of(origin), changes, not self._exists(key))
+        is_deleted = not (value.version and self._exists(key))  # the value of an expired key is a new, empty one
+        return Update(key, value, None if origin is None else replica_of(origin), changes, is_deleted)
 
     def _drop_oldest(self) -> None:
         key, _ = self._values.popitem(last=False)

@@ -61,18 +61,20 @@ async def test_a_follower_sees_a_key_disappear_and_return(selection, is_renewed)
     async with expiring_cart() as (a, b, wall, _), anyio.create_task_group() as tasks:
         seen = []
         tasks.start_soon(
-            b.replicator.updates(**selection).map(lambda update: seen.append(set(update.value.value))).run_collect
+            b.replicator.updates(**selection)
+            .map(lambda update: seen.append(update.is_deleted or update.value.value))
+            .run_collect
         )
         await anyio.wait_all_tasks_blocked()
         await wall.advance(PERIOD)
-        assert seen == [{"milk"}, set()]
+        assert seen == [{"milk"}, True]
         if is_renewed:
             await a.replicator.expire("cart", DAY)
             await exchange(a, b)
         else:
             wall.now -= DAY
         await wall.advance(RETRY_SECONDS)
-        assert seen == [{"milk"}, set(), {"milk"}]
+        assert seen == [{"milk"}, True, {"milk"}]
         tasks.cancel_scope.cancel()
 
 

@@ -89,6 +89,7 @@ nav:
   - Run in production:
       - production/backup.md
       - production/restarts.md
+      - production/containers.md
       - production/upgrading.md
       - production/monitoring.md
       - production/web-page.md

@@ -13,9 +13,9 @@ from replication.core.holdings import Holdings
 from replication.core.identity.farewells import Farewells
 from replication.core.identity.incarnation import Incarnation
 from replication.core.identity.own_log import OwnLog
+from replication.core.leaving import Leaving
 from replication.core.links.dialling import Dialling
 from replication.core.links.neighbours import Neighbours
-from replication.core.members.leaving import Leaving
 from replication.core.members.members import Members
 from replication.core.membership import Membership
 from replication.core.quorums.questions import Questions

@@ -14,6 +14,7 @@ missing entries. The head of each module explains its part:
 * `forks`, `checksums`: find peers that hold other content for a number, and stop the exchange with them.
 * `membership`, `members`, `stability`: who belongs to the cluster, and what all members hold. `roster` represents sets
   of members as bits, `matrix` has what each member holds, `silence` when each was heard.
+* `leaving`: hands over our entries before a member removes us.
 * `tally`, `quorum`, `questions`: wait until enough replicas hold an entry, or ask replicas what they hold.
 * `rounds`: everything that is done as time passes; `reception` handles messages, `outcomes` the results of store calls.
 * `source`, `target`, `bootstrap`, `takeover` (in `snapshots/`): send states to replicas that need entries which logs no
@@ -384,7 +385,7 @@ class ReplicaCore:
         return self._parts.tally.give_up(token)
 
     def leave(self) -> Effects:
-        """Hand over what this journal holds, and ask peers to remove this replica; see `members/leaving.py`."""
+        """Hand over what this journal holds, and ask peers to remove this replica; see `leaving.py`."""
         effects = Effects()
         self._parts.leaving.begin(effects)
         return effects

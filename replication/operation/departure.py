@@ -1,6 +1,6 @@
 """`Departure`: a node leaves its cluster, or learns that it was removed. In both cases it refuses further writes.
 
-`replication/core/members/leaving.py` explains why no write is lost when several nodes leave at once.
+`replication/core/leaving.py` explains why no write is lost when several nodes leave at once.
 """
 
 from collections.abc import Awaitable, Callable
@@ -30,7 +30,12 @@ class Departure:
         self._engine = engine
         self._gate = gate
         self._is_leaving = False
-        engine.on_removal = partial(gate.close, partial(WriteRefusedError, core.replica_id))
+        self._removed = anyio.Event()
+        engine.on_removal = self._note_removal
+
+    def _note_removal(self) -> None:
+        self._gate.close(partial(WriteRefusedError, self._core.replica_id))
+        self._removed.set()
 
     @property
     def reason(self) -> str:
@@ -51,8 +56,7 @@ class Departure:
                 await self._gate.drained()
                 await send_keys()
                 self._engine.leave()
-                while not core.is_removed:
-                    await self._engine.changed()
+                await self._removed.wait()  # the core knows earlier, but the next start needs the stored fact
         if core.has_left:
             return
         if core.is_removed:

@@ -118,7 +118,7 @@ class Platform:
                     if response.ok:
                         self.acknowledged[kind].add(number)
                         self._written.set()
-            await anyio.sleep(0.04)
+            await anyio.sleep(0.08)
 
     async def writes(self, how_many: int) -> None:
         for _ in range(how_many):

@@ -24,6 +24,7 @@ from replication.errors import (
     UnconfirmedExpiryError,
     VersionNotKeptError,
     WriteRefusedError,
+    WrongClusterError,
 )
 from replication.keys.replicator import Replicator
 from replication.keys.updates import EndOfPresent, Update
@@ -58,4 +59,5 @@ __all__ = [
     "VersionNotKeptError",
     "VersionToken",
     "WriteRefusedError",
+    "WrongClusterError",
 ]

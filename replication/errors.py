@@ -12,6 +12,7 @@
     ├── UnconfirmedExpiryError        the key has expired, but only by this replica's clock; nothing was written
     ├── VersionNotKeptError           an earlier value of a key can no longer be read
     ├── MalformedStateError           a state of a key is invalid; nothing was changed
+    ├── WrongClusterError             the journal belongs to another cluster; nothing was sent
     ├── ListenError                   this replica cannot listen at the address
     └── PeerError                     a problem with one peer:
         ├── ConnectionLostError       no connection; the last message may have arrived or not
@@ -194,6 +195,23 @@ class MalformedStateError(ReplicationError):
         self.key = key
         self.reason = reason
         super().__init__(f"the state of key {shortened(key)} was not accepted: {shortened(reason, 300)[1:-1]}")
+
+
+class WrongClusterError(ReplicationError):
+    """A node was started with the journal of another cluster. Nothing was sent or changed.
+
+    Attributes:
+        remembered: the cluster of the journal.
+        given: the cluster of the node.
+    """
+
+    def __init__(self, remembered: str, given: str) -> None:
+        self.remembered = remembered
+        self.given = given
+        super().__init__(
+            f"the journal belongs to the cluster {remembered!r}, not to {given!r}; nothing was sent. To give all its "
+            f"data to {given!r}, pass move_from={remembered!r} (--move-from); to read it, offline=True (--offline)"
+        )
 
 
 class ListenError(ReplicationError):

@@ -29,6 +29,7 @@ from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite import Durability
 from calliope.stores.versioned import checked_replica_id
 from crdts.causality.version_vector import LARGE, VersionVector
+from replication.connections.cluster import JournalCluster
 from replication.connections.links import Links
 from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
@@ -49,9 +50,7 @@ from replication.personal.exchange import KeyExchange
 from replication.restarts.choice import begin_log
 from replication.restarts.mark import Mark, opened_mark
 from replication.transports.choosing import checked_address, checked_transport, is_websocket, websocket_transport
-from replication.transports.protocol import Connection, Secret, Transport
-
-DEFAULT_CLUSTER = "calliope"
+from replication.transports.protocol import DEFAULT_CLUSTER, Connection, Secret, Transport
 
 # A node imports this module when it needs it: zeroconf is slow to import.
 _DISCOVERY = "replication.connections.discovery"
@@ -69,8 +68,7 @@ class Node:
         settings: times and limits of the protocol.
         listens: whether other replicas can connect to this one.
         file: no longer needed: a node finds and locks the file of its journal itself.
-        mark_file: as for `open`.
-        announce: as for `open`.
+        mark_file, announce, move_from, offline: as for `open`.
 
     Attributes:
         journal: the journal. Events in its replicated streams reach every replica.
@@ -94,6 +92,8 @@ class Node:
         file: Path | None = None,
         mark_file: Path | None = None,
         announce: str | None = None,
+        move_from: str | None = None,
+        offline: bool = False,
     ) -> None:
         self.journal = journal
         self.replica_id = checked_replica_id(replica_id)
@@ -103,6 +103,8 @@ class Node:
         self._settings = settings or Settings()
         self._listens = listens
         self._announce = announce
+        has_addresses = listens or bool(self._peers)
+        self._cluster = JournalCluster(transport, has_addresses=has_addresses, move_from=move_from, offline=offline)
         self._file = file
         self._mark_file = mark_file
         self._core: ReplicaCore
@@ -124,6 +126,8 @@ class Node:
         peers: Sequence[str] = (),
         discover: bool = False,
         cluster: str = DEFAULT_CLUSTER,
+        move_from: str | None = None,
+        offline: bool = False,
         secret: Secret | None = None,
         tls_server: ssl.SSLContext | None = None,
         tls_client: ssl.SSLContext | None = None,
@@ -150,7 +154,9 @@ class Node:
                 to receive everything, in any topology. An address may lead to this node itself, or to several replicas.
                 Until an address has answered, it counts as one more replica for "all" and "majority".
             discover: whether to announce this replica on the local network, and find others of its cluster (zeroconf).
-            cluster: the name of the cluster. Replicas of other clusters are refused.
+            cluster: the name of the cluster. Replicas and journals of other clusters are refused.
+            move_from: the cluster that the journal leaves. It forgets those members, and `cluster` gets all its data.
+            offline: whether to connect to nothing, not even to remembered members: for a look at a backup.
             secret: a secret that all replicas of the cluster share, or a list of two of which a peer needs one. Without
                 a secret and without TLS, a node listens on and connects to loopback addresses only.
             tls_server: the TLS context for connections that other replicas open.
@@ -171,8 +177,9 @@ class Node:
             TypeError, ValueError: an argument is invalid; the error names it.
 
         Entering the node raises what entering a journal raises, `JournalBusyError` if another node uses the journal,
-        and `ListenError` if the node cannot listen at its address. Leaving it finishes accepted writes and closes
-        everything. Unless the block ended with an error, the node may first write a checkpoint and tidy keys. If that
+        `WrongClusterError` if the journal belongs to another cluster, and `ListenError` if the node cannot listen at
+        its address. Leaving it finishes accepted writes and closes everything.
+        Unless the block ended with an error, the node may first write a checkpoint and tidy keys. If that
         fails or is cancelled, nothing is lost and the node still closes.
 
         A node can lose the connection to the server of its journal for so long that another node takes over the
@@ -202,6 +209,8 @@ class Node:
             settings=settings,
             listens=transport is not None or listen is not None,
             mark_file=None if mark_file is None else Path(mark_file),
+            move_from=move_from,
+            offline=offline,
             announce=announce,
         )
 
@@ -232,7 +241,7 @@ class Node:
 
     async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = cast(ReplicaStore, self.journal.store)
-        facts = await store.remembered()
+        facts = await self._cluster.enter(store)
         await end_old_preview(store, facts, self.replica_id)
         fresh_log_id = new_node_log_id(self.replica_id)
         log_id = await begin_log(store, mark, fresh_log_id)
@@ -266,6 +275,8 @@ class Node:
             self._transport, self.replica_id, self._serve, addresses=self._peers, expect=self._engine.expect
         )
         self._readiness = Readiness(core, self._engine, links, store, discovers=self._discovers is not None)
+        if self._cluster.offline:
+            links.rest()
         tasks = await stack.enter_async_context(OwnedTasks())
         tasks.start_soon(watch)
         await tasks.start(self._engine.run, self.replicator, links)
@@ -289,6 +300,7 @@ class Node:
     async def _serve(self, connection: Connection) -> None:
         # The transport listens by now, and the first message tells the peer where.
         self._engine.listens_at(self._announce or self.address)
+        await self._cluster.adopt(cast(ReplicaStore, self.journal.store))
         await self._engine.serve(connection)
 
     @property
@@ -398,6 +410,8 @@ class Node:
             TypeError, ValueError: the address is invalid or this node's own, or there are too many addresses.
         """
         checked = checked_address(self._transport, address)
+        if self._cluster.offline:
+            raise ValueError(f"peer {address!r} was not added: this node is offline; open it with its cluster's name")
         if not self._links.configure(checked):
             raise ValueError(f"peer {address!r} was not added: it is this node itself, or there are too many addresses")
 

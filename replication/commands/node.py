@@ -68,6 +68,8 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
 )
 @click.option("--discover", is_flag=True, help="Find other replicas on the local network, and be found by them.")
 @click.option("--cluster", default="calliope", show_default=True, metavar="NAME", help="The name of the cluster.")
+@click.option("--move-from", metavar="NAME", help="Move the journal from this cluster to --cluster, with all its data.")
+@click.option("--offline", is_flag=True, help="Connect to no replica, not even to remembered members.")
 @click.option("--secret-file", metavar="FILE", help="Contains the secret that all replicas of the cluster share.")
 @click.option(
     "--tls-certificate", metavar="FILE", help="The certificate of this replica, in PEM, for TLS between replicas."
@@ -126,6 +128,8 @@ def run_node(
     allow_changes: bool,
     mark_file: str | None,
     announce: str | None,
+    move_from: str | None,
+    offline: bool,
     keys: str | None = None,
     archive: str | None = None,
     archive_after_days: int | None = None,
@@ -165,6 +169,8 @@ def run_node(
             peers=peers,
             discover=discover,
             cluster=cluster,
+            move_from=move_from,
+            offline=offline,
             secret=credentials.secrets or None,
             tls_server=credentials.tls.server,
             tls_client=credentials.tls.client,

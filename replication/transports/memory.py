@@ -16,10 +16,12 @@ import anyio
 
 from replication.errors import ConnectionLostError, ListenError, PeerRefusedError
 from replication.transports.handshake import Identity, identity
-from replication.transports.protocol import Accept
+from replication.transports.protocol import DEFAULT_CLUSTER, Accept
 
 QUEUE_MESSAGES_MAX = 64
 """How many messages one direction of a connection holds before senders wait."""
+
+_UNNAMED = "test"
 
 
 class MemoryNetwork:
@@ -46,7 +48,7 @@ class MemoryNetwork:
         self._tasks.cancel_scope.cancel()
         return await self._exits.__aexit__(kind, error, traceback)
 
-    def transport(self, replica_id: str, *, address: str, cluster: str = "test") -> "MemoryTransport":
+    def transport(self, replica_id: str, *, address: str, cluster: str = _UNNAMED) -> "MemoryTransport":
         """Return a transport that listens at an address (any text) after its `start`."""
         return MemoryTransport(self, identity(replica_id, cluster, None), address)
 
@@ -124,6 +126,8 @@ class MemoryTransport:
     def __init__(self, network: MemoryNetwork, identity: Identity, own_address: str) -> None:
         self.address = ""
         self.identity = identity
+        # Without a name, a test can open the journal of a node that has no name either.
+        self.cluster = DEFAULT_CLUSTER if identity.cluster == _UNNAMED else identity.cluster
         self.own_address = own_address
         self.refusals = 0
         self._network = network

@@ -17,6 +17,8 @@ connection could acknowledge what the peer does not hold any more. A transport t
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, runtime_checkable
 
+DEFAULT_CLUSTER = "calliope"
+
 Secret = str | bytes | Sequence[str | bytes]
 """The secret of a cluster, or a list of two while one replaces the other."""
 
@@ -62,6 +64,9 @@ Accept = Callable[[Connection], Awaitable[None]]
 @runtime_checkable
 class Transport(Protocol):
     """Connects to other replicas, and accepts their connections.
+
+    A transport should also have the attribute `cluster`, the name of its cluster. A node then refuses a journal of
+    another cluster.
 
     Attributes:
         address: where this replica listens, once it does. Empty before that, and if it does not listen.

@@ -58,7 +58,7 @@ class WebSocketTransport:
         patience: how long to wait for peers.
 
     Attributes:
-        address: see the protocol.
+        address, cluster: see the protocol.
         complaints: counts and logs what was wrong with peers.
 
     Raises:
@@ -78,6 +78,7 @@ class WebSocketTransport:
         patience: Patience = Patience(),  # noqa: B008 - immutable
     ) -> None:
         self.address = ""
+        self.cluster = cluster
         self._identity = identity(replica_id, cluster, secret)
         self._listen = None if listen is None else parsed(listen, port_minimum=0)
         self._announce = None if announce is None else _checked_announcement(announce, listen)

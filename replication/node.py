@@ -300,7 +300,7 @@ class Node:
     async def _serve(self, connection: Connection) -> None:
         # The transport listens by now, and the first message tells the peer where.
         self._engine.listens_at(self._announce or self.address)
-        await self._cluster.adopt(cast(ReplicaStore, self.journal.store))
+        await self._cluster.before_connection(cast(ReplicaStore, self.journal.store))
         await self._engine.serve(connection)
 
     @property
@@ -455,6 +455,11 @@ class Node:
         for no quorum. Each report says what to do.
         """
         return self._engine.fork_reports()
+
+    @property
+    def duplicate_ids(self) -> list[str]:
+        """The replica ids that two running nodes were found to have, in the last ten minutes; normally empty."""
+        return self._engine.twins.reported
 
     @property
     def refusals(self) -> int:

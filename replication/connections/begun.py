@@ -3,10 +3,16 @@
 from replication.transports.protocol import Connection
 
 
+def instance_of(connection: Connection) -> bytes:
+    """Return the bytes that distinguish the peer's process; empty if the transport has none."""
+    return getattr(connection, "instance", b"")
+
+
 class _Begun:
     def __init__(self, connection: Connection, first: bytes) -> None:
         self.replica_id = connection.replica_id
         self.peer_address = connection.peer_address
+        self.instance = instance_of(connection)
         self._connection = connection
         self._first: bytes | None = first
 

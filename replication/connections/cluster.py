@@ -9,10 +9,11 @@ cluster stays offline.
 
 import logging
 
+from calliope.errors import JournalError
 from calliope.limits import checked_text
 from calliope.stores.replica_store import ReplicaStore
 from replication.core.stability import HELD
-from replication.errors import WrongClusterError
+from replication.errors import ConnectionLostError, WrongClusterError
 from replication.transports.handshake import CLUSTER_BYTES_MAX
 from replication.transports.protocol import DEFAULT_CLUSTER, Transport
 
@@ -78,11 +79,21 @@ class JournalCluster:
                 await store.remember(name, None)
                 facts.pop(name, None)
             _log.warning("the journal moves from the cluster %r to %r, with all its data", self._move_from, self._name)
-        await self.adopt(store)
+        await self._adopt(store)
         return facts
 
-    async def adopt(self, store: ReplicaStore) -> None:
-        """Store the name of the cluster, unless the journal has it already."""
+    async def before_connection(self, store: ReplicaStore) -> None:
+        """Store the name of the cluster, unless the journal has it already.
+
+        Raises:
+            ConnectionLostError: the journal cannot be written, so this connection must not be served.
+        """
+        try:
+            await self._adopt(store)
+        except JournalError as error:
+            raise ConnectionLostError(f"the name of the cluster cannot be stored: {error}") from error
+
+    async def _adopt(self, store: ReplicaStore) -> None:
         if not self._is_stored:
             await store.remember(CLUSTER, self._name.encode())
             self._is_stored = True

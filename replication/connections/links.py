@@ -29,7 +29,7 @@ from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.operators.retrying import Backoff
 from replication.addresses import host_of, is_loopback
 from replication.complaints import Complaints
-from replication.connections.begun import begun
+from replication.connections.begun import begun, instance_of
 from replication.errors import ConnectionLostError, PeerError, PeerRefusedError
 from replication.transports.protocol import Connection, Transport
 
@@ -37,6 +37,9 @@ ADDRESSES_MAX = 1024
 """How many addresses to dial at most."""
 
 SIMULTANEOUS_SECONDS = 5.0
+
+TURN_SECONDS = 0.5
+"""How long a connection lasts at least before a probe replaces it."""
 
 STEADY_SECONDS = 10.0
 """After a connection that lasted this long, the next pause is the shortest one again."""
@@ -320,14 +323,21 @@ class Links:
     async def _wait(self, address: str, over: anyio.Event) -> None:
         """Wait until the connection with the replica at an address is over, and probe the address meanwhile."""
         async with anyio.create_task_group() as tasks:
-            # A replica that does not listen is behind no shared address. The replicas there find each other.
-            if address in self._configured and self._transport.address:
+            if self._is_probed(address):
                 tasks.start_soon(self._probe, address)
             await over.wait()
             tasks.cancel_scope.cancel()
 
+    def _is_probed(self, address: str) -> bool:
+        # A replica that does not listen is behind no shared address, and the replicas there find each other.
+        # But if two of its addresses lead to one replica id, there may be two processes with that id.
+        if address not in self._configured:
+            return False
+        found = [self._lives_at.get(each) for each in self._configured]
+        return bool(self._transport.address) or found.count(self._lives_at.get(address)) > 1
+
     async def _probe(self, address: str) -> None:
-        """Dial an address again and again, and keep each connection with a replica that is not connected yet."""
+        """Dial an address again and again, and keep each connection with a process that is not connected yet."""
         in_vain = 0
         while True:
             in_vain += 1
@@ -337,12 +347,18 @@ class Links:
             except PeerError as error:
                 _log.debug("a probe of %s found no further replica: %s", address, error)
                 continue
-            if connection.replica_id in self._links:
+            link = self._links.get(connection.replica_id)
+            if link is not None and not self._is_rival(connection, link):
                 with anyio.CancelScope(shield=True):
                     await connection.aclose(_KEPT)
             else:
                 await self._begin(connection, self._replica_id)
                 in_vain = 0
+
+    def _is_rival(self, connection: Connection, link: _Link) -> bool:
+        """Return whether another process with the peer's id gets a turn. The engine then finds out if both run."""
+        has_had_its_turn = self._clock.now() - link.since >= TURN_SECONDS
+        return has_had_its_turn and instance_of(connection) != instance_of(link.connection)
 
     async def _serve(self, connection: Connection, dialled_by: str, over: anyio.Event) -> None:
         link = _Link(connection, dialled_by, self._clock.now(), over)

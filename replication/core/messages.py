@@ -11,6 +11,7 @@ SnapshotChunk    some states, in the order of their keys, or some entries
 LargeChunk       a chunk whose last state follows in pieces (`PieceRequest`, `Piece`)
 Fork             the two replicas hold different entries with one number; the sender exchanges nothing more
 Leave            the sender asks to be removed, if the receiver holds its entries and stays
+Sighting         a replica runs, and has heard of another node with its id
 Question/Answer  what does the receiver hold at this moment? (for reads at a quorum)
 """
 
@@ -306,6 +307,26 @@ class Answer(MessagePart, frozen=True, tag="answer"):
     vector: VersionVector
 
 
+class Sighting(MessagePart, frozen=True, tag="sighting"):
+    """A replica runs. The engine exchanges these to find two nodes with one id; see `replication.engine.twins`.
+
+    Attributes:
+        replica_id: the replica.
+        run: the random id of its start.
+        number: counts the sightings of this run.
+        heard: another run with this replica id that it has heard of; 0 if none.
+        spreads: whether each receiver passes the sighting on.
+        is_proof: whether the two runs are known to overlap.
+    """
+
+    replica_id: ReplicaId
+    run: Number
+    number: Number = 0
+    heard: Number = 0
+    spreads: bool = False
+    is_proof: bool = False
+
+
 Message = (
     Digest
     | Heartbeat
@@ -320,4 +341,5 @@ Message = (
     | Leave
     | Question
     | Answer
+    | Sighting
 )

@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import Protocol
 
 import anyio
+import msgspec
 from anyio import TASK_STATUS_IGNORED
 from anyio.abc import TaskGroup, TaskStatus
 
@@ -43,16 +44,17 @@ from replication.core.effects import (
     Send,
     Stable,
 )
-from replication.core.messages import SnapshotRequest
+from replication.core.messages import Sighting, SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
 from replication.engine.fork_report import fork_report
-from replication.engine.greeting import Greeter
+from replication.engine.greeting import OUR_GREETING, Greeter, Greeting
 from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
 from replication.engine.persist_lane import PersistLane
 from replication.engine.progress_log import ProgressLog
 from replication.engine.staging import StagingArea
+from replication.engine.twins import Twins
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.keys.replicator import Replicator
 from replication.restarts.log_count import LogCount
@@ -85,6 +87,7 @@ class Engine:
     Attributes:
         agreement: lets the replicator wait for other replicas.
         complaints: counts and logs what was wrong with peers whose connections were closed.
+        twins: finds two running nodes with one replica id.
         sent_bytes: how many bytes of messages were sent.
         on_removal: called when this replica learns of its removal, and at each later start.
     """
@@ -117,6 +120,7 @@ class Engine:
         self._dialler: Dialler | None = None
         self.complaints = Complaints(logger, clock)
         self.sent_bytes = 0
+        self.twins = Twins(core.replica_id, self._outboxes, self._send, clock)
         self.on_removal: Callable[[], None] = lambda: None
 
     # Running --------------------------------------------------------------------------------------------------
@@ -162,8 +166,12 @@ class Engine:
 
         Cancellation closes it. Entries that were received but are not durable yet will be requested again.
         """
-        peer, greeter = connection.replica_id, Greeter(connection, self._core.settings, clocks=self._replicator.clocks)
-        if not await self._is_greeted(connection, greeter):
+        ours = msgspec.structs.replace(OUR_GREETING, run=self.twins.run)
+        peer, greeter = (
+            connection.replica_id,
+            Greeter(connection, self._core.settings, ours, clocks=self._replicator.clocks),
+        )
+        if (theirs := await self._greeted(connection, greeter)) is None:
             return
         outbox = Outbox()
         self._outboxes[peer] = outbox
@@ -172,6 +180,7 @@ class Engine:
                 tasks.start_soon(self._send_from, outbox, peer, greeter, tasks)
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
                 self._do(self._core.connected(self._clock(), peer, connection.peer_address))
+                self.twins.meet(peer, theirs.run)
                 with suppress(ConnectionLostError):
                     await self._receive_from(peer, greeter, outbox)
                 tasks.cancel_scope.cancel()
@@ -183,18 +192,17 @@ class Engine:
             with anyio.CancelScope(shield=True):
                 await connection.aclose(outbox.reason)
 
-    async def _is_greeted(self, connection: Connection, greeter: Greeter) -> bool:
+    async def _greeted(self, connection: Connection, greeter: Greeter) -> Greeting | None:
         """Exchange greetings. Close the connection of a refused peer; the core never hears of that peer."""
         try:
-            await greeter.greet()
+            return await greeter.greet()
         except ConnectionLostError:
-            return False
+            return None
         except (PeerRefusedError, MalformedMessageError) as error:
             self.complaints.add(connection.replica_id, error.reason)
             await greeter.part()
             await connection.aclose(error.reason)
-            return False
-        return True
+            return None
 
     # The cluster -----------------------------------------------------------------------------------------------
 
@@ -357,6 +365,7 @@ class Engine:
 
     def _persisted(self, entries: Sequence[tuple[int, LogEntry]]) -> None:
         self._log_count.watch(self._store.vector)
+        self.twins.stored((entry.log_id for _, entry in entries), self._core.log_id)
         self._do(self._core.persisted(self._clock(), entries))
 
     async def _compact(self) -> None:
@@ -391,6 +400,9 @@ class Engine:
             except MalformedMessageError as error:
                 self._refuse(Refuse(peer, str(error)))
                 return
+            if type(message) is Sighting:
+                self.twins.hear(peer, message)
+                continue
             self._do(self._core.receive(self._clock(), peer, message))
 
     async def _end_when_closed(self, outbox: Outbox, tasks: TaskGroup) -> None:

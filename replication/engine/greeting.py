@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Meta
 
 from replication.clocks import Clocks
-from replication.core.message_fields import VERSION_MAX
+from replication.core.message_fields import VERSION_MAX, Number
 from replication.core.messages import NEWEST_VERSION, OLDEST_VERSION
 from replication.core.settings import Settings
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
@@ -54,11 +54,13 @@ class Greeting(msgspec.Struct, frozen=True, omit_defaults=True):
         oldest: the oldest protocol version that it speaks.
         newest: the newest one.
         time: what its clock shows, in seconds since 1970 UTC; None if it does not say.
+        run: the random id of this start (`replication.engine.twins`); 0 if there is none.
     """
 
     oldest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
     newest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
     time: Annotated[float, Meta(ge=-1e15, le=1e15)] | None = None
+    run: Number = 0
 
     def encoded(self) -> bytes:
         """Return the bytes to send."""

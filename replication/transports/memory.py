@@ -182,6 +182,7 @@ class MemoryConnection:
     def __init__(self, network: MemoryNetwork, owner: MemoryTransport, peer: MemoryTransport) -> None:
         self.replica_id = peer.identity.replica_id
         self.peer_address = peer.address
+        self.instance = peer.identity.instance
         self.owner = owner
         self.own_address = owner.own_address
         self.far_address = peer.own_address

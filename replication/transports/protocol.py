@@ -26,6 +26,9 @@ Secret = str | bytes | Sequence[str | bytes]
 class Connection(Protocol):
     """A connection to one peer. Both ends know the other's replica id and have the same cluster.
 
+    It may also have the attribute `instance`: bytes that differ for each process of the peer. A node then notices if
+    two of its addresses lead to two processes with one replica id.
+
     Attributes:
         replica_id: the peer.
         peer_address: the address at which the peer says that it listens, or empty.

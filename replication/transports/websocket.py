@@ -272,6 +272,7 @@ class WebSocketTransport:
             self.complaints,
             self._forget,
         )
+        connection.instance = handshake.peer.instance
         self._connections[connection] = handshake.secret
         return connection
 

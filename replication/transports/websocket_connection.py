@@ -83,6 +83,7 @@ class WebSocketConnection:
     ) -> None:
         self.replica_id = replica_id
         self.peer_address = peer_address
+        self.instance = b""
         self._socket = socket
         self._abort = abort
         self._sealing, self._opening = seals

@@ -41,6 +41,7 @@ async def metrics(node: Node, traffic: Traffic, feeds: Feeds) -> str:
         _family(
             "calliope_refusals", "counter", "Peers refused or disconnected because of their mistakes.", node.refusals
         ),
+        _family("calliope_duplicate_ids", "gauge", "Replica ids that two running nodes have.", len(node.duplicate_ids)),
         _family("calliope_cached_keys", "gauge", "Keys in memory.", replicator.cached_keys),
         _family(
             "calliope_quarantined_changes",

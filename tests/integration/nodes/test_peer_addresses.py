@@ -82,3 +82,14 @@ async def test_a_node_reaches_every_address_of_a_name(monkeypatch):
         a.add_peer("pods.test:7401")
         await count(a, 3)
         assert a.peers == {"b", "c"}
+
+
+async def test_a_device_that_dials_two_nodes_with_one_id_reports_them():
+    async with (
+        Node.open("memory://", replica_id="hub", listen="127.0.0.1:0") as one,
+        Node.open("memory://", replica_id="hub", listen="127.0.0.1:0") as two,
+        Node.open("memory://", replica_id="tablet", peers=[one.address, two.address]) as tablet,
+        asyncio.timeout(30),
+    ):
+        while tablet.duplicate_ids != ["hub"]:  # noqa: ASYNC110 - no event announces this
+            await asyncio.sleep(0.02)

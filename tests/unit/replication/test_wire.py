@@ -29,6 +29,7 @@ from replication.core.messages import (
     PieceRequest,
     Question,
     Row,
+    Sighting,
     SnapshotChunk,
     SnapshotRequest,
 )
@@ -52,6 +53,7 @@ MESSAGES: dict[str, Message] = {
     "heartbeat": Heartbeat(2**32 - 1, 2**63 - 1, 0, HEARD),
     "acknowledgement": Acknowledgement(VECTOR, b"12345678"),
     "leave": Leave(VECTOR),
+    "sighting": Sighting("berlin", 7, 1, 9, spreads=True),
     "fork": Fork(BERLIN, 8, 2**32 - 1),
     "first digest": Digest(ROW, VECTOR, checksums=b"12345678", is_first=True),
     "chunk with checksums": SnapshotChunk(

@@ -34,6 +34,10 @@ def test_every_type_is_tried():
     }
 
 
+def endings_of(value):
+    return {writer: forgetting.ending_of(value, writer) for writer in value.version}
+
+
 @pytest.mark.parametrize("name", CHANGES)
 def test_nothing_is_left_of_a_cleared_value(name):
     crdt_type = getattr(crdts, name)
@@ -41,8 +45,8 @@ def test_nothing_is_left_of_a_cleared_value(name):
     ben.apply(CHANGES[name](anna))
     CHANGES[name](ben)
     ben.clear()
-    assert forgetting.can_forget(ben)
-    forgetting.forget(ben, forgetting.endings_of(ben))
+    assert forgetting.can_forget(ben) == (name not in ("ORList", "RGA", "Text"))  # only old journals forget these
+    forgetting.forget(ben, endings_of(ben))
     assert ben.to_bytes() == crdt_type("ben").to_bytes()
 
 
@@ -83,7 +87,7 @@ def test_an_old_clear_does_not_undo_what_a_counter_adds_after_it_was_forgotten()
     ben.apply(anna.increment(100))
     old_clear = ben.clear()
     anna.clear()
-    forgetting.forget(anna, forgetting.endings_of(anna))
+    forgetting.forget(anna, endings_of(anna))
     forgetting.resume(anna, "anna", Ending(2, (100, 100)))
     anna.increment(5)
     anna.apply(old_clear)

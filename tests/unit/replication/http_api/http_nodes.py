@@ -86,9 +86,9 @@ async def _opened() -> EventStore:
     return FailingStore()
 
 
-def node_of(network: MemoryNetwork, replica_id: str, peers: tuple[str, ...] = ()) -> Node:
+def node_of(network: MemoryNetwork, replica_id: str, peers: tuple[str, ...] = (), **options) -> Node:
     transport = network.transport(replica_id, address=replica_id)
-    return Node(Journal(_opened), transport, replica_id=replica_id, peers=peers)
+    return Node(Journal(_opened), transport, replica_id=replica_id, peers=peers, **options)
 
 
 @asynccontextmanager

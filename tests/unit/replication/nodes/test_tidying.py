@@ -1,10 +1,10 @@
-"""Nodes forget what was removed by default, and a device that was never online loses nothing by it."""
+"""Nodes forget what was removed, and a device that was never online loses nothing by it."""
 
 import anyio
 import pytest
 
 from crdts import LWWMap, ORMap, PNCounter, Text
-from replication import Node
+from replication import Node, Settings
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, node_of
 
 pytestmark = pytest.mark.anyio
@@ -33,6 +33,8 @@ def rewrite(note):
         note.delete(0, 9)
 
 
+EAGER = Settings(garbage_bytes=0)  # by default, keys as small as these keep what was removed
+
 CHANGES = {"sessions": (LWWMap, log_in_and_out), "cart": (ORMap, fill), "note": (Text, rewrite)}
 
 
@@ -42,14 +44,14 @@ async def until_small(*nodes):
         for node in nodes:
             for key, (crdt_type, _) in CHANGES.items():
                 while len((await node.replicator.get(key, crdt_type)).to_bytes()) > 400:
-                    await anyio.lowlevel.checkpoint()
+                    await anyio.sleep(0.02)
 
 
 async def test_keys_become_small_on_all_nodes():
     async with (
         MemoryNetwork() as network,
-        node_of(network, "berlin") as berlin,
-        node_of(network, "rome", ("berlin",)) as rome,
+        node_of(network, "berlin", settings=EAGER) as berlin,
+        node_of(network, "rome", ("berlin",), settings=EAGER) as rome,
     ):
         for key, (crdt_type, change) in CHANGES.items():
             await berlin.replicator.update(key, crdt_type, change, replicas=2, timeout=30)
@@ -63,7 +65,7 @@ async def test_what_a_device_wrote_before_it_met_the_others_is_there(tmp_path):
         await phone.replicator.update("sessions", LWWMap, lambda sessions: sessions.assign("session 1", "phone"))
         await phone.replicator.update("cart", ORMap, lambda cart: cart.update("tea", PNCounter, PNCounter.increment))
         await phone.replicator.update("note", Text, lambda note: note.insert(0, "buy tea"))
-    async with MemoryNetwork() as network, node_of(network, "berlin") as berlin:
+    async with MemoryNetwork() as network, node_of(network, "berlin", settings=EAGER) as berlin:
         for key, (crdt_type, change) in CHANGES.items():
             await berlin.replicator.update(key, crdt_type, change)
         await until_small(berlin)

@@ -85,7 +85,8 @@ async def sessions(folder: Path, count: int) -> None:
                     tasks.start_soon(log_in, (a, b)[number % 2], f"session {number:07}")
             for number in (done - 2, done - 1):  # sessions must not begin faster than they end
                 key = f"session {number - 4 * SESSIONS_AT_ONCE:07}"
-                while await a.replicator.find(key) is not None:  # noqa: ASYNC110 - a forgotten key has no updates
+                keys = a.replicator._keys
+                while (await keys.look(key)).is_listed:  # noqa: ASYNC110 - a forgotten key has no updates
                     await anyio.sleep(0.05)
             if done * REPORTS // count > first * REPORTS // count:
                 size = max((folder / name).stat().st_size for name in "ab")

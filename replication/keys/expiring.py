@@ -15,7 +15,7 @@ applies to it. An update of an expired key deletes the key first, and is refused
 """
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from heapq import heapify, heappop, heappush, nsmallest
 from math import inf, nextafter
@@ -50,6 +50,9 @@ LOOKING_SECONDS = 60.0
 
 DRIFT_SECONDS = 1.0
 """By how much the monotonic clock may fall short of a period that the wall clock has measured."""
+
+AT_ONCE_MAX = 256
+"""How many keys to delete at the same time. They share their commits."""
 
 REPLACED_MIN = 1024
 """From how many planned deletions on those are dropped whose time was replaced."""
@@ -93,7 +96,7 @@ class Expiring:
         self._kept_count = 0
         self._overdue: dict[str, Expiry] = {}  # expired keys that this replica could not delete by itself
         self._set_here: dict[str, tuple[Expiry, float]] = {}  # with the end of the period on the monotonic clock
-        self._deleting = anyio.Lock()  # or a second deletion could clear what was written after the first
+        self._deleting: dict[str, anyio.Event] = {}  # the deletions under way, by key
         self._changed = anyio.Event()
         self._has_overdue = anyio.Event()
 
@@ -138,8 +141,8 @@ class Expiring:
             tasks.start_soon(self._retry)
             while True:
                 self._changed = anyio.Event()
-                while self._due and self._due[0][0].time <= self._clocks.now():
-                    await self._end(*heappop(self._due))
+                while due := self._pop_due():
+                    await _for_all(self._end, due)
                 if self._due:
                     await self._wait(min(max(self._due[0][0].time - self._clocks.now(), 0.0), LOOKING_SECONDS))
                 else:
@@ -259,14 +262,21 @@ class Expiring:
 
     # Deleting.
 
+    def _pop_due(self) -> list[tuple[Expiry, str]]:
+        """Take some keys whose time has come out of the heap."""
+        due: list[tuple[Expiry, str]] = []
+        while self._due and self._due[0][0].time <= self._clocks.now() and len(due) < AT_ONCE_MAX:
+            if self._is_current(*(first := heappop(self._due))):
+                due.append(first)
+        return due
+
     async def _end(self, expiry: Expiry, key: str) -> None:
         """Delete a key whose time has come, or leave it to `_retry`."""
-        if not self._is_current(expiry, key):
-            return
         if self._is_certain(key, expiry) and await self._has_deleted(key, expiry):
             return
-        self._overdue[key] = expiry
-        self._has_overdue.set()
+        if self._is_current(expiry, key):  # a new time may have come since `_pop_due`
+            self._overdue[key] = expiry
+            self._has_overdue.set()
         with suppress(JournalError):  # a reader of the key gets this error itself
             await self._tell_readers(key)
 
@@ -280,22 +290,26 @@ class Expiring:
 
     async def _delete_overdue(self) -> None:
         agreeing = 1 + sum(map(agree, self._differences()))
-        offset = self._clocks.now() - self._clocks.monotonic()
-        answered = {1: True}  # by the number of replicas: whether this round has caught up with so many
-        for key, expiry in list(self._overdue.items()):
-            if expiry.time > self._clocks.now():  # the clock was set back
-                self._overdue.pop(key, None)
-                heappush(self._due, (expiry, key))
-                self._changed.set()
-                with suppress(JournalError):  # as in `_end`
-                    await self._tell_readers(key)
+        by_quorum: dict[int, list[tuple[Expiry, str]]] = {}
+        set_back: list[str] = []
+        for key, expiry in self._overdue.items():
+            if expiry.time > self._clocks.now():
+                set_back.append(key)
             elif (needed := self._replicas_needed(key, expiry)) <= agreeing:
-                if needed not in answered:
-                    answered[int(needed)] = await self._catch_up(int(needed), CATCHING_UP_SECONDS)
-                if abs(self._clocks.now() - self._clocks.monotonic() - offset) > DRIFT_SECONDS:
-                    return  # the clock was set during this round, so `agreeing` no longer holds
-                if answered[int(needed)] and await self._has_deleted(key, expiry) and self._overdue.get(key) == expiry:
-                    del self._overdue[key]
+                by_quorum.setdefault(int(needed), []).append((expiry, key))
+        for key in set_back:
+            heappush(self._due, (self._overdue.pop(key), key))
+            self._changed.set()
+        for key in set_back:
+            with suppress(JournalError):  # as in `_end`
+                await self._tell_readers(key)
+        for replicas, overdue in by_quorum.items():
+            if replicas == 1 or await self._catch_up(replicas, CATCHING_UP_SECONDS):
+                await _for_all(self._end_overdue, overdue)
+
+    async def _end_overdue(self, expiry: Expiry, key: str) -> None:
+        if await self._has_deleted(key, expiry) and self._overdue.get(key) == expiry:
+            del self._overdue[key]
 
     async def _catch_up(self, replicas: int, timeout: float) -> bool:
         """Fetch the times that other replicas have set, and return whether enough of them answered."""
@@ -322,13 +336,18 @@ class Expiring:
             if expiry_in(register, key) == expiry:
                 register.remove(key, register.writes(key)[0].timestamp)  # so early that a concurrent new time wins
 
-        async with self._deleting:
+        while key in self._deleting:  # a second deletion could clear what was written after the first
+            await self._deleting[key].wait()
+        self._deleting[key] = anyio.Event()
+        try:
             await self._keys.state(key)  # loaded first, so that no new time can arrive during the load
             if await self._promised(key) == expiry:
                 await self._updating.delete(key)
                 await self._updating.with_function(register_of(key), LWWMap.type_name, remove)
             if key in self._set_here and self._set_here[key][0] == expiry:
                 del self._set_here[key]
+        finally:
+            self._deleting.pop(key).set()
 
     async def _write(self, key: str, seconds: float | None) -> Submitted:
         def change(register: LWWMap[str, Any]) -> None:
@@ -353,3 +372,10 @@ class Expiring:
                 register_of(key), LWWMap.type_name, lambda register: found.append(expiry_in(register, key))
             )
         return found[-1]
+
+
+async def _for_all(end: Callable[[Expiry, str], Awaitable[None]], due: Sequence[tuple[Expiry, str]]) -> None:
+    for first in range(0, len(due), AT_ONCE_MAX):
+        async with anyio.create_task_group() as tasks:
+            for expiry, key in due[first : first + AT_ONCE_MAX]:
+                tasks.start_soon(end, expiry, key)

@@ -113,7 +113,8 @@ class ClockStory(Story):
         self.errors = dict.fromkeys(NAMES, -50 * YEAR)  # such clocks hide nothing
         first, *others = [await machine.node.replicator.keys().run_collect() for machine in self.machines]
         assert all(other == first for other in others)
-        assert not set(ended) & set(first)
+        for key in ended:  # an update that was concurrent with the deletion survives
+            assert (await self.machines[0].node.replicator.get(key, ORSet)).value <= {"seen"}
         for machine in self.machines:
             await machine.stop()
 

@@ -90,6 +90,7 @@ async def test_a_node_that_runs_only_for_a_moment_deletes_expired_keys(opened):
     async with opened() as node:
         await node.replicator.find("session 0")
     async with opened() as node:
+        node.replicator.clocks._wall_clock = lambda: 0  # this clock hides no key
         assert await node.replicator.keys().run_collect() == ["session 0"]
 
 

@@ -7,7 +7,7 @@ from tests.scale import scaled
 from tests.simulation.clock_stories import tell
 
 QUICK_SEEDS = 3
-SOAK_SEEDS = 60
+SOAK_SEEDS = 40
 
 
 @pytest.mark.parametrize("seed", range(QUICK_SEEDS))

@@ -22,7 +22,7 @@
 Invalid arguments, which no retry can fix, raise `TypeError` and `ValueError`.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from calliope.errors import CalliopeError, shortened
 
@@ -39,9 +39,11 @@ class QuorumTimeoutError(ReplicationError):
     Attributes:
         required: how many replicas had to answer, this one included.
         acknowledged: the ids of the replicas that answered, this one included.
+        reasons: why the others did not, one sentence for each member or address. The message has the first five.
     """
 
-    def __init__(self, required: int, acknowledged: Collection[str]) -> None:
+    def __init__(self, required: int, acknowledged: Collection[str], reasons: Sequence[str] = ()) -> None:
+        self.reasons = tuple(reasons)
         self.required = required
         self.acknowledged = tuple(sorted(acknowledged))
         names = ", ".join(self.acknowledged) or "none"
@@ -50,7 +52,8 @@ class QuorumTimeoutError(ReplicationError):
             described = f"{count} of the required {required} replicas answered in time ({names})"
         else:
             described = f"{count} replicas answered in time ({names}), but some of their entries have not arrived"
-        super().__init__(f"{described}; entries stored here are kept and still spread")
+        more = [f"and {len(reasons) - 5} more"] if len(reasons) > 5 else []
+        super().__init__("; ".join([described, *reasons[:5], *more, "entries stored here are kept and still spread"]))
 
 
 class ReplicaRemovedError(QuorumTimeoutError):

@@ -277,6 +277,7 @@ class Node:
         self._readiness = Readiness(core, self._engine, links, store, discovers=self._discovers is not None)
         if self._cluster.offline:
             links.rest()
+        agreement.unanswered = links.unanswered
         tasks = await stack.enter_async_context(OwnedTasks())
         tasks.start_soon(watch)
         await tasks.start(self._engine.run, self.replicator, links)
@@ -322,9 +323,9 @@ class Node:
         return self._engine.members()
 
     async def wait_until_held(self, replicas: Replicas, timeout: float = 5.0) -> None:
-        """Wait until enough replicas have durably stored everything that this replica holds now.
+        """Wait until enough replicas have durably stored the keys and replicated events that this replica holds now.
 
-        Use it after `persist` on a replicated stream; `replicator.update` has an argument for the same purpose.
+        Use it after `persist` on a replicated stream. It does not cover plain streams, which never leave their journal.
         The wait includes the keys of personal data, except for replicas that are just carrying out a `forget`.
 
         Args:

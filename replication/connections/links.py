@@ -109,6 +109,7 @@ class Links:
         self._lives_at: dict[str, str] = {}
         self._configured = set(addresses := tuple(addresses))
         self._sought: dict[str, set[str]] = {}  # the members that are accepted at each address
+        self._failures: dict[str, Exception] = {}  # of the last attempt at each address
         self._dropped: set[str] = set()
         self._is_resting = False
         self._dialled: dict[str, anyio.CancelScope] = {address: anyio.CancelScope() for address in addresses}
@@ -129,6 +130,14 @@ class Links:
     def addresses(self) -> tuple[str, ...]:
         """The addresses that are dialled. The address at which this replica listens is removed once it has answered."""
         return tuple(self._dialled)
+
+    def unanswered(self) -> dict[str, Exception | None]:
+        """Return the addresses at which no replica answers, each with the error of the last attempt if it has ended."""
+        return dict.fromkeys(sorted(self._configured - self._lives_at.keys())) | {
+            address: error
+            for address, error in self._failures.items()
+            if self._lives_at.get(address) not in self._links
+        }
 
     def add(self, address: str) -> bool:
         """Start dialling an address. Return whether it is dialled: there may be too many addresses."""
@@ -152,6 +161,7 @@ class Links:
         self._sought.pop(address, None)
         scope = self._dialled.pop(address, None)
         self._lives_at.pop(address, None)
+        self._failures.pop(address, None)
         if scope is not None:
             scope.cancel()
 
@@ -284,6 +294,7 @@ class Links:
                 try:
                     connection = await self._transport.connect(address)
                     said_at = logging.INFO
+                    self._failures.pop(address, None)
                     await self._use(address, connection)
                 except PeerRefusedError as error:
                     backoff = PROBING if error.is_ourselves else self._refused
@@ -291,11 +302,15 @@ class Links:
                         self._note_replica(address, self._replica_id)
                         if address == self._transport.address:
                             break
+                    else:
+                        self._failures[address] = error
                 except ConnectionLostError as error:
+                    self._failures[address] = error
                     _log.log(said_at, "%s; retrying until a replica answers", error)
                     said_at = logging.DEBUG  # say it once until a replica has answered
                 except ValueError as error:
                     self._complaints.add(address, str(error))
+                    self._failures[address] = error
                     break
                 failures = 1 if self._clock.now() - began_at > STEADY_SECONDS else failures + 1
                 await self._clock.sleep(backoff.pause_seconds(failures, self._random()))
@@ -303,6 +318,7 @@ class Links:
             del self._dialled[address]
             if address not in self._configured:
                 self._lives_at.pop(address, None)
+                self._failures.pop(address, None)
 
     async def _use(self, address: str, connection: Connection) -> None:
         """Serve a connection that this replica opened, unless a stranger answered. Cancellation stops only the wait."""

@@ -115,6 +115,11 @@ class ReplicaCore:
         return self._parts.holdings.vector
 
     @property
+    def floor(self) -> VersionVector:
+        """The operations that are held only in states. A peer that lacks one of them needs a snapshot."""
+        return self._parts.holdings.floor
+
+    @property
     def log_id(self) -> str:
         """The log that numbers what is written here."""
         return self._parts.own_log.log_id
@@ -210,6 +215,10 @@ class ReplicaCore:
         """Return the replicas that bits of a roster stand for; none if our roster is a different one by now."""
         known = self._parts.members
         return known.named(members) if roster == known.fingerprint else []
+
+    def is_linked(self, peer: str) -> bool:
+        """Return whether entries are exchanged with a peer now."""
+        return peer in self._parts.neighbours
 
     def holders(self, log_id: str, number: int) -> set[str]:
         """Return the replicas that are known to hold an entry durably."""

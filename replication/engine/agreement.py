@@ -4,12 +4,17 @@ from collections.abc import Callable, Hashable
 
 import anyio
 
+from calliope.runtime.recent import Recent
 from crdts import VersionVector
 from replication.core.agreement import Replicas
 from replication.core.effects import Effects
 from replication.core.quorums.quorum import required
 from replication.core.replica import ReplicaCore
+from replication.engine.shortfall import Unanswered, reasons_for
 from replication.errors import QuorumTimeoutError, ReplicaRemovedError
+
+REFUSALS_MAX = 256
+"""Of how many peers the reason for a refusal is remembered."""
 
 
 class CoreAgreement:
@@ -20,6 +25,10 @@ class CoreAgreement:
         clock: a monotonic clock, in seconds.
         do: carries out what the core wants done.
         follow: tells the core what has become durable here.
+
+    Attributes:
+        refusals: why this replica has closed its last connection with a peer, by replica id. Errors quote it.
+        unanswered: returns the addresses at which no replica answers. Errors quote them.
     """
 
     def __init__(
@@ -35,6 +44,8 @@ class CoreAgreement:
         self._follow = follow
         self._waiting: dict[Hashable, anyio.Event] = {}
         self._agreed: set[Hashable] = set()
+        self.refusals: Recent[str, str] = Recent(REFUSALS_MAX)
+        self.unanswered: Callable[[], Unanswered] = dict
 
     @property
     def stable(self) -> VersionVector:
@@ -47,23 +58,21 @@ class CoreAgreement:
         Raises:
             ReplicaRemovedError: this replica was removed, so no other replica will confirm the entry.
         """
-        needed = required(replicas, self._core.member_count)
         self._follow()
-        if len(self._core.holders(log_id, number)) >= needed:
+        if self._is_held(log_id, number, replicas):
             return
         token = object()
         try:
             agreed = await self._until_agreed(
                 token, timeout, lambda now: self._core.wait_for(now, token, log_id, number, replicas)
             )
-            if not agreed:
-                raise self._error(needed, self._core.holders(log_id, number))
+            if not agreed and not self._is_held(log_id, number, replicas):
+                raise self._error(replicas, self._core.holders(log_id, number))
         finally:
             self._core.give_up(token)
 
     async def caught_up(self, replicas: Replicas, timeout: float) -> None:
         """Return when this journal holds everything that this many replicas held at the call; see `Agreement`."""
-        needed = required(replicas, self._core.member_count)
         self._follow()
         token = object()
         answered = {self._core.replica_id}
@@ -72,7 +81,7 @@ class CoreAgreement:
         finally:
             answered |= self._core.give_up(token)
         if not agreed:
-            raise self._error(needed, answered)
+            raise self._error(replicas, answered)
 
     def agreed(self, token: Hashable) -> None:
         """Wake the caller whose wait the core has announced as fulfilled."""
@@ -86,10 +95,15 @@ class CoreAgreement:
         for event in self._waiting.values():
             event.set()
 
-    def _error(self, required: int, answered: set[str]) -> QuorumTimeoutError:
+    def _is_held(self, log_id: str, number: int, replicas: Replicas) -> bool:
+        return len(self._core.holders(log_id, number)) >= required(replicas, self._core.member_count)
+
+    def _error(self, replicas: Replicas, answered: set[str]) -> QuorumTimeoutError:
+        needed = required(replicas, self._core.member_count)  # the members may have changed during the wait
         if self._core.is_removed:
-            return ReplicaRemovedError(self._core.replica_id, required, answered)
-        return QuorumTimeoutError(required, answered)
+            return ReplicaRemovedError(self._core.replica_id, needed, answered)
+        reasons = reasons_for(self._core, self._clock(), needed, answered, self.refusals, self.unanswered())
+        return QuorumTimeoutError(needed, answered, reasons)
 
     async def _until_agreed(self, token: Hashable, timeout: float, ask: Callable[[float], Effects]) -> bool:
         event = self._waiting[token] = anyio.Event()

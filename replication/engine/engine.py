@@ -175,6 +175,7 @@ class Engine:
             return
         outbox = Outbox()
         self._outboxes[peer] = outbox
+        self.agreement.refusals.pop(peer, None)
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._send_from, outbox, peer, greeter, tasks)
@@ -200,6 +201,7 @@ class Engine:
             return None
         except (PeerRefusedError, MalformedMessageError) as error:
             self.complaints.add(connection.replica_id, error.reason)
+            self.agreement.refusals[connection.replica_id] = error.reason
             await greeter.part()
             await connection.aclose(error.reason)
             return None
@@ -272,6 +274,7 @@ class Engine:
         outbox = self._outboxes.get(refusal.peer)
         if outbox is not None:
             self.complaints.add(refusal.peer, f"loses its connection: it {refusal.reason}")
+            self.agreement.refusals[refusal.peer] = f"it {refusal.reason}"
             outbox.close(refusal.reason)
 
     def _announce(self, announcement: Announcement) -> None:

@@ -89,5 +89,5 @@ _STATUSES: dict[type[CalliopeError], int] = {
 }
 """Any other error has the status 500: damage, or a write with an unknown outcome."""
 
-_FACTS = ("required", "acknowledged", "expected", "actual", "through")
+_FACTS = ("required", "acknowledged", "reasons", "expected", "actual", "through")
 """The attributes of errors that the answer includes."""

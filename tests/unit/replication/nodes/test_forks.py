@@ -98,7 +98,7 @@ async def test_both_sides_report_a_fork_and_exchange_nothing(opened, fork, caplo
         await until(lambda: server.forks and till.forks)
         assert [await sold(server), await sold(till)] == [{"tea", *original}, {"tea", *clone}]
         for node in (server, till):
-            with pytest.raises(QuorumTimeoutError):
+            with pytest.raises(QuorumTimeoutError, match="another branch of the forked log"):
                 await node.wait_until_held(2, 0.02)
             [report] = node.forks
             assert report.startswith(f"log {next(iter(server.journal.store.vector))} has forked")

@@ -1,0 +1,79 @@
+"""Says why a quorum was not reached: one sentence for each replica that is missing, and for each silent address."""
+
+from collections.abc import Collection, Mapping
+
+from replication.complaints import printable
+from replication.core.replica import MemberReport, ReplicaCore
+from replication.errors import PeerRefusedError
+
+Unanswered = Mapping[str, Exception | None]
+"""Addresses at which no replica answers, each with the error of the last attempt to connect if one has ended."""
+
+
+def reasons_for(
+    core: ReplicaCore,
+    now: float,
+    required: int,
+    answered: Collection[str],
+    refusals: Mapping[str, str],
+    unanswered: Unanswered,
+) -> list[str]:
+    """Return why a wait for other replicas has not ended.
+
+    Args:
+        core: knows the members.
+        now: the time, by the core's clock.
+        required: how many replicas had to answer.
+        answered: the replicas that did.
+        refusals: why this replica has closed its last connection with a peer, by replica id.
+        unanswered: the addresses at which no replica answers.
+    """
+    others = [member for member in core.members(now)[1:] if member.state != "removed"]
+    if len(answered) >= required or core.replica_id not in answered:
+        return [_own_reason(core)]
+    missing = [member for member in others if member.replica_id not in answered]
+    reasons = [f"{each.replica_id} {_reason(core, each, refusals, unanswered.get(each.address))}" for each in missing]
+    is_short = required > len(others) + 1
+    if is_short:
+        members = {member.replica_id for member in others}
+        known = f"{len(others) + 1} members" if others else "only itself"
+        strangers = [f"{peer} was refused: {why}" for peer, why in refusals.items() if peer not in members]
+        reasons = [f"too few members: this replica knows {known}", *strangers, *reasons]
+    addresses = {member.address for member in others}
+    for address, error in unanswered.items():
+        # A missing member may be behind an address under another name, so a refusal always matters.
+        if address not in addresses and (is_short or isinstance(error, PeerRefusedError)):
+            reasons.append(f"{address} {_failure(error)}")
+    return [printable(reason, 300) for reason in reasons]
+
+
+def _own_reason(core: ReplicaCore) -> str:
+    what = "the entries that they hold" if core.snapshot_progress is None else "a snapshot"
+    return f"this replica is catching up: it has not received and stored {what} yet"
+
+
+def _reason(core: ReplicaCore, member: MemberReport, refusals: Mapping[str, str], error: Exception | None) -> str:
+    peer = member.replica_id
+    if peer in core.forks:
+        return f"holds another branch of the forked log {core.forks[peer].log_id}, and counts for no quorum"
+    if not core.is_linked(peer):
+        if peer in refusals:
+            return f"was refused: {refusals[peer]}"
+        if isinstance(error, PeerRefusedError):
+            return _failure(error)
+        heard = (
+            f"was last heard {member.age_seconds:.0f} seconds ago" if member.protocol_version else "has not been heard"
+        )
+        return f"is not connected with this replica, and {heard}"
+    if member.state != "alive":
+        return f"is connected, but has been silent for {member.age_seconds:.0f} seconds"
+    if not member.vector.descends(core.floor):
+        return "is catching up: it needs a snapshot"
+    lag = f", and has not confirmed {member.lag:,} of the entries here" if member.lag else ""
+    return f"is slow: it is connected{lag}"
+
+
+def _failure(error: Exception | None) -> str:
+    if isinstance(error, PeerRefusedError):
+        return f"was refused: {error.reason}"
+    return "has not answered" if error is None else f"has not answered: {error}"

@@ -15,7 +15,7 @@ applies to it. An update of an expired key deletes the key first, and is refused
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from heapq import heapify, heappop, heappush, nsmallest
 from math import inf, nextafter
@@ -374,7 +374,7 @@ class Expiring:
         return found[-1]
 
 
-async def _for_all(end: Callable[[Expiry, str], Awaitable[None]], due: Sequence[tuple[Expiry, str]]) -> None:
+async def _for_all(end: Callable[[Expiry, str], Coroutine[Any, Any, None]], due: Sequence[tuple[Expiry, str]]) -> None:
     for first in range(0, len(due), AT_ONCE_MAX):
         async with anyio.create_task_group() as tasks:
             for expiry, key in due[first : first + AT_ONCE_MAX]:

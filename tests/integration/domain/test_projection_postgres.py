@@ -122,6 +122,24 @@ async def test_a_view_is_filled_and_rebuilt_behind_a_pooler(postgres_url: str, j
             await engine.dispose()
 
 
+async def test_workers_that_wait_for_a_rebuild_leave_it_the_sessions(postgres_url: str, journal: Journal) -> None:
+    async def rebuild() -> None:
+        async with SqlView(engine, NUMBER) as view:
+            await inserting(journal, view).rebuild()
+            assert await numbers(view) == [1, 2]
+
+    await persist(journal, 1, 2)
+    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=SESSIONS) as pooled:
+        engine = create_async_engine(make_url(pooled).set(drivername="postgresql+psycopg"))
+        try:
+            with anyio.fail_after(PATIENCE_SECONDS):
+                async with anyio.create_task_group() as tasks:
+                    for _ in range(SESSIONS + 1):
+                        tasks.start_soon(rebuild)
+        finally:
+            await engine.dispose()
+
+
 async def test_two_runners_of_one_projection_count_each_event_once(engine: AsyncEngine, journal: Journal) -> None:
     await persist(journal, *range(60))
     async with SqlView(engine, NUMBER) as view, SqlView(engine, NUMBER) as other_view:

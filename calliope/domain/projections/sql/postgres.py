@@ -85,18 +85,31 @@ async def engine_beside(
     """
     for definition in definitions:
         _check_unqualified(definition)
-    async with transaction(engine) as holding:
-        await allow_any_time(holding)
-        serving, path = (await holding.execute(_SERVING)).one()
-        schema = schema_beside(serving, name)
-        while not (await holding.execute(_TRY_REBUILD, {"schema": schema})).scalar_one():  # noqa: ASYNC110 - a lock
-            await anyio.sleep(TRY_SECONDS)
+    async with _rebuilding_alone(engine, name) as (schema, path):
         await _make(engine, schema, name)
         try:
             yield _searching(engine, f"{schema}, {path}" if path else schema), schema
         finally:
             with anyio.CancelScope(shield=True):
                 await _run(engine, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
+
+
+@asynccontextmanager
+async def _rebuilding_alone(engine: AsyncEngine, name: str) -> AsyncIterator[tuple[str, str]]:
+    """Hold the lock on the rebuild of a view. Provide the schema of the rebuild and the present search path.
+
+    A waiting process ends its transaction after each attempt. Otherwise a few of them would take all sessions of a
+    pooler, and the process that has the lock could never finish.
+    """
+    while True:
+        async with transaction(engine) as holding:
+            await allow_any_time(holding)
+            serving, path = (await holding.execute(_SERVING)).one()
+            schema = schema_beside(serving, name)
+            if (await holding.execute(_TRY_REBUILD, {"schema": schema})).scalar_one():
+                yield schema, path
+                return
+        await anyio.sleep(TRY_SECONDS)
 
 
 async def drop_beside(engine: AsyncEngine, name: str) -> None:

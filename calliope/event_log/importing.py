@@ -34,17 +34,14 @@ from calliope.journal import Journal
 from calliope.limits import RESERVED
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import AppendRequest, EventStore
-from calliope.stores.record import StoredRecord, encode_attributes
+from calliope.stores.record import StoredRecord, memory_of
 from calliope.streams.event_stream import MicrosecondClock, system_clock
 
 BATCH_ROWS_MAX = 4_096
 """The maximum number of rows to submit together."""
 
 BATCH_BYTES_MAX = 16 * 1024 * 1024
-"""A batch ends when its payloads, tags and metadata are larger than this."""
-
-DECODED_FACTOR = 64
-"""Tags and metadata are kept as objects, which take up to this many times their encoded size."""
+"""A batch ends when its payloads, tags and metadata take more memory than this."""
 
 PAGE_RECORDS = 1_024
 """The number of stored records to read at once."""
@@ -123,7 +120,7 @@ def _batches(rows: Iterable[LogRow]) -> Iterator[tuple[list[LogRow], EventLogErr
                 check_restorable(row)
                 batch.append(row)
                 event = row.event
-                byte_count += len(event.payload) + DECODED_FACTOR * len(encode_attributes(event.attributes))
+                byte_count += len(event.payload) + memory_of(event.attributes)
         except StopIteration:
             pass
         except EventLogError as bad_row:

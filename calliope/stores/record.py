@@ -87,6 +87,16 @@ def replicated_id(stream_id: str, writer: str, counter: int) -> str:
 encode_attributes = msgspec.msgpack.Encoder().encode
 
 
+def memory_of(attributes: Attributes) -> int:
+    """Estimate the bytes that tags and metadata take as objects, which can be 64 times their encoded size."""
+    encoded = encode_attributes((attributes.tags, attributes.metadata))
+    return len(encoded) + _OBJECT_BYTES * len(encoded.translate(None, _BEGIN_NO_OBJECT))
+
+
+_OBJECT_BYTES = 64
+_BEGIN_NO_OBJECT = bytes(range(0x80))  # in msgpack, each text, list and map begins with a higher byte
+
+
 def decode_attributes(data: bytes) -> Attributes:
     """Return decoded attributes: an array of five elements in replicated streams, of three in plain ones."""
     return _decode_replicated(data) if data[:1] == _ARRAY_OF_FIVE else _decode_plain(data)

@@ -15,14 +15,14 @@ from collections.abc import Iterable, Sequence
 import anyio
 
 from calliope.errors import JournalClosedError
-from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.record import NO_ATTRIBUTES, Selection, StoredRecord, memory_of
 
 TAIL_RECORDS_MAX = 16_384
 """The maximum number of records in the tail; slower readers read pages. It equals the number of callers that can share
 one commit: with less, ten thousand live readers of as many streams would each read a page after such a commit."""
 
 TAIL_BYTES_MAX = 16 * 1024 * 1024
-"""The maximum total of payload bytes in the tail."""
+"""The maximum total of the payloads in the tail, and of the memory of their tags and metadata."""
 
 
 class Tail:
@@ -159,7 +159,14 @@ class _Batch:
     def __init__(self, records: Sequence[StoredRecord]) -> None:
         self.records = records
         self.last_position = records[-1].position
-        self.byte_count = sum([len(record.payload) for record in records])
+        byte_count, previous = 0, NO_ATTRIBUTES
+        for record in records:
+            byte_count += len(record.payload)
+            if record.attributes is not previous:  # the events of one request share them
+                previous = record.attributes
+                if previous.metadata or previous.tags:
+                    byte_count += memory_of(previous)
+        self.byte_count = byte_count
         self._by_stream: dict[str, list[StoredRecord]] | None = None
 
     @property

@@ -153,3 +153,15 @@ async def test_a_cancelled_wait_leaves_nothing_behind_and_does_not_affect_others
         tail.publish([record(16, "stream-7")])
     assert waiters.woken == ["patient"]
     assert not tail.awaited
+
+
+@pytest.mark.parametrize(
+    ("metadata", "is_kept"), [({"lists": [[]] * 60_000}, False), ({"text": "a" * 60_000}, True)], ids=["lists", "text"]
+)
+def test_a_tail_counts_the_memory_that_metadata_take(metadata: dict[str, object], is_kept: bool) -> None:
+    tail = Tail()
+    for position in range(1, 11):
+        attributes = Attributes(None, (), metadata)
+        tail.publish([StoredRecord(position, "a", position, StoredType("event", 1), 0, b"", attributes)])
+    assert tail.covers(9)
+    assert tail.covers(0) == is_kept

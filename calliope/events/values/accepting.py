@@ -23,7 +23,7 @@ from calliope.events.values.changes import first_change
 from calliope.events.values.complaints import reason_of
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import may_have_offsets, with_offsets
-from calliope.events.values.proofs import offsets_proof_for, proof_for, proves_nothing
+from calliope.events.values.proofs import offsets_proof_for, proof_for, proves_nothing, small_proof_for
 from calliope.events.values.sameness import comparison_for
 from calliope.events.values.untyped import is_partly_untyped
 from calliope.limits import NESTING_MAX
@@ -55,11 +55,14 @@ def _proving(payload_type: Any, decode: Decode, bytes_max: int, otherwise: _Enco
     if is_proved is proves_nothing:
         return otherwise
     is_proved_with_offsets = offsets_proof_for(payload_type)
+    is_small = small_proof_for(payload_type)
     is_untyped = is_partly_untyped(payload_type)
 
     def encode(value: Any) -> bytes:
         try:
-            if is_proved(value):
+            if is_small is not None and is_small(value):
+                payload = encode_plain(value)  # several times faster than with a limit
+            elif is_proved(value):
                 payload = encode_within(value, bytes_max)
             else:
                 payload = encode_within(with_offsets(value), bytes_max) if is_proved_with_offsets(value) else b""

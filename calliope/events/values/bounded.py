@@ -12,6 +12,8 @@ _FIRST_BYTES = 440
 _SMALL_BYTES = 100_000
 """A smaller buffer grows sixteenfold, a larger one fourfold."""
 
+_first_buffer = bytearray(_FIRST_BYTES).copy  # twice as fast as `bytearray`
+
 _encode_into = msgspec.msgpack.Encoder().encode_into
 
 
@@ -25,7 +27,7 @@ def encode_within(value: object, bytes_max: int, size: int = _FIRST_BYTES) -> by
     Raises:
         TooLargeError: it has more than twice `bytes_max` bytes. Below that, the caller can report the exact size.
     """
-    buffer = bytearray(size)
+    buffer = _first_buffer() if size == _FIRST_BYTES else bytearray(size)
     _view = memoryview(buffer) if _IS_BOUNDED else None
     try:
         _encode_into(value, buffer)
@@ -33,7 +35,7 @@ def encode_within(value: object, bytes_max: int, size: int = _FIRST_BYTES) -> by
         if size >= 2 * bytes_max:
             raise TooLargeError(f"it has more than {size} bytes, at most {bytes_max} are allowed") from None
     else:
-        return bytes(buffer)
+        return b"" + buffer  # twice as fast as `bytes`
     return encode_within(value, bytes_max, min(size * (16 if size < _SMALL_BYTES else 4), 2 * bytes_max))
 
 

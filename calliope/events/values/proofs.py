@@ -44,6 +44,11 @@ _EXACT: dict[type[inspect.Type], type] = {
 _PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 """Types of which every value can be read again unchanged if the field allows any type."""
 
+_SIZED = frozenset({str, bytes, bytearray})
+
+_SMALL_LENGTH = 16_384
+"""The length of the longest text or bytes in a small value."""
+
 _FLOAT_INTEGER_MAX = 2**53
 """Up to this size, every int is exactly equal to a float."""
 
@@ -76,6 +81,22 @@ def offsets_proof_for(payload_type: Any) -> Proof:
 def payload_proof_for(payload_type: Any) -> Proof:
     """Return the proof that a payload describes its value exactly, whatever code of a class runs when it is decoded."""
     return _proof_of_type(payload_type, _Known(_stores_all_fields, _is_in_utc, {}))
+
+
+def small_proof_for(payload_type: Any) -> Proof | None:
+    """Return a proof that also shows that a value is small, so that it can be encoded without a limit.
+
+    Only a class whose fields hold single values has such a proof.
+    """
+    if not isinstance(payload_type, type) or proof_for(payload_type) is proves_nothing:
+        return None
+    described = inspect.type_info(payload_type)
+    if not isinstance(described, (inspect.DataclassType, inspect.StructType)):
+        return None
+    if not all(_exact_types(field.type) for field in described.fields):
+        return None
+    known = _Known(_is_filled_by_decoding_alone, _is_in_utc, {})
+    return _object_proof(payload_type, described.fields, known, is_small=True)
 
 
 def _proof_of_type(payload_type: Any, known: _Known) -> Proof:
@@ -164,12 +185,14 @@ def _stores_all_fields(cls: type) -> bool:
     return not any(attribute.name.startswith("_") for attribute in getattr(cls, "__attrs_attrs__", ()))
 
 
-def _object_proof(cls: type, fields: tuple[inspect.Field, ...], known: _Known) -> Proof | None:
+def _object_proof(
+    cls: type, fields: tuple[inspect.Field, ...], known: _Known, *, is_small: bool = False
+) -> Proof | None:
     """Return a proof such as `lambda value: type(value) is cls and type(value.sku) in test_0 and test_1(value.lines)`.
 
     It is compiled for the class, as `dataclasses` compiles `__eq__`. A loop over the fields is slower than decoding.
     """
-    names: dict[str, Any] = {"cls": cls, "is_float_as_int": _is_float_as_int}
+    names: dict[str, Any] = {"cls": cls, "sized": _SIZED, "is_float_as_int": _is_float_as_int}
     conditions = ["type(value) is cls"]
     for number, field in enumerate(fields):
         part, test, types = field_expression("value", field.name), f"test_{number}", _exact_types(field.type)
@@ -178,6 +201,11 @@ def _object_proof(cls: type, fields: tuple[inspect.Field, ...], known: _Known) -
             return None
         if isinstance(field.type, inspect.FloatType) and types:
             conditions.append(f"(type({part}) is float or is_float_as_int({part}))")
+        elif is_small and types == frozenset({str}):
+            conditions.append(f"type(text := {part}) is str and len(text) <= {_SMALL_LENGTH}")
+        elif is_small and types and types & _SIZED:
+            is_short = f"(type({part}) not in sized or len({part}) <= {_SMALL_LENGTH})"
+            conditions.append(f"type({part}) in {test} and {is_short}")
         else:
             conditions.append(f"type({part}) in {test}" if types else f"{test}({part})")
     proof: Proof = eval(f"lambda value: {' and '.join(conditions)}", names)

@@ -3,6 +3,7 @@
 import io
 import tracemalloc
 from contextlib import contextmanager
+from dataclasses import dataclass
 from itertools import chain, count, repeat
 
 import pytest
@@ -106,3 +107,19 @@ async def test_persist_stops_encoding_at_its_limits():
         with at_most(10), pytest.raises(ValueError, match="at most 65536 are allowed"):
             await stream.persist(UntypedEvent("Album", {}), metadata={"photos": [photo] * 800})
         assert await journal.head() == 0
+
+
+@dataclass
+class Flat:
+    text: str = ""
+    data: bytes | None = None
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(("field", "unit"), [("text", "a"), ("data", b"a")])
+async def test_a_long_field_of_a_flat_class_is_not_copied(field, unit):
+    event = Flat(**{field: unit * 30 * MEGABYTE})
+    async with Journal.open("memory://") as journal:
+        stream = journal.event_stream("a", Flat)
+        with at_most(10), pytest.raises(EventEncodingError, match="at most"):
+            await stream.persist(event)

@@ -17,7 +17,7 @@ import pytest
 from calliope import EventEncodingError, Journal, UntypedEvent
 from calliope.events.payload import checked_encoder, current_decoder
 from calliope.events.values.changes import first_change
-from calliope.events.values.proofs import proof_for
+from calliope.events.values.proofs import proof_for, small_proof_for
 from calliope.limits import PAYLOAD_BYTES_MAX
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -186,6 +186,8 @@ def test_every_proved_value_is_read_unchanged(field_type):
     event_class = type(event_with(field_type, None))
     proved = list(filter(proof_for(event_class), map(event_class, VALUES)))
     assert proved
+    is_small = small_proof_for(event_class)
+    assert is_small is None or all(map(proof_for(event_class), filter(is_small, map(event_class, VALUES))))
     for event in proved:
         assert first_change(event, current_decoder(event_class).one(msgspec.msgpack.encode(event))) is None
 

@@ -13,7 +13,7 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeRemainingColumn
 
-from calliope.errors import CalliopeError, ExpectedVersionError
+from calliope.errors import CalliopeError, EventsRemovedError, ExpectedVersionError
 from calliope.event_log import (
     FORMS,
     EventLogError,
@@ -156,6 +156,11 @@ class _Log:
         except EventLogError as error:
             option = f"; --{error.option.replace('_', '-')} resolves this" if error.option else ""
             raise CalliopeError(f"{self.name}: {error}{option}; {_kept(self.summary)}") from error
+        except EventsRemovedError as error:
+            raise CalliopeError(
+                f"{self.name}: events of stream {error.stream_id!r} were archived or deleted, so the import cannot tell"
+                " which rows are new; import into a new journal, or leave out the rows of this stream"
+            ) from error
         except ExpectedVersionError as error:
             reason = f"another program writes to stream {error.stream_id!r} at the same time"
             raise CalliopeError(f"{self.name}: {reason}; run the import again to continue") from error

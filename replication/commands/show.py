@@ -23,6 +23,7 @@ from replication.commands.journals import (
 )
 from replication.commands.output import echo
 from replication.complaints import printable
+from replication.http_api.plain_values import as_json
 
 _form_option = click.option("--format", "form", type=click.Choice(["text", "jsonl"]), default="text", show_default=True)
 _encode_json = msgspec.json.Encoder().encode
@@ -123,4 +124,13 @@ def _stream_as_json(summary: StreamSummary) -> str:
 
 
 def _json(value: Any) -> str:
-    return _encode_json(value).decode()
+    return _encode_json(_with_all_numbers(value)).decode()
+
+
+def _with_all_numbers(value: Any) -> Any:
+    """Mark NaN and infinity as the HTTP API does. The encoder would write null."""
+    if isinstance(value, dict):
+        return {key: _with_all_numbers(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return list(map(_with_all_numbers, value))
+    return as_json(value) if isinstance(value, float) else value

@@ -146,3 +146,19 @@ def test_an_import_does_not_show_the_password_of_its_journal(shell: Shell, monke
     monkeypatch.setattr(Journal, "open", lambda url: in_memory)
     told = shell.run("import", "log.csv", "--into", "postgresql://ada:secret@/shop", *COLUMNS, *OPTIONS)
     assert told.stdout == "postgresql://ada@/shop: 2 events in 1 streams\n"
+
+
+def test_events_are_shown_with_numbers_that_json_lacks(shell: Shell) -> None:
+    shell.write("nan.jsonl", '{"order":"a","activity":"X","time":"2026-03-02","v":[NaN,{"w":-Infinity},null,1.5]}\n')
+    shell.succeed("import", "nan.jsonl", "--into", "j.db", *COLUMNS)
+    for form in ("text", "jsonl"):
+        shown = shell.succeed("events", "a", "--journal", "j.db", "--format", form)
+        assert '{"v":[{"float":"nan"},{"w":{"float":"-inf"}},null,1.5]}' in shown
+
+
+def test_an_import_into_a_stream_with_archived_events_says_what_to_do(shell: Shell) -> None:
+    shell.run("import", "log.csv", "--into", "j.db", *COLUMNS, *OPTIONS)
+    shell.succeed("archive", "j.db", "--to", "old.db", "--older-than", "0d")
+    told = shell.run("import", "log.csv", "--into", "j.db", *COLUMNS, *OPTIONS)
+    assert told.returncode == 1
+    assert "'A-1' were archived or deleted, so the import cannot tell which rows are new" in told.stderr

@@ -15,6 +15,7 @@ from typing import Any
 from calliope.domain.processes.events import CommandParked, ProcessEvent
 from calliope.domain.processes.parts import PROCESS
 from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.parked import Parked
 from calliope.domain.receptors.events import ReceptorEvent, ReceptorParked
 from calliope.events.recorded_event import RecordedEvent
@@ -70,7 +71,7 @@ class ParkedEvents:
         async for record in self._journal.records(
             types=(CommandParked, ReceptorParked), event_type=types, skip_removed=True
         ):
-            stream: Any = self._journal.event_stream(record.stream_id, ProcessEvent | ReceptorEvent)
+            stream: Any = own_stream(self._journal, record.stream_id, ProcessEvent | ReceptorEvent)
             later = await stream.query(after=record.sequence_number, skip_removed=True).run_collect()
             if all(getattr(event, "command_id", None) != record.data.command_id for event in later):
                 yield Parked(

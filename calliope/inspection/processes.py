@@ -6,6 +6,7 @@ from datetime import datetime
 from calliope.domain.processes import events as recorded
 from calliope.domain.processes.events import ProcessEvent
 from calliope.domain.processes.parts import PROCESS
+from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.own_streams import OwnStreams
 from calliope.inspection.followers import Follower, followers_of
 from calliope.journal import Journal
@@ -60,7 +61,7 @@ async def _waiting(journal: Journal, manager: Follower) -> list[WaitingProcess]:
 
 async def _loaded(journal: Journal, kind: str, process_id: str, stream_id: str) -> WaitingProcess:
     process, deadlines = WaitingProcess(kind, process_id), dict[str, recorded.DeadlineSet]()
-    stream = journal.event_stream(stream_id, ProcessEvent)
+    stream = own_stream(journal, stream_id, ProcessEvent)
     async for event in stream.query(skip_removed=True):  # retention removes only processes that no longer wait
         match event:
             case recorded.DeadlineSet(deadline_id, name):

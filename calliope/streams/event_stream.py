@@ -17,7 +17,14 @@ from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.many_writes import PreparedWrite
 from calliope.streams.persisting import append_request
-from calliope.streams.reading import PAGE_RECORDS_MIN, event_decoder, live_source, recorded_event_decoder, stored_source
+from calliope.streams.reading import (
+    PAGE_RECORDS_MIN,
+    Codec,
+    event_decoder,
+    live_source,
+    recorded_event_decoder,
+    stored_source,
+)
 from calliope.streams.snapshots import Restored, decoded_snapshot
 
 E = TypeVar("E")
@@ -195,6 +202,11 @@ class EventStream(Generic[E]):
             through = stored.sequence_number - 1
         records = self._records.decoded(page.records)
         return Restored(snapshot, records, page.complete and len(records) == len(page.run))
+
+    def _read_with(self, wrap: Callable[[EventCodec[E]], Codec[E]]) -> None:
+        """Decode with a wrapper of the codec from now on."""
+        codec = wrap(self._codec)
+        self._events, self._records = event_decoder(codec), recorded_event_decoder(codec, self._store.journal_id)
 
     def _selection(self, *, skip_removed: bool) -> Selection:
         return Selection(stream_id=self.stream_id, kind="plain", skip_removed=skip_removed)

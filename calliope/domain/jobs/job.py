@@ -17,6 +17,7 @@ from calliope.domain.jobs.events import (
     Missed,
 )
 from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
+from calliope.domain.reacting.foreign_events import is_own
 from calliope.event import event
 from calliope.events.recorded_event import RecordedEvent
 from calliope.events.values.changes import first_change
@@ -158,7 +159,9 @@ def job_of(records: Iterable[RecordedEvent[JobEvent]], job: Job | None = None) -
     return job
 
 
-def _after(job: Job | None, record: RecordedEvent[JobEvent]) -> Job:
+def _after(job: Job | None, record: RecordedEvent[JobEvent]) -> Job | None:
+    if not is_own(record):
+        return None if job is None else replace(job, version=record.sequence_number)
     event = record.data
     if job is not None:
         return replace(job, version=record.sequence_number, **_changes(job, event))

@@ -155,6 +155,7 @@ class Scheduler:
             raise ValueError(f"missed must be one of {', '.join(get_args(Missed))}, not {missed!r}")
         if not isinstance(schedule, Schedule):
             raise TypeError(f"schedule must be Once, Every or Cron, not {schedule!r}")
+        foreign = 0  # the number of events in a stream that has no job yet
         while True:
             job = await self._streams.load(job_id)
             if job is not None and job.follows(schedule):
@@ -164,9 +165,11 @@ class Scheduler:
             if job is not None and job.is_as(scheduled) and request_id is None:
                 return
             stream = self._streams.new_stream(job_id) if job is None else self._streams.stream_of(job)
+            version = foreign if job is None else job.version
             try:
-                await stream.persist(scheduled, expected_version=0 if job is None else job.version, event_id=request_id)
-            except ExpectedVersionError:
+                await stream.persist(scheduled, expected_version=version, event_id=request_id)
+            except ExpectedVersionError as error:
+                foreign = error.actual
                 continue  # something happened to the job meanwhile
             return
 

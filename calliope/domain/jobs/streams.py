@@ -20,6 +20,7 @@ from calliope.domain.jobs.events import (
 )
 from calliope.domain.jobs.job import Job, job_of
 from calliope.domain.reacting.following import Following
+from calliope.domain.reacting.foreign_events import is_own, own_stream
 from calliope.domain.reacting.own_streams import OwnStreams
 from calliope.errors import CalliopeError, EventsRemovedError
 from calliope.events.codec import UntypedEvent
@@ -54,11 +55,11 @@ class JobStreams:
 
     def stream_of(self, job: Job) -> EventStream[JobEvent]:
         """Return the stream of a loaded job."""
-        return self._journal.event_stream(job.stream_id, JobEvent)
+        return own_stream(self._journal, job.stream_id, JobEvent)
 
     def new_stream(self, job_id: str) -> EventStream[JobEvent]:
         """Return the stream for a new job."""
-        return self._journal.event_stream(self._own.id_of(job_id), JobEvent)
+        return own_stream(self._journal, self._own.id_of(job_id), JobEvent)
 
     async def load(self, job_id: str, known: Job | None = None) -> Job | None:
         """Return a job with all its events in the journal, or None if it was never scheduled.
@@ -109,10 +110,10 @@ class JobStreams:
         A snapshot is ignored if it includes events that the stream does not have, because the journal may be a restored
         backup.
         """
-        stream = self._journal.event_stream(stream_id, JobEvent)
+        stream = own_stream(self._journal, stream_id, JobEvent)
         restored = await stream.restore(Job)
         if restored.snapshot is None or not restored.records:
-            job = job_of(restored.records or await stream.records(until=1).run_collect())
+            job = job_of(restored.records) or job_of(await stream.records().filter(is_own).take(1).run_collect())
             return None if job is None else await self._with_news(job, 0)
         job = restored.snapshot.state
         return await self._with_news(job_of(restored.records, job) or job, job.version)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from calliope.domain.jobs.timer_events import TimerCancelled, TimerEvent, TimerFired, TimerSet
+from calliope.domain.reacting.foreign_events import is_own, own_stream
 from calliope.domain.reacting.own_streams import OwnStreams
 from calliope.events.codec import UntypedEvent, stored_names
 from calliope.events.recorded_event import RecordedEvent
@@ -46,7 +47,7 @@ class TimerStreams:
 
     async def stream(self, timer_id: str) -> EventStream[TimerEvent]:
         """Return the stream for a timer's events."""
-        return self._journal.event_stream(await self._own.current(timer_id), TimerEvent)
+        return own_stream(self._journal, await self._own.current(timer_id), TimerEvent)
 
     async def state(self, timer_id: str) -> TimerState:
         """Return the current state of a timer."""
@@ -57,11 +58,13 @@ class TimerStreams:
         records = await stream.records(after=version - 1, skip_removed=True).run_collect()
         if not records:  # it had ended, and was deleted meanwhile
             return TimerState(stream, 0, None)
-        return TimerState(stream, records[-1].sequence_number, records[-1])
+        if not is_own(records[-1]):
+            records = await stream.records(skip_removed=True).run_collect() or records
+        return TimerState(stream, records[-1].sequence_number, next(filter(is_own, reversed(records)), None))
 
     async def state_at(self, record: RecordedEvent[Any]) -> TimerState:
         """Return the state of a timer at the time when `record` was its last event."""
-        stream = self._journal.event_stream(record.stream_id, TimerEvent)
+        stream = own_stream(self._journal, record.stream_id, TimerEvent)
         if record.stream_id != self._own.id_of(record.data.timer_id):
             stream = await self.stream(record.data.timer_id)
         return TimerState(stream, record.sequence_number if stream.stream_id == record.stream_id else 0, record)

@@ -29,7 +29,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock, Source
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.journal import Journal
-from calliope.limits import checked_text
+from calliope.limits import RESERVED, checked_text
 from calliope.runtime.background_tasks import owned, single_error
 from calliope.runtime.instants import datetime_of, due_at, microseconds_of
 from calliope.streams.event_stream import MicrosecondClock, system_clock
@@ -163,9 +163,15 @@ class Timers:
         stream, version, _ = await self._streams.state_at(record)
         # With the time, because the numbers of a timer start again after its stream was deleted.
         event_id = derived_id(record.stream_id, record.sequence_number, record.timestamp, "fired")
-        try:
-            await stream.persist(
-                TimerFired(timer.timer_id, timer.due, timer.data), expected_version=version, event_id=event_id
-            )
-        except ExpectedVersionError:
-            return  # it was set again or cancelled
+        while True:
+            try:
+                await stream.persist(
+                    TimerFired(timer.timer_id, timer.due, timer.data), expected_version=version, event_id=event_id
+                )
+                break
+            except ExpectedVersionError:
+                if not stream.stream_id.startswith(RESERVED):
+                    return  # it was set again or cancelled
+                stream, version, last = await self._streams.state(timer.timer_id)
+                if last is None or last.position != record.position:  # else only foreign events follow
+                    return

@@ -19,6 +19,7 @@ from calliope.domain.processes.snapshot import StateForm
 from calliope.domain.reacting.carried import Carried, Carrier
 from calliope.domain.reacting.delivering import Delivery
 from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.own_streams import OwnStreams
 from calliope.domain.reacting.start import After
@@ -92,7 +93,7 @@ class ProcessParts(Generic[State, Event]):
 
     def instance(self, process_id: str) -> ProcessInstance[State, Event]:
         """Return a process that has not read its stream yet."""
-        stream: EventStream[ProcessEvent] = self.journal.event_stream(self.streams.id_of(process_id), ProcessEvent)
+        stream: EventStream[ProcessEvent] = own_stream(self.journal, self.streams.id_of(process_id), ProcessEvent)
         return self._new_instance(stream)
 
     @cached_property

@@ -6,6 +6,7 @@ start of the projection, and a rebuild that was killed starts again. One rebuild
 
 from dataclasses import dataclass
 
+from calliope.domain.reacting.foreign_events import is_own, own_stream
 from calliope.event import event
 from calliope.journal import Journal
 
@@ -40,7 +41,7 @@ class RebuildRequests:
     """
 
     def __init__(self, journal: Journal, name: str) -> None:
-        self._stream = journal.event_stream(f"calliope:rebuilds:{name}", RebuildRequested | RebuildEnded)
+        self._stream = own_stream(journal, f"calliope:rebuilds:{name}", RebuildRequested | RebuildEnded)
         self._seen = self.requested = self.answered = 0
         self.error = ""
 
@@ -50,7 +51,7 @@ class RebuildRequests:
             self._seen = record.sequence_number
             if isinstance(record.data, RebuildRequested):
                 self.requested = record.sequence_number
-            elif record.data.request > self.answered:
+            elif is_own(record) and record.data.request > self.answered:
                 self.answered, self.error = record.data.request, record.data.error
 
     async def request(self) -> int:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Literal, Self, TypeVar
 
 from calliope.domain.reacting.delivering import derived_id
+from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import Parked, parked_unread, traceback_of
 from calliope.domain.reacting.parked_events import (
@@ -229,7 +230,7 @@ class FollowerLog:
 
     @property
     def _stream(self) -> EventStream[FollowerEvent]:
-        return self._journal.event_stream(self._stream_id, FollowerEvent)
+        return own_stream(self._journal, self._stream_id, FollowerEvent)
 
     async def _record(self, event: FollowerEvent, *cause: object) -> Sequence[RecordedEvent[FollowerEvent]]:
         reply = await self._stream.persist(event, event_id=derived_id(self._stream_id, *cause))

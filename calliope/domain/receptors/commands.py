@@ -9,6 +9,7 @@ from calliope.domain.processes.process import Send
 from calliope.domain.reacting.carried import Carried, Carrier
 from calliope.domain.reacting.delivering import Delivery, Outcome, derived_id, parked_command
 from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.own_streams import first_event, reserved_name
 from calliope.domain.reacting.stop import Stop
@@ -72,7 +73,7 @@ class ReceptorCommands(Generic[Event]):
 
     async def stream(self) -> EventStream[ReceptorEvent]:
         """Return the receptor's own stream. Earlier versions named it `<name>`, which may be a program's stream."""
-        stream = self._journal.event_stream(reserved_name("receptor", self._name), ReceptorEvent)
+        stream = own_stream(self._journal, reserved_name("receptor", self._name), ReceptorEvent)
         if not await stream.version():
             first = await first_event(self._journal, self._name)
             if first is not None and first.type in stored_names(ReceptorEvent):

@@ -9,6 +9,7 @@ from calliope.domain.jobs.timer_streams import TimerStreams
 from calliope.domain.processes import events as recorded
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Checkpoint
+from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
 from calliope.domain.receptors.commands import still_parked
 from calliope.domain.receptors.events import ReceptorEvent
@@ -59,14 +60,15 @@ class _Cuts:
 
     async def timer(self, stream: StreamSummary) -> Cut | None:
         """A timer needs only its last event, and none after it has fired or was cancelled."""
-        if (whole := await self._whole(stream)) is not None:
-            name, timer_id = name_and_key(stream.stream_id)
-            timers = TimerStreams(self._journal, name)
-            last = (await timers.state(timer_id)).last
-            has_ended = last is not None and not isinstance(last.data, TimerSet)
-            if has_ended and await timers.last_among_others(timer_id) is None:  # else that event would count again
-                return whole
-        return Cut(stream.stream_id, stream.sequence_number - 1)
+        whole, (name, timer_id) = await self._whole(stream), name_and_key(stream.stream_id)
+        timers = TimerStreams(self._journal, name)
+        last = (await timers.state(timer_id)).last
+        if last is None or last.stream_id != stream.stream_id:
+            return None
+        # After the deletion, an event of this timer in a stream of the program would count again.
+        if whole and not isinstance(last.data, TimerSet) and await timers.last_among_others(timer_id) is None:
+            return whole
+        return Cut(stream.stream_id, min(stream.sequence_number, last.sequence_number) - 1)
 
     async def job(self, stream: StreamSummary) -> Cut | None:
         """A job needs the events since its snapshots, and none after it has ended."""
@@ -81,7 +83,7 @@ class _Cuts:
         if (whole := await self._whole(stream)) is None:
             return None
         is_completed, through, unanswered = False, 0, set[str]()
-        events: Any = self._journal.event_stream(stream.stream_id, recorded.ProcessEvent)
+        events: Any = own_stream(self._journal, stream.stream_id, recorded.ProcessEvent)
         async for record in events.records(skip_removed=True):
             match event := record.data:
                 case recorded.EventReceived():
@@ -108,7 +110,7 @@ class _Cuts:
             return None
         checkpoint = await self._checkpoint_of(name_and_key(stream_id)[0])
         through, unanswered = 0, dict[str, int]()
-        events: Any = self._journal.event_stream(stream_id, recorded.ProcessEvent)
+        events: Any = own_stream(self._journal, stream_id, recorded.ProcessEvent)
         async for record in events.records(first[0].sequence_number - 1, skip_removed=True):
             if record.position <= checkpoint:
                 through = record.sequence_number
@@ -124,7 +126,7 @@ class _Cuts:
     async def receptor(self, stream: StreamSummary) -> Cut | None:
         """A receptor needs the reports from its first parked command on."""
         log = FollowerLog(self._journal, "receptor", name_and_key(stream.stream_id)[0])
-        parked = await still_parked(self._journal.event_stream(stream.stream_id, ReceptorEvent), log)
+        parked = await still_parked(own_stream(self._journal, stream.stream_id, ReceptorEvent), log)
         return Cut(stream.stream_id, min([stream.sequence_number, *[record.sequence_number for record in parked]]) - 1)
 
     async def _whole(self, stream: StreamSummary) -> Cut | None:

@@ -43,7 +43,7 @@ async def until_small(*nodes):
     with anyio.fail_after(60):
         for node in nodes:
             for key, (crdt_type, _) in CHANGES.items():
-                while len((await node.replicator.get(key, crdt_type)).to_bytes()) > 400:
+                while len((await node.replicator.get(key, crdt_type)).to_bytes()) > 400:  # noqa: ASYNC110 - no event
                     await anyio.sleep(0.02)
 
 

@@ -30,9 +30,10 @@ class RequestId:
     def __post_init__(self) -> None:
         checked_text("request_id", self.text, EVENT_ID_BYTES_MAX)
         expected = f"the age of a request must be a number of seconds of at least 0, not {self.age!r:.100}"
-        if isinstance(self.age, bool) or not isinstance(self.age, int | float | None):
+        age: object = self.age  # a caller can pass anything
+        if isinstance(age, bool) or not isinstance(age, int | float | None):
             raise TypeError(expected)
-        if self.age is not None and not 0 <= self.age < 2**63:
+        if age is not None and not 0 <= age < 2**63:
             raise ValueError(expected)
         if not isinstance(self.content, bytes):
             raise TypeError(f"the content of a request must be bytes, not {self.content!r:.100}")

@@ -81,7 +81,7 @@ async def test_a_rejected_snapshot_does_not_affect_events_in_the_same_batch(url:
         pass
     schema = PostgresAddress.parse(url).schema
     of(url, f"CREATE ROLE {schema}; GRANT USAGE ON SCHEMA {schema} TO {schema}")
-    of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {schema} TO {schema}; REVOKE ALL ON snapshot FROM {schema}")
+    of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {schema} TO {schema}; REVOKE INSERT ON snapshot FROM {schema}")
     async with Journal.open(f"{url}&options=-c%20role%3D{schema}") as journal:
         stream = journal.event_stream("a", UntypedEvent)
 

@@ -103,9 +103,14 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return self.checksum == checksum_of(self.log_id, self.number, self.kind, self.body)
 
     @property
+    def is_chained(self) -> bool:
+        """Whether the body begins with the checksum of the entry before it."""
+        return self.body[:1] == _CHAINED
+
+    @property
     def previous_checksum(self) -> int:
         """The checksum of the entry before it, as the writer had it; or `UNKNOWN`."""
-        return int.from_bytes(self.body[1 : 1 + CHECKSUM_BYTES], "big") if self.body[:1] == _CHAINED else UNKNOWN
+        return int.from_bytes(self.body[1 : 1 + CHECKSUM_BYTES], "big") if self.is_chained else UNKNOWN
 
     @property
     def changes(self) -> list[Versioned]:

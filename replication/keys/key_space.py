@@ -34,7 +34,8 @@ from replication.keys.states.held_back import HELD_BACK, HeldBack
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.large_states import LARGE_BYTES, decoded
 from replication.keys.states.loads import Loads
-from replication.keys.states.old_forgetting import LATE, LateWriters
+from replication.keys.states.old_forgetting import LATE, NOTICE, LateWriters
+from replication.keys.states.old_order import changes_in
 from replication.keys.states.spent_twice import report_spent_twice
 from replication.keys.stored_keys import StoredKeys
 from replication.keys.watching import Watches
@@ -89,7 +90,7 @@ class KeySpace:
         self.behind = OperationsBehind()
         self.held_back = HeldBack(store)
         self.late = LateWriters(store)
-        self._has_facts = False
+        self._has_facts = self._has_notice = False
         self.watches = Watches()
         self.quarantine = quarantine
         self.log_id = store.log_id
@@ -126,6 +127,8 @@ class KeySpace:
     async def load_facts(self) -> None:
         """Read what earlier runs have stored about forgotten keys, unless that was done before."""
         facts = {} if self._has_facts else await self.store.remembered()
+        if not self._has_facts and await self.store.load_state(NOTICE) is not None:
+            self._take_notice()
         if not self._has_facts:  # another task may have read them meanwhile
             self.forgotten.recall(facts.get(FORGOTTEN))
             self.held_back.recall(facts.get(HELD_BACK))
@@ -195,6 +198,8 @@ class KeySpace:
         await self.late.save()
         await self.store.save_states(states, checkpoint=position)
         self.loads.replace([state.key for state in states])
+        if any(state.key == NOTICE for state in states):
+            self._take_notice()
 
     def renew(self) -> None:
         """Drop states from the cache that would prepare operations for a log that is no longer in use."""
@@ -224,7 +229,16 @@ class KeySpace:
         async with self._large:
             return self.cache.peek(stored.key) or await decoded(log_id, stored)
 
+    def _take_notice(self) -> None:
+        """Let no old operation wait for a missing writer any more; see `states/old_order.py`."""
+        if not self._has_notice:
+            self._has_notice = True
+            for state in self.cache:
+                state.take_notice()
+
     def _caught_up(self, state: KeyState) -> KeyState:
+        if self._has_notice:
+            state.take_notice()
         for behind in self.behind.of(state.key):
             self._apply(state, behind)
         self.late.take_from(state)
@@ -257,7 +271,7 @@ class KeySpace:
             return
         self.stretches.add(entry.log_id, entry.number, len(entry.body))
         try:
-            changes = entry.changes
+            changes = changes_in(entry)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             self.quarantine.add(entry.log_id, entry.number, "", error)
             return
@@ -283,6 +297,8 @@ class KeySpace:
             self.quarantine.add(behind.log_id, behind.number, behind.change.stream_id, error)
             return
         key = behind.change.stream_id
+        if key == NOTICE:
+            self._take_notice()
         if FORGETS in behind.change.metadata:
             self.forgotten.follow(behind.change)
         if self.held_back.vector and self.held_back.is_stored(key, behind.log_id, behind.number):

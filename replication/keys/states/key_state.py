@@ -28,6 +28,7 @@ from replication.errors import KeyTypeError, MalformedStateError
 from replication.keys.states import endings as forgetting
 from replication.keys.states.endings import FORGETS, Endings
 from replication.keys.states.key_writers import COPY_MARK, KeyWriters, known_type, without_copy_mark
+from replication.keys.states.old_order import as_old
 from replication.keys.states.record import DELETED, KeyRecord, TypeRecord, decode_record, encode_record
 from replication.keys.states.short_contexts import ROW, SHORT, Row, context_of, row_in
 from replication.keys.states.typed_state import TypedState
@@ -78,7 +79,7 @@ class KeyState(KeyWriters):
         for part in record.types:
             self._load_type(part)
         self.byte_count += len(stored.body)
-        self.unread = UnreadChanges(record.unread)
+        self.unread = UnreadChanges(record.unread if record.format > 1 else map(as_old, record.unread))
         self._read_again()
         return self
 
@@ -90,7 +91,7 @@ class KeyState(KeyWriters):
         copied.unread = UnreadChanges(self.unread)
         copied.byte_count = self.byte_count
         copied.rows = {name: dict(rows) for name, rows in self.rows.items()}
-        copied.had_list = self.had_list
+        copied.had_list, copied.has_notice = self.had_list, self.has_notice
         copied.opaque = dict(self.opaque)
         return copied
 
@@ -206,6 +207,11 @@ class KeyState(KeyWriters):
             self._apply(forgetting.change_for(self.key, type_name, endings))
         self._read_again()
 
+    def take_notice(self) -> None:
+        """Apply the old operations that wait for missing writers, because these are forgotten."""
+        self.has_notice = True
+        self._read_again()
+
     def take_back(self) -> None:
         """Remove operations that are promised but not durable."""
         for typed in self.types.values():
@@ -229,12 +235,12 @@ class KeyState(KeyWriters):
             self.byte_count = 256
             return StoredState.absent(self.key)
         types = [
-            TypeRecord(name, typed.shown.to_bytes(), typed.written, typed.cleared)
+            TypeRecord(name, typed.shown.to_bytes(), typed.written, typed.cleared, typed.clears or None)
             for name, typed in sorted(self.types.items())
             if typed.shown.version
         ]
         types += self.opaque.values()
-        is_extended = self.rows or self.had_list
+        is_extended = self.rows or self.had_list or self.unread or any(part.clears for part in types)
         record = KeyRecord(2 if is_extended else 1, self.entries, types, [*self.unread], self.rows, self.had_list)
         return self.stored_as(encode_record(record))
 
@@ -254,7 +260,7 @@ class KeyState(KeyWriters):
             self.opaque[part.type_name] = part
             return
         try:
-            typed = TypedState(found.from_bytes(part.body, self.log_id), part.written, part.cleared)
+            typed = TypedState(found.from_bytes(part.body, self.log_id), part.written, part.cleared, part.clears)
             if name in self.types:
                 self.types[name].merge(typed)
             else:
@@ -284,7 +290,7 @@ class KeyState(KeyWriters):
             known = self.opaque.setdefault(name, part)
             if known.body != part.body and not ours.descends(theirs):
                 copy = f"{without_copy_mark(name)}{COPY_MARK}{crc32(part.body):08x}"
-                self.opaque[copy] = TypeRecord(copy, part.body, part.written, part.cleared)
+                self.opaque[copy] = msgspec.structs.replace(part, type_name=copy)
 
     def _apply(self, change: Versioned) -> bool:
         new, index = False, 0
@@ -310,7 +316,7 @@ class KeyState(KeyWriters):
                 try:
                     new |= typed.apply(operation)
                 except CausalityError as error:
-                    if not self._are_forgotten(operation, error.missing):
+                    if not self._are_forgotten(change, operation, error.missing):
                         raise
                     new |= typed.apply_beyond(operation, error.missing)
         except CrdtError:

@@ -14,6 +14,7 @@ from crdts.crdt_type import crdt_type
 from crdts.forgetting import Ending, ending_of
 from replication.keys.states import endings as forgetting
 from replication.keys.states.endings import ANEW, RESUMES, RETIRES, Endings
+from replication.keys.states.old_order import OLD
 from replication.keys.states.record import TypeRecord
 from replication.keys.states.typed_state import TypedState
 from replication.keys.states.unread import UnreadChanges
@@ -34,11 +35,12 @@ class KeyWriters:
         entries: for each log, the last entry with operations on this key.
         unread: changes that could not be read.
         opaque: the stored states of types that are unknown here.
+        has_notice: whether writers of earlier releases can be forgotten; see `old_order.py`.
         late: by type, the forgotten writers that went on without knowing it, and how far they are forgotten; see
             `old_forgetting.py`.
     """
 
-    __slots__ = ("entries", "late", "log_id", "opaque", "types", "unread")
+    __slots__ = ("entries", "has_notice", "late", "log_id", "opaque", "types", "unread")
 
     def __init__(self, log_id: str) -> None:
         self.log_id = log_id
@@ -46,6 +48,7 @@ class KeyWriters:
         self.entries: dict[str, int] = {}
         self.unread = UnreadChanges()
         self.opaque: dict[str, TypeRecord] = {}
+        self.has_notice = False
         self.late: dict[str, Endings] = {}
 
     def typed(self, type_name: str) -> TypedState:
@@ -104,7 +107,9 @@ class KeyWriters:
         others = {writer for name, each in self.versions().items() if name != type_name for writer in each}
         return {writer: last for writer, last in endings.items() if last.counter < version[writer] or writer in others}
 
-    def _are_forgotten(self, operation: Operation, writers: Iterable[str]) -> bool:
+    def _are_forgotten(self, change: Versioned, operation: Operation, writers: Iterable[str]) -> bool:
+        if OLD in change.metadata and not self.has_notice:
+            return False
         return all(self.has_forgotten(operation.type_name, writer) for writer in writers)
 
     def _resume(self, change: Versioned, operation: Operation) -> None:

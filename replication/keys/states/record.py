@@ -3,9 +3,12 @@
     [1, entries, [[type name, state, written, cleared], …], [change, …]]
     [2, the same three, {type name: {log id: row}}, had_list]      only if needed; see `KeyState`
 
+In format 2, a type can have `clears` as a fifth field.
+
 `state` is the result of `Crdt.to_bytes`. `entries` has, for each log, the last entry with operations on the key. There
 is one state, unless replicas gave the key different types at the same time. `written` and `cleared` are None unless the
-key was cleared. The changes at the end could not be read when they arrived, and wait for a program that can.
+key was cleared. The changes at the end could not be read when they arrived, and wait for a program that can. In
+format 1, they are those of an earlier release (`old_order.py`).
 
 The `type_name` of a stored state is the type of the key. For a deleted key it begins with "~", so that keys can be
 listed without reading their states.
@@ -31,6 +34,7 @@ class TypeRecord(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc
     body: bytes
     written: Counters | None = None
     cleared: Counters | None = None
+    clears: Counters | None = None
 
 
 class KeyRecord(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -50,7 +54,9 @@ _decoder = msgspec.msgpack.Decoder(KeyRecord)
 
 def encode_record(record: KeyRecord) -> bytes:
     """Return the bytes of a record. Format 1 lacks the last two fields."""
-    return _encoder.encode(record if record.format > 1 else msgspec.structs.astuple(record)[:-2])
+    types = [msgspec.structs.astuple(part)[: 5 if part.clears else 4] for part in record.types]
+    fields = record.format, record.entries, types, record.unread
+    return _encoder.encode(fields if record.format == 1 else (*fields, record.rows, record.had_list))
 
 
 def decode_record(key: str, body: bytes) -> KeyRecord:

@@ -37,16 +37,32 @@ class TypedState:
         shown: the durable state.
         written: for each replica, its highest operation other than `clear` and `tidy`; None: as `shown.version`.
         cleared: the version that clears have seen; None: there was neither `clear` nor `tidy`.
+        clears: for each replica, its last `clear`, if it has written nothing since.
     """
 
-    __slots__ = ("_promised", "_recorder", "_resumed", "cleared", "promised_row", "shown", "underway", "written")
+    __slots__ = (
+        "_promised",
+        "_recorder",
+        "_resumed",
+        "cleared",
+        "clears",
+        "promised_row",
+        "shown",
+        "underway",
+        "written",
+    )
 
     def __init__(
-        self, shown: Crdt, written: dict[str, int] | None = None, cleared: dict[str, int] | None = None
+        self,
+        shown: Crdt,
+        written: dict[str, int] | None = None,
+        cleared: dict[str, int] | None = None,
+        clears: dict[str, int] | None = None,
     ) -> None:
         self.shown = shown
         self.written = written
         self.cleared = cleared
+        self.clears = clears or {}
         self.underway: deque[Operation] = deque()
         self.promised_row: Row | None = None  # of this log, in a change underway
         self._promised: Crdt | None = None
@@ -56,7 +72,7 @@ class TypedState:
     def copy(self) -> "TypedState":
         """Return an independent copy of the durable state."""
         written = None if self.written is None else dict(self.written)
-        return TypedState(self.shown.copy(), written, self.cleared)
+        return TypedState(self.shown.copy(), written, self.cleared, self.clears)
 
     @property
     def is_used(self) -> bool:
@@ -79,13 +95,11 @@ class TypedState:
     def can_lose_own_log(self) -> bool:
         """Whether this replica's log can forget itself, given that the key is deleted.
 
-        The log of a clear waits for the logs whose writes it has removed. Otherwise the version would return to one
-        that had another value.
+        The log of a clear waits for the logs that did not clear the key themselves. Otherwise the version would return
+        to one that had another value.
         """
-        own, version, cleared = self.shown.replica_id, self.shown.version, self.cleared or {}
-        written = self.all_written()
-        clearing = {name for name, last in version.items() if written.get(name, 0) < last <= cleared.get(name, 0)}
-        waits = own in clearing and len(clearing) < len(version)
+        own, version = self.shown.replica_id, self.shown.version
+        waits = own in self.clears and len(self.clears) < len(version)
         return own in version and not waits and forgetting.can_forget(self.shown)
 
     @property
@@ -257,6 +271,7 @@ class TypedState:
             forgetting.join(self.shown, other.shown)
         if cleared is not None:
             self.written, self.cleared = written, cleared
+            self.clears = _beyond(_joined(self.clears, other.clears), written)
         self._promised = None
         own = self.shown.version[self.shown.replica_id]
         while self.underway and self.underway[0].counter <= own:
@@ -301,6 +316,7 @@ class TypedState:
     def _note_forgotten(self, counters: Mapping[str, int]) -> None:
         """Count forgotten operations as cleared, and drop the writers that the state no longer has."""
         version = self.shown.version
+        self.clears = {writer: last for writer, last in _beyond(self.clears, counters).items() if writer in version}
         if self.cleared is None or self.written is None or not version:
             self.written = self.cleared = None
             return
@@ -314,8 +330,11 @@ class TypedState:
             self.written, self.cleared = {r: c for r, c in before.items() if c}, {}
         if operation.action not in SILENT:
             self.written[source] = counter
+            if source in self.clears:
+                self.clears = _beyond(self.clears, self.written)
         if operation.action != "clear":
             return
+        self.clears = {**self.clears, source: counter}
         # The clear has not seen the gap. Operations after the gap count as unseen too, although it has seen them.
         gap = operation.gap
         seen = {**operation.others.without(LIFT), source: counter if gap is None else gap[0] - 1}
@@ -366,6 +385,10 @@ def _count(value: Crdt, operation: Operation, endings: Endings) -> None:
     """Count an operation that forgets, unless it forgets itself."""
     if not forgets_itself(operation, endings):
         forgetting.count(value, operation)
+
+
+def _beyond(counters: Mapping[str, int], lower: Mapping[str, int]) -> dict[str, int]:
+    return {writer: counter for writer, counter in counters.items() if counter > lower.get(writer, 0)}
 
 
 def _joined(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:

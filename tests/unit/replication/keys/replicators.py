@@ -15,6 +15,7 @@ from crdts.causality.version_vector import NOTHING_SEEN as NOTHING_SEEN
 from replication.core.agreement import Replicas
 from replication.errors import QuorumTimeoutError
 from replication.keys.replicator import Replicator
+from replication.keys.states.old_forgetting import NOTICE
 from replication.testing.single_replica import SingleReplica
 
 EVERYTHING = 2**40
@@ -50,7 +51,7 @@ class FaultyStore(MemoryStore):
         return reply
 
     async def load_state(self, key):
-        self.state_loads += 1
+        self.state_loads += key != NOTICE  # each start looks for that key once
         return await super().load_state(key)
 
 

@@ -269,6 +269,7 @@ class Node:
             garbage_bytes=self._settings.garbage_bytes,
             cluster=core,
             forgetting=core,
+            compactable=lambda: core.compactable_through,
             gate=self.journal.gate,
         )
         self._links = links = Links(

@@ -26,6 +26,7 @@ from replication.core.effects import (
     Reading,
     Receive,
     Refuse,
+    Remember,
     Send,
     Stage,
 )
@@ -153,6 +154,8 @@ class EffectQueue:
         now = self._now()
         if isinstance(persist, Receive):
             self.add(self._core.stored(now, persist))
+        elif isinstance(persist, Remember):
+            self._core.remembered(persist)
         elif isinstance(persist, Stage):
             self.add(self._core.staged(now, persist))
         elif isinstance(persist, MergeStates):

@@ -44,6 +44,7 @@ from replication.core.effects import (
     Read,
     ReadStates,
     Receive,
+    Remember,
     Stage,
 )
 from replication.core.inputs.outcomes import Outcomes
@@ -194,6 +195,11 @@ class ReplicaCore:
         return self._parts.checksums.recalled_through
 
     @property
+    def compactable_through(self) -> int:
+        """The log position up to which checksums are durable. Compacting further could hide a fork after a crash."""
+        return self._parts.checksums.stored_through
+
+    @property
     def next_tick(self) -> float:
         """The time at which `tick` next has something to do."""
         round_at, parts = self._rounds.next_at, self._parts
@@ -289,6 +295,10 @@ class ReplicaCore:
         effects = Effects()
         self._outcomes.stored(now, receive, effects)
         return effects
+
+    def remembered(self, remember: Remember) -> None:
+        """Note that a fact is durable."""
+        self._parts.checksums.stored(remember)
 
     def failed(self, now: float, persist: Persist) -> Effects:
         """Handle a `Persist` of which nothing was written. Peers are asked to send their entries again."""

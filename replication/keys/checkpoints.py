@@ -85,6 +85,7 @@ class Checkpoints:
             it.
         note: called with each state that was stored.
         kept_bytes: how many bytes of operations stay in the log in any case.
+        compactable: returns a log position; the operations after it stay in the log. None: there is no such limit.
 
     Attributes:
         lock: held while stored states are replaced.
@@ -100,6 +101,7 @@ class Checkpoints:
         foldable: Callable[[], VersionVector],
         note: Callable[[KeyState], None],
         kept_bytes: int = LOG_KEPT_BYTES,
+        compactable: Callable[[], int] | None = None,
     ) -> None:
         self.lock = anyio.Lock()
         self.has_run = False
@@ -110,6 +112,7 @@ class Checkpoints:
         self._foldable = foldable
         self._note = note
         self._kept_bytes = kept_bytes
+        self._compactable = compactable
         self._passed_over: Counter[str] = Counter()
 
     async def run(self) -> None:
@@ -148,6 +151,8 @@ class Checkpoints:
     async def compact(self) -> None:
         """Delete operations that all replicas hold and stored states contain, except for the newest."""
         stable, through = self._agreement.stable, self._store.checkpoint
+        if self._compactable is not None:
+            through = min(through, self._compactable())
         forgettable = self._keys.stretches.forgettable(stable, through, self._kept_bytes)
         if forgettable:
             await self._store.forget_operations(through=forgettable)

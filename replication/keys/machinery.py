@@ -75,6 +75,7 @@ class KeyMachinery:
         cached_bytes_max: about how many bytes of states stay in memory.
         behind_bytes_max: about how many bytes of operations wait for a checkpoint.
         log_kept_bytes: how many bytes of the newest operations stay in the log even though all replicas hold them.
+        compactable: returns the log position up to which operations may leave the log. By default all may.
         facts: ignored; a replica does not correct its clock.
 
     Attributes:
@@ -100,6 +101,7 @@ class KeyMachinery:
         cached_bytes_max: int = CACHED_BYTES_MAX,
         behind_bytes_max: int = OPERATIONS_BEHIND_BYTES_MAX,
         log_kept_bytes: int = LOG_KEPT_BYTES,
+        compactable: Callable[[], int] | None = None,
         facts: Mapping[str, bytes] | None = None,
         gate: WriteGate | None = None,
     ) -> None:
@@ -119,7 +121,9 @@ class KeyMachinery:
         self._inheriting = None if cluster is None else Inheriting(self._keys, agreement, cluster, clock)
         self._tidying = Tidying(self._updating, clock, tidied, garbage_bytes)
         self._forgetting = Forgetting(self._keys, self._updating, clock, lambda: others.forgettable)
-        self._checkpoints = Checkpoints(store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes)
+        self._checkpoints = Checkpoints(
+            store, self._keys, agreement, clock, foldable, self._note, log_kept_bytes, compactable
+        )
         self._keys.relief = self._checkpoints.checkpoint
         self._snapshots = KeySnapshots(
             store, self._keys, self._checkpoints, lambda: others.snapshot_cut, self._forgetting.search

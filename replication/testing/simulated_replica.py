@@ -33,7 +33,6 @@ from replication.core.effects import (
     Send,
     Stable,
 )
-from replication.core.forks.checksums import Checksums
 from replication.core.messages import Message
 from replication.core.replica import ReplicaCore
 from replication.core.settings import Settings
@@ -228,13 +227,7 @@ class SimulatedReplica:
     def compact(self, version: VersionVector | None = None) -> None:
         """Delete operations from the log that are within a version; by default, those that are stable."""
         through = self.disk.forgettable(self.running.stable if version is None else version)
-        if through and not self.disk.is_full:
-            self.disk.commit(Forget(through))
-            self.running.compacted(self.disk.floor)
-
-    def compact_early(self) -> None:
-        """Compact as if the stable version were as high as it can be: a gossip round first stores the checksums."""
-        through = Checksums(self.disk.facts, self.disk.head).recalled_through
+        through = min(through, self.running.compactable_through)
         if through and not self.disk.is_full:
             self.disk.commit(Forget(through))
             self.running.compacted(self.disk.floor)

@@ -149,7 +149,7 @@ class Troubles:
 
     def _compact_all(self) -> None:
         """Compact a log as if the stable version were far too high."""
-        self._do(SimulatedReplica.compact_early, lambda replica: replica.is_up)
+        self._do(lambda replica: replica.compact(replica.disk.vector), lambda replica: replica.is_up)
 
     def _cut(self) -> None:
         """Separate one replica from all others."""

@@ -98,9 +98,10 @@ class LogState:
         """Return the writer name under which this journal numbers the events of a replica id in a log.
 
         A journal that switched to a later log may have lost the end of an earlier one, and with it numbers that other
-        replicas have seen. So the numbering starts again under a new name, which contains the incarnation.
+        replicas have seen. So the numbering starts again under a new name, which contains the incarnation. The first
+        log of a node gets such a name too, because its empty journal may replace a lost one.
         """
-        if log_id == self.first_log_id:
+        if log_id == self.first_log_id and not is_node_log(log_id):
             return replica_id
         return f"{replica_id}~{log_id.rpartition('~')[2]}"
 

@@ -77,23 +77,24 @@ class Checksums:
 
     Attributes:
         recalled_through: the entries after this log position must be passed to `know` before anything else happens.
+        stored_through: the entries after this log position must stay in the log: their checksums are not durable.
     """
 
     def __init__(self, facts: Mapping[str, bytes], head: int) -> None:
         self._runs: dict[str, _Run] = {}
         self._segments: deque[_Segment] = deque()
-        self._closed: list[Remember] = []
-        self._is_saved = True
+        self._first_unsaved: int | None = None  # the number of a segment
+        self._underway: dict[bytes | None, int] = {}  # the last fact of each `save`, and its log position
         stored = [_decode(fact) for name, fact in facts.items() if name.startswith(FACT_PREFIX)]
-        self._position = 0
+        position = 0
         for segment in sorted(stored, key=lambda each: each.number) or [_Stored(0, 0, [])]:
             self._segments.append(_Segment(segment.number))
-            self._position = segment.position
+            position = segment.position
             for run in segment.runs:
                 self._extend(run.log_id, run.first, run.checksums)
                 last = run.first + len(run.checksums) // CHECKSUM_BYTES - 1
                 self._segments[-1].add(run.log_id, run.first, last)
-        self.recalled_through = min(head, max(self._position, head - RECALLED_MAX))
+        self.recalled_through = self.stored_through = min(head, max(position, head - RECALLED_MAX))
 
     def of(self, log_id: str, number: int) -> int:
         """Return the checksum of an entry, or `UNKNOWN`."""
@@ -121,10 +122,28 @@ class Checksums:
 
     def save(self, head: int, effects: Effects) -> None:
         """Have new checksums stored. They include the entries up to a log position."""
-        if not self._is_saved:
-            self._position = head
-            effects.persist += [*self._closed, self._fact_of(self._segments[-1])]
-            self._closed, self._is_saved = [], True
+        if self._first_unsaved is None:
+            return
+        *closed, newest = [segment for segment in self._segments if segment.number >= self._first_unsaved]
+        last = self._fact_of(newest, head)
+        effects.persist += [*[self._fact_of(segment, self.stored_through) for segment in closed], last]
+        self._underway[last.fact] = head
+        self._first_unsaved = None
+
+    def stored(self, remember: Remember) -> None:
+        """Note that a fact is durable."""
+        if remember.name.startswith(FACT_PREFIX):
+            self.stored_through = self._underway.pop(remember.fact, self.stored_through)
+
+    def failed(self, remember: Remember) -> None:
+        """Note that a fact could not be stored. The next `save` stores its segment and all later ones again."""
+        if remember.name.startswith(FACT_PREFIX) and remember.fact is not None:
+            self._underway.clear()
+            self._note_unsaved(_decode(remember.fact).number)
+
+    def _note_unsaved(self, number: int) -> None:
+        if self._first_unsaved is None or number < self._first_unsaved:
+            self._first_unsaved = number
 
     def _bytes_of(self, log_id: str, number: int) -> bytes:
         run = self._runs.get(log_id)
@@ -133,7 +152,7 @@ class Checksums:
     def _add(self, log_id: str, number: int, checksum: bytes) -> None:
         if self._extend(log_id, number, checksum):
             self._segments[-1].add(log_id, number, number)
-            self._is_saved = False
+            self._note_unsaved(self._segments[-1].number)
             while self._segments[-1].count >= SEGMENT_ENTRIES:
                 self._begin_segment()
 
@@ -150,7 +169,6 @@ class Checksums:
 
     def _begin_segment(self) -> None:
         """Begin a segment in place of the oldest one. It takes over the checksums that are the last of their logs."""
-        self._closed = [*self._closed[1 - SEGMENTS_MAX :], self._fact_of(self._segments[-1])]
         segment = _Segment(self._segments[-1].number + 1)
         self._segments.append(segment)
         while self._segments[0].number <= segment.number - SEGMENTS_MAX:
@@ -160,8 +178,8 @@ class Checksums:
                     segment.add(log_id, last, last)
                 del run.checksums[: max(0, min(last + 1, run.last) - run.first) * CHECKSUM_BYTES]
 
-    def _fact_of(self, segment: _Segment) -> Remember:
-        stored = _Stored(segment.number, self._position, list(self._runs_of(segment.spans.items())))
+    def _fact_of(self, segment: _Segment, position: int) -> Remember:
+        stored = _Stored(segment.number, position, list(self._runs_of(segment.spans.items())))
         return Remember(f"{FACT_PREFIX}{segment.number % SEGMENTS_MAX}", msgspec.msgpack.encode(stored))
 
     def _runs_of(self, spans: Iterable[tuple[str, tuple[int, int]]]) -> Iterator[ChecksumRun]:

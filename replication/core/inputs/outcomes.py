@@ -59,6 +59,7 @@ class Outcomes:
             parts.intake.failed()
         if isinstance(persist, Remember):
             parts.membership.failed(persist)
+            parts.checksums.failed(persist)
             if persist.name == "bootstrap":
                 parts.target.forgot()
         if isinstance(persist, Stage):

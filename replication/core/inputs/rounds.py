@@ -40,7 +40,7 @@ class Rounds:
         parts.membership.judge(now, effects)
         parts.farewells.tick(effects)
         parts.dialling.tick(now, effects)
-        parts.checksums.save(parts.holdings.head, effects)  # before a higher stable version lets their entries go
+        parts.checksums.save(parts.holdings.head, effects)
         parts.stability.advance(effects)
         parts.stability.compare(parts.membership.told)
         for link in parts.neighbours.links:

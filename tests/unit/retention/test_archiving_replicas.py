@@ -155,7 +155,8 @@ async def test_writers_continue_and_their_replies_report_the_events_that_are_lef
             assert [record.data.text for record in reply.concurrent_updates] == ["c"]
             await say(anna, "d")
         assert await heard(anna) == "abcxdd"
-        assert dict(await other.version()) == {"anna": 5, "other": 1}
+        log_id = anna.journal.store.log_id
+        assert dict(await other.version()) == {log_id: 5, log_id.replace("anna", "other"): 1}
 
 
 @on_each_store

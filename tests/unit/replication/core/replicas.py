@@ -285,6 +285,7 @@ class Replica:
             return self.core.installed(self.now, persist)
         elif isinstance(persist, Remember):
             self._remember(persist)
+            self.core.remembered(persist)
         return None
 
     def _remember(self, remember: Remember) -> None:

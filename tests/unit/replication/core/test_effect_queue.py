@@ -35,6 +35,9 @@ class Core:
         self.told.append(("failed", persist))
         return Effects()
 
+    def remembered(self, remember):
+        pass
+
     def staged(self, now, stage):
         self.told.append(("staged", stage))
         return Effects()

@@ -118,6 +118,32 @@ def test_checksums_survive_compaction_and_a_restart(anna):
     assert [*anna.hear("carla", digest_of(branch(3, forks_at=3))).core.forks] == ["carla"]
 
 
+def test_entries_can_be_compacted_only_once_their_checksums_are_durable(anna):
+    anna.is_slow = True
+    assert anna.wait(2.0).core.compactable_through == 0
+    anna.fail()
+    anna.store()
+    assert anna.wait(2.0).core.compactable_through == 0
+    anna.store()
+    assert anna.core.compactable_through == 5
+    assert Checksums(anna.facts, 5).of(LOG, 5) == branch(5)[-1].checksum
+
+
+def test_a_segment_that_was_not_stored_holds_compaction_back(monkeypatch):
+    monkeypatch.setattr(checksums, "SEGMENT_ENTRIES", 4)
+    known, entries = Checksums({}, 0), branch(6)
+    known.know(entries)
+    known.save(6, first := Effects())
+    known.failed(first.persist[0])
+    known.stored(first.persist[1])
+    assert known.stored_through == 0
+    known.save(6, second := Effects())
+    for remember in second.persist:
+        known.stored(remember)
+    assert known.stored_through == 6
+    assert Checksums({each.name: each.fact for each in second.persist}, 6).of(LOG, 1) == entries[0].checksum
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_only_the_newest_checksums_and_the_last_one_of_each_log_are_kept(monkeypatch, restarts):
     monkeypatch.setattr(checksums, "SEGMENT_ENTRIES", 4)

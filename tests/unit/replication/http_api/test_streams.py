@@ -37,7 +37,7 @@ async def test_an_event_is_appended_and_read_with_its_place_and_context():
             "type": "Said",
             "schema_version": 2,
             "replica_id": "berlin",
-            "version": {"berlin": 1},
+            "version": {berlin.node.journal.store.log_id: 1},
             "tags": ["a", "b"],
             "metadata": {"user": 7},
             "data": {"text": "hello"},
@@ -101,11 +101,12 @@ async def test_a_writer_learns_of_events_that_it_had_not_observed():
         )
         assert reply["concurrent_update_detected"]
         assert [event["data"] for event in reply["concurrent_updates"]] == [{"to": "green tea"}]
-        assert reply["version"] == {"berlin": 1, "lisbon": 1}
+        here, there = berlin.node.journal.store.log_id, lisbon.node.journal.store.log_id
+        assert reply["version"] == {here: 1, there: 1}
         reply = await berlin.post("/streams/tea/events", type="Renamed", data={"to": "white tea"})
-        assert (reply["concurrent_update_detected"], reply["version"]) == (False, {"berlin": 2, "lisbon": 2})
-        refused = await berlin.post("/streams/tea/events", 409, **SAID, observed={"lisbon": 3})
-        assert refused["actual"] == {"berlin": 2, "lisbon": 2}
+        assert (reply["concurrent_update_detected"], reply["version"]) == (False, {here: 2, there: 2})
+        refused = await berlin.post("/streams/tea/events", 409, **SAID, observed={there: 3})
+        assert refused["actual"] == {here: 2, there: 2}
 
 
 async def test_an_append_is_answered_when_the_requested_number_of_replicas_hold_it():

@@ -221,3 +221,17 @@ async def test_a_process_that_writes_to_a_restored_journal_before_its_node_start
         async with Journal.open(path) as journal:
             events = await journal.replicated_event_stream("notes", Noted, replica_id="reader").query().run_collect()
         assert sorted(event.text for event in events) == ["a", "b", "c"]
+
+
+async def test_an_empty_journal_under_an_old_replica_id_repeats_no_version_and_no_event_id(tmp_path):
+    home = tmp_path / "home.db"
+    for name in ("lost", "new"):
+        async with Node.open(tmp_path / f"{name}.db", replica_id="watch") as node:
+            await note(node.journal, name)
+        await steps_after_meeting(tmp_path / f"{name}.db", home)
+    for path in (tmp_path / "new.db", home):
+        async with Journal.open(path) as journal:
+            one, other = await journal.records(event_type=Noted).run_collect()
+        assert one.id != other.id
+        assert not one.version.descends(other.version)
+        assert not other.version.descends(one.version)

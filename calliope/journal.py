@@ -113,9 +113,7 @@ class Journal:
         keys: str | os.PathLike[str] | KeyStore | None = None,
         archive: str | os.PathLike[str] | None = None,
     ) -> Self:
-        """Return the journal at a URL; enter it with `async with`.
-
-        If the journal does not exist yet, entering creates it.
+        """Return the journal at a URL; enter it with `async with`, which creates it if it does not exist yet.
 
         Args:
             url: a file path, `sqlite:///path`, `memory://`, `postgresql://…` or `nats://host:4222,host2:4222/name`.
@@ -137,8 +135,7 @@ class Journal:
         Raises:
             ValueError: the kind of URL or the durability is unknown.
 
-        Entering raises `JournalFormatError` if the path is not a journal, and `CorruptJournalError` if the journal is
-        damaged.
+        Entering raises `JournalFormatError` if the path is not a journal, and `CorruptJournalError` if it is damaged.
         """
         if durability not in ("full", "relaxed"):
             raise ValueError(f"durability must be 'full' or 'relaxed', not {durability!r}")

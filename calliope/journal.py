@@ -13,10 +13,7 @@ from anyio import to_thread
 from typing_extensions import TypeForm, TypeVar
 
 from calliope.errors import JournalClosedError, KeyStoreError
-from calliope.events.across_streams import AcrossStreams
-from calliope.events.codec import NO_TYPE, EventCodec, UntypedEvent
-from calliope.events.known_types import KnownTypes
-from calliope.events.names_in_use import NamesInUse
+from calliope.events.codec import NO_TYPE
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
@@ -41,8 +38,9 @@ from calliope.stores.protocol import EventStore, StreamSummary, head_of
 from calliope.stores.removing import checked_removing
 from calliope.stores.replica_store import ReplicaStore
 from calliope.streams.backwards import backward_source
+from calliope.streams.codecs import Codecs
 from calliope.streams.event_stream import EventStream, MicrosecondClock, system_clock
-from calliope.streams.reading import RecordDecoder, StreamsInlet, live_source, recorded_event_decoder, stored_source
+from calliope.streams.reading import StreamsInlet, live_source, stored_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.streams.selecting import selection_of
 from calliope.streams.snapshots import SnapshotStore
@@ -91,16 +89,12 @@ class Journal:
         self.erasures: forgetting.Erasures | None = None
         self.shared_keys: SharedKeys | None = None
         self.gate = WriteGate()
-        self._writing_keys: WritingKeys | None = None
         self._open_store = open_store
         self._clock = clock
         self._entered = False
         self._opened: EventStore | None = None
         self._replica_store: ReplicaStore | None = None
-        self._names = NamesInUse()
-        self._codecs: dict[Any, EventCodec[Any]] = {}
-        self._across: dict[Any, AcrossStreams[Any]] = {}
-        self._known = KnownTypes(self._codecs, keyring)
+        self._codecs = Codecs(keyring)
 
     @classmethod
     def open(
@@ -176,6 +170,10 @@ class Journal:
         finally:
             if self.keyring is not None:
                 self.keyring.close()
+
+    def before_closing(self, callback: Callable[[], Awaitable[None]]) -> None:
+        """Call a function when the journal closes, while it can still be used. This is for the library's own parts."""
+        self._stores.push_async_callback(callback)
 
     async def archive(
         self,
@@ -351,7 +349,7 @@ class Journal:
             TypeError, ValueError: the id or the type is invalid.
         """
         reader = None if self._open_archive is None else self._reader
-        return EventStream(self._store, stream_id, self._codec(event_type), self._clock, reader)
+        return EventStream(self._store, stream_id, self._codecs.plain(event_type), self._clock, reader)
 
     def replicated_event_stream(
         self, stream_id: str, event_type: TypeForm[E], *, replica_id: str
@@ -374,9 +372,7 @@ class Journal:
             if not isinstance(store, ReplicaStore):
                 raise TypeError(f"{type(store).__name__} does not support replicated streams")
             self._replica_store = store
-        key = ("replicated", event_type)
-        codec = self._codecs.get(key) or EventCodec(event_type, self._names, self.keyring, self._writing_keys)
-        self._codecs[key] = codec
+        codec = self._codecs.replicated(event_type)
         reader = None if self._open_archive is None else self._reader
         return ReplicatedEventStream(self._replica_store, stream_id, codec, self._clock, replica_id, reader, self.gate)
 
@@ -412,7 +408,7 @@ class Journal:
         The source raises `UnknownEventTypeError` for an event without a known class. It never skips one.
         """
         selection = selection_of(tags, types, prefix, since, before, skip_removed=skip_removed)
-        return stored_source(self.reader, selection, after, until, self._decoder(event_type, prefix))
+        return stored_source(self.reader, selection, after, until, self._codecs.decoder(event_type, prefix, self.id))
 
     def newest_records(
         self,
@@ -430,7 +426,7 @@ class Journal:
         `await journal.newest_records(types=Paid).run_first(None)` returns the last event of a type, or None.
         """
         selection = selection_of(tags, types, prefix, since, before)
-        return backward_source(self._store, selection, until, self._decoder(event_type, prefix))
+        return backward_source(self._store, selection, until, self._codecs.decoder(event_type, prefix, self.id))
 
     def live_records(
         self,
@@ -444,7 +440,7 @@ class Journal:
     ) -> Source[RecordedEvent[R]]:
         """Yield the same records as `records`, then new records as they are committed, forever."""
         selection = selection_of(tags, types, prefix, skip_removed=skip_removed)
-        return live_source(self.reader, selection, after, self._decoder(event_type, prefix))
+        return live_source(self.reader, selection, after, self._codecs.decoder(event_type, prefix, self.id))
 
     def streams(self, prefix: str = "", after: str = "") -> Source[StreamSummary]:
         """Yield a summary of every stream whose id starts with a prefix, in the order of the ids.
@@ -467,28 +463,10 @@ class Journal:
         if isinstance(self._store, ReplicaStore):
             shared = SharedKeys(self.erasures, KeyStream(self._store, self._clock))
             self.shared_keys = keyring.arrivals = shared
-            self._writing_keys = WritingKeys(shared)
+            self._codecs.sharing = WritingKeys(shared)
             await shared.catch_up()
-        keyring.begin()
-
-    def _codec(self, event_type: Any) -> EventCodec[Any]:
-        codec = self._codecs.get(event_type)
-        if codec is None:
-            codec = self._codecs[event_type] = EventCodec(event_type, self._names, self.keyring)
-        return codec
-
-    def _decoder(self, event_type: Any, prefix: str) -> RecordDecoder[RecordedEvent[Any]]:
-        """Return the decoder for records of many streams.
-
-        A caller that passes a prefix knows which types those streams have.
-        """
-        if event_type is None:
-            return recorded_event_decoder(self._known, self._store.journal_id)
-        codec = self._codec(event_type)
-        if prefix or event_type is UntypedEvent:
-            return recorded_event_decoder(codec, self._store.journal_id)
-        across = self._across.setdefault(event_type, AcrossStreams(codec, self._names))
-        return recorded_event_decoder(across, self._store.journal_id)
+            await shared.enrol()
+        await to_thread.run_sync(keyring.begin)
 
     @property
     def _store(self) -> EventStore:

@@ -7,7 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from calliope.domain.projections.erasure_reports import ErasureReport, erasure_reports, save_erasure_report
+from calliope.domain.projections.erasure_reports import (
+    ErasureReport,
+    delete_worker_reports,
+    erasure_reports,
+    save_erasure_report,
+    worker_reports,
+)
 from calliope.errors import KeyStoreError, ReadOnlyJournalError
 from calliope.inspection.followers import projection_names
 from calliope.journal import Journal
@@ -59,11 +65,19 @@ async def give_up_view(journal: Journal, name: str) -> None:
             f"there is no projection {name!r:.200}; this journal has {', '.join(map(repr, names)) or 'none'}"
         )
     await save_erasure_report(journal, name, ErasureReport(0, has_personal_data=False))
+    await delete_worker_reports(journal, name)
 
 
 async def personal_views(journal: Journal) -> dict[str, ErasureReport]:
-    """Return the reports of the views that may have personal data. A view without a report reflects no erasure."""
+    """Return the reports of the views that may have personal data. A view without a report reflects no erasure.
+
+    Of several workers with a view in memory, the one that is furthest behind counts.
+    """
     reports = dict.fromkeys(await projection_names(journal), ErasureReport(0)) | await erasure_reports(journal)
+    for worker in await worker_reports(journal):
+        shared = reports.get(worker.name, worker.report)
+        if not shared.has_personal_data or worker.report.erasures < shared.erasures or worker.name not in reports:
+            reports[worker.name] = worker.report
     return {name: report for name, report in sorted(reports.items()) if report.has_personal_data}
 
 

@@ -17,6 +17,7 @@ from calliope.inspection.lost_keys import lost_keys
 from calliope.journal import Journal
 from calliope.personal.forgetting import Erasures, checked_subjects
 from calliope.personal.snapshots import ANYBODY, keys_of_snapshot
+from calliope.retention.ledger import ledger_of
 from calliope.retention.snapshots.states import keys_of
 from calliope.retention.snapshots.stream import SNAPSHOTS_KEPT, newest_snapshots, snapshots_id
 from calliope.shared_keys.events import person_of
@@ -43,6 +44,7 @@ class Remains:
         replicas: the other replicas that have not confirmed that their keys and views are done.
         lost_keys: how many keys the store of keys lacks. They may belong to these people, and exist elsewhere.
         removed_replicas: removed replicas that never confirmed. They do not count, because nothing reaches them.
+        lacks_archive: the journal was opened without its archive, whose events may need lost keys.
     """
 
     keys: int = 0
@@ -52,6 +54,7 @@ class Remains:
     replicas: tuple[str, ...] = ()
     lost_keys: int = 0
     removed_replicas: tuple[str, ...] = ()
+    lacks_archive: bool = False
 
     def __bool__(self) -> bool:
         return bool(self.lines())
@@ -68,6 +71,7 @@ class Remains:
             *[f"view {each.name}: {f'failed: {each.error}' if each.error else 'not erased'}" for each in self.views],
             *[f"replica {replica_id}: not confirmed" for replica_id in self.replicas],
             *([f"lost keys: {self.lost_keys}; restore them, or give them up"] if self.lost_keys else []),
+            *(["archived events: unknown; open the journal with its archive"] if self.lacks_archive else []),
         ]
 
 
@@ -86,8 +90,8 @@ class ErasureTimeoutError(CalliopeError, TimeoutError):
 async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
     """Return what may still have personal data of some people: keys, snapshots, views and replicas of this journal.
 
-    Other journals that share the keys have views of their own: ask each of them. If no erasure of this journal names
-    the people, this reads all events, to rule out that their keys are lost.
+    Other journals that share the keys have views of their own: ask each of them. If nothing else remains, this reads
+    all events, to rule out that keys of the people are lost. So open a journal that has an archive with `archive=`.
 
     Raises:
         TypeError, ValueError: there is no subject, or one is neither a text, a number nor a UUID.
@@ -114,8 +118,10 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
         await erasures.keyring.overwrite_destroyed()
     except JournalBusyError as error:
         return replace(remains, key_error=str(error))
-    if names <= {name for each in theirs for name in each.subjects or ()}:
-        return remains
+    # An erasure that names the people proves too little: they may have returned, or the keys may be the wrong ones.
+    ledger = await ledger_of(journal.store)
+    if journal.reader.archive is None and ledger is not None and any(gap.archive_id for gap in ledger.gaps):
+        remains = replace(remains, lacks_archive=True)
     lost, shared = await lost_keys(journal), journal.shared_keys
     # The person of a pending key is known, so `_keys_of` has counted it if it matters.
     return replace(remains, lost_keys=sum(not (shared and shared.is_pending(bytes.fromhex(each))) for each in lost))

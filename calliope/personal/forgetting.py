@@ -125,6 +125,8 @@ class Erasures:
     async def after(self, number: int) -> list[Erasure]:
         """Return the erasures after a number, in order. Their keys are destroyed by then."""
         count = await self.count()
+        if count > number:
+            await self.keyring.fetch([NAMES_KEY_ID])
         return [
             erasure_of(record, event, self._subjects_in(event))
             async for record, event in self._stream.records(number)
@@ -193,6 +195,7 @@ class Erasures:
             return None if subjects is None else ""
         if not await self.keyring.find([NAMES_KEY_ID]):
             await self.keyring.add([Key(NAMES_KEY_ID, token_bytes(SECRET_BYTES))])
+        await self.keyring.fetch([NAMES_KEY_ID])
         box = self.keyring.encrypted_with(encode_plain(sorted(subjects)), [NAMES_KEY_ID])
         return None if box is None else b64encode(box).decode()
 

@@ -1,16 +1,20 @@
 """What a store of keys must do, for programs that keep keys in a place of their own.
 
 A store has one key for each person, the *subject*, and remembers which keys were destroyed. It also has keys without a
-subject: those of replicated streams, whose people the journal knows. Its methods are called from the event loop and
-from worker threads, one at a time for each; they should answer in milliseconds.
+subject: those of replicated streams, whose people the journal knows. Its methods are called from worker
+threads, several at once, and in rare cases from the event loop; they should answer in milliseconds.
 """
 
 from collections.abc import Collection, Mapping
+from contextvars import ContextVar
 from typing import NamedTuple, Protocol, runtime_checkable
 
 KEY_ID_BYTES = 16
 
 SECRET_BYTES = 32
+
+ON_EVENT_LOOP = ContextVar("calliope_keys_on_event_loop", default=False)
+"""True during a call from the event loop. A store must then raise `StorageError`, and not wait for an absent server."""
 
 
 class Key(NamedTuple):

@@ -2,6 +2,10 @@
 
 Invariant: a key that another process destroyed is not used for longer than `CHECK_SECONDS`. Within that time a process
 may still read what the key protects, and encrypt new values with it, which are then forgotten as well.
+
+Encrypting and decrypting run on the event loop, and ask the store for what they lack. A store on a server may keep them
+waiting, so callers first await `prepare`, `fetch` or `refresh`, which ask in a worker thread. A question that
+is left for the event loop, such as for a command of a process, fails at once if the server is away.
 """
 
 import os
@@ -9,7 +13,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from importlib import import_module
-from typing import Any
+from typing import Any, TypeVar
 
 import anyio
 from anyio.to_thread import run_sync
@@ -18,11 +22,13 @@ from calliope.errors import KeyPendingError, KeyStoreError
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.boxes import header_bytes, keys_in
 from calliope.personal.key_file import KeyFile
-from calliope.personal.key_store import ClosingKeyStore, Key, KeyStore, ListingKeyStore
+from calliope.personal.key_store import ON_EVENT_LOOP, ClosingKeyStore, Key, KeyStore, ListingKeyStore
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
 from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, path_of
 from calliope.stores.shown_url import without_password
+
+T = TypeVar("T")
 
 CHECK_SECONDS = 1.0
 """How long keys are used without looking whether one was destroyed."""
@@ -124,11 +130,27 @@ class Keyring:
                     now = self._now()
                     self._note(now, await run_sync(self._store.destroyed_count))
 
+    @property
+    def may_wait(self) -> bool:
+        """Whether the store can keep a caller waiting. Only then do readers find out which keys to fetch."""
+        return not isinstance(self._opened, KeyFile)
+
+    async def fetch(self, key_ids: Collection[bytes]) -> None:
+        """Do what `load` does in a worker thread."""
+        await self.refresh()
+        while missing := [key_id for key_id in set(key_ids) if key_id not in self._secrets]:
+            clearings = self._clearings
+            found = await self.find(missing)
+            if clearings == self._clearings:  # else one of them may be destroyed by now
+                self._keep(missing, found)
+                await self.refresh()  # the answer may have taken long
+                return
+
     def encrypted(self, content: bytes, subjects: Sequence[str]) -> bytes:
         """Return a box that can be read as long as none of the subjects is forgotten."""
         self._check()
         if missing := self._missing(subjects):
-            self._remember(self._store.keys_of(missing))
+            self._remember(_on_event_loop(self._store.keys_of, missing))
         box: bytes = self._cipher.encrypted(content, [self._by_subject[subject] for subject in subjects])
         return box
 
@@ -146,8 +168,7 @@ class Keyring:
         self._check()
         missing = [key_id for key_id in set(key_ids) if key_id not in self._secrets]
         if missing:
-            self._secrets.update(self._store.find(missing))
-            self._secrets.update(dict.fromkeys(self._destroyed_here.intersection(missing)))
+            self._keep(missing, _on_event_loop(self._store.find, missing))
 
     def has(self, key_id: bytes) -> bool:
         """Return whether a key is in the store and not destroyed."""
@@ -204,14 +225,10 @@ class Keyring:
         self._check()
         return self._destroyed_count
 
-    def not_destroyed(self, key_ids: Collection[bytes]) -> list[bytes]:
-        """Return those keys that the store does not remember as destroyed."""
-        found = self._store.find(key_ids)
-        return [key_id for key_id in key_ids if found.get(key_id, b"") is not None]
-
     async def left_of(self, key_ids: Collection[bytes]) -> list[bytes]:
-        """Do the same in a worker thread."""
-        return await run_sync(self.not_destroyed, key_ids)
+        """Return those keys that the store does not remember as destroyed."""
+        found = await self.find(key_ids)
+        return [key_id for key_id in key_ids if found.get(key_id, b"") is not None]
 
     async def destroyed_count(self) -> int:
         """Ask the store for its count of destroyed keys. Afterwards this process uses none of them."""
@@ -253,11 +270,9 @@ class Keyring:
         self._destroyed_here |= set(key_ids)
         self.clear()
 
-    def has_forgotten(self) -> bool:
+    async def has_forgotten(self) -> bool:
         """Tell whether a key was destroyed since `begin`, so that states in memory may be older."""
-        self._checked_at = _NEVER
-        self._check()
-        return self._destroyed_count != self._count_at_start
+        return await self.destroyed_count() != self._count_at_start
 
     def _missing(self, subjects: Iterable[str]) -> list[str]:
         """Return the subjects without a key at hand, and check them: one question to the store serves many callers.
@@ -285,7 +300,7 @@ class Keyring:
         """Drop the keys at hand if one was destroyed."""
         if self._is_due(CHECK_SECONDS):
             now = self._now()
-            self._note(now, self._store.destroyed_count())
+            self._note(now, _on_event_loop(self._store.destroyed_count))
 
     def _is_due(self, seconds: float) -> bool:
         return self._now() - self._checked_at >= seconds
@@ -295,6 +310,10 @@ class Keyring:
         if destroyed_count != self._destroyed_count:
             self._destroyed_count = destroyed_count
             self.clear()
+
+    def _keep(self, asked: Collection[bytes], found: Mapping[bytes, bytes | None]) -> None:
+        self._secrets.update(found)
+        self._secrets.update(dict.fromkeys(self._destroyed_here.intersection(asked)))
 
     def _remember(self, keys: Any) -> None:
         for subject, key in keys.items():
@@ -311,6 +330,14 @@ class Keyring:
         if self._opened is None:
             raise KeyStoreError("the journal is closed, and its keys with it")
         return self._opened
+
+
+def _on_event_loop(call: Callable[..., T], *arguments: object) -> T:
+    token = ON_EVENT_LOOP.set(True)
+    try:
+        return call(*arguments)
+    finally:
+        ON_EVENT_LOOP.reset(token)
 
 
 def keyring_of(keys: str | os.PathLike[str] | KeyStore, *, read_only: bool) -> Keyring:

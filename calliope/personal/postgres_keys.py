@@ -10,8 +10,8 @@ row in its files until it reuses the place, and in its write-ahead log; physical
 import logging
 import secrets
 import threading
-from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any, TypeVar
 
@@ -19,7 +19,7 @@ from psycopg import errors
 from psycopg.sql import SQL, Identifier
 
 from calliope.errors import CalliopeError, KeyStoreError, StorageError
-from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key
+from calliope.personal.key_store import KEY_ID_BYTES, ON_EVENT_LOOP, SECRET_BYTES, Key
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_read_only, translated
 from calliope.stores.postgres.client.rows import Connection
@@ -37,6 +37,8 @@ STATEMENT_SECONDS = 5.0
 """How long one statement may take. Readers of events wait for it."""
 
 FORMAT_VERSION = 1
+
+_LOOK_SECONDS = 0.05
 
 _logger = logging.getLogger(__name__)
 
@@ -97,7 +99,7 @@ class PostgresKeys:
         self._address = replace(address, schema=schema, statement_timeout=STATEMENT_SECONDS)
         self._lock = threading.Lock()
         self._connection: Connection | None = None
-        self._closed = False
+        self._closed = self._is_away = False
         try:
             self._address, self._connection = self._address.connect_to_primary()  # like a journal, without waiting
             self._run(self._create)
@@ -191,7 +193,8 @@ class PostgresKeys:
     def _run(self, work: Callable[[Connection], T]) -> T:
         """Do work that can be repeated. Like a journal, wait for an absent server, and follow a failover."""
         pauses = Pauses(self._address.timeout)  # the wait for the lock counts, so that callers do not wait in turn
-        with self._lock:
+        may_wait, has_failed = not ON_EVENT_LOOP.get(), False
+        with self._turn(may_wait=may_wait):
             while True:
                 try:
                     self._connection = self._connection or self._address.connect()
@@ -202,10 +205,29 @@ class PostgresKeys:
                     self._disconnect()
                     if is_read_only(error):
                         self._address = self._address.of_writable_server()
-                    if self._closed or not (
-                        pauses.allows_another() if is_read_only(error) else may_repeat(error, self._address, pauses)
+                    self._is_away = True
+                    if not may_wait and not has_failed and not self._closed:  # only the connection may be lost
+                        has_failed = True
+                    elif (
+                        self._closed
+                        or not may_wait
+                        or not (
+                            pauses.allows_another() if is_read_only(error) else may_repeat(error, self._address, pauses)
+                        )
                     ):
                         raise translated(error, self._address.shown) from error
+
+    @contextmanager
+    def _turn(self, *, may_wait: bool) -> Iterator[None]:
+        """Hold the lock. A caller that may not wait gives up when the holder has lost the server."""
+        while not self._lock.acquire(timeout=-1 if may_wait else _LOOK_SECONDS):
+            if self._is_away:
+                raise StorageError(f"{self} waits for its server; try again")
+        try:
+            yield
+        finally:
+            self._is_away = False
+            self._lock.release()
 
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None

@@ -1,6 +1,6 @@
 """What readers and writers of replicated streams need from `calliope.shared_keys`, which is itself built on streams."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Protocol, TypeVar
 
 T = TypeVar("T")
@@ -28,8 +28,8 @@ class Arrivals(Protocol):
 class Encrypting(Protocol):
     """Encrypts with keys that other replicas receive."""
 
-    async def encoded(self, encode: Callable[[], T], replica_id: str) -> T:
-        """Return the result of a function that encodes events. It may be called several times."""
+    async def encoded(self, encode: Callable[[], T], replica_id: str, subjects: Iterable[str]) -> T:
+        """Return the result of a function that encodes events of these subjects. It may be called several times."""
         ...
 
     def encrypted(self, content: bytes, subjects: Sequence[str]) -> bytes:

@@ -42,7 +42,10 @@ _NUMBERS = {"int", "float", "bool", "NoneType"}
 _OF_PROCESS = "calliope.process.snapshot"
 """The library's only type of snapshots that contains a program's state."""
 
-_OWN_IDS = ("calliope:progress:", "calliope:erased:", "calliope:lineage:", "calliope:answered:")
+ERASURE_REPORT_PREFIX = "calliope:erased:"
+"""How the id begins under which a projection reports its erasures. Such a report has numbers, but no positions."""
+
+_OWN_IDS = ("calliope:progress:", ERASURE_REPORT_PREFIX, "calliope:lineage:", "calliope:answered:")
 """How the ids of the library's snapshots begin whose type names do not show that they are its own."""
 
 _PAGE_RECORDS = 2_048
@@ -61,13 +64,15 @@ async def _protected(snapshot: StoredSnapshot, payload: bytes, store: EventStore
         key_ids = None
     if key_ids is None:
         return payload if _is_harmless(snapshot) else await _for_anybody(payload, keyring)
-    left = keyring.not_destroyed(key_ids)
-    if len(left) < len(key_ids) and keyring.has_forgotten():
+    left = await keyring.left_of(key_ids)
+    if len(left) < len(key_ids) and await keyring.has_forgotten():
         return None
     if keyring.arrivals is not None and any(map(keyring.arrivals.is_pending, left)):
         return await _for_anybody(payload, keyring)
     if len(left) > KEYS_MAX:
         return await _for_anybody(payload, keyring)
+    if left:
+        await keyring.fetch(left)
     box = keyring.encrypted_with(payload, sorted(left)) if left else payload
     return box if box is None or not left else _ENCRYPTED + box
 
@@ -102,7 +107,7 @@ def is_encrypted(payload: bytes) -> bool:
     return payload.startswith(_ENCRYPTED)
 
 
-def readable_snapshot(payload: bytes, keyring: Keyring | None) -> bytes | None:
+async def readable_snapshot(payload: bytes, keyring: Keyring | None) -> bytes | None:
     """Return the encoded state of a snapshot; None: a person in it is forgotten.
 
     Raises:
@@ -115,14 +120,15 @@ def readable_snapshot(payload: bytes, keyring: Keyring | None) -> bytes | None:
         return None
     if keyring is None:
         raise ValueError(f"it is encrypted: {NO_KEYS}")
+    await keyring.fetch(keys_of_snapshot(payload))
     content = keyring.decrypted(payload.lstrip(_ENCRYPTED))
     return None if content is FORGOTTEN else content
 
 
 async def _for_anybody(payload: bytes, keyring: Keyring) -> bytes | None:
-    if keyring.has_forgotten():
-        return None
     await keyring.prepare([ANYBODY])
+    if await keyring.has_forgotten():  # asked last, so that no erasure comes between the answer and the encryption
+        return None
     return _FOR_ANYBODY + keyring.encrypted(payload, [ANYBODY])
 
 

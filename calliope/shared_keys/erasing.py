@@ -32,6 +32,7 @@ async def carry_out(ledger: Ledger, erasures: Erasures, stream: KeyStream) -> No
             keyring.hide(key_ids)
         else:
             people = {*imported.values(), *[ledger.people_of[each] for each in shared if each in ledger.people_of]}
+            await keyring.fetch([*shared, *imported])
             subjects = {*local, *_subjects_of(people, ledger.to_heed, keyring)}
             await erasures.destroy(key_ids, subjects if people <= set(map(person_of, subjects)) else None)
     ledger.to_destroy.clear()

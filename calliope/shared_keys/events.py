@@ -70,7 +70,10 @@ class PeopleForgotten(Struct, frozen=True, tag="forgotten"):
 
 
 class NoticesDone(Struct, frozen=True, tag="done"):
-    """A replica has carried out notices, in its store of keys and in all of its views."""
+    """A replica has carried out notices, in its store of keys and in all of its views.
+
+    Without notices, it only says that the replica has a store of keys, and so must confirm notices.
+    """
 
     replica_id: str
     notices: tuple[Id, ...]

@@ -84,7 +84,7 @@ class Ledger:
                 for person in event.people:
                     self._forgotten(person, event.id)
             case NoticesDone():
-                self._undone.get(event.replica_id, set()).difference_update(event.notices)
+                self._undone_of(event.replica_id).difference_update(event.notices)
             case ReplicaRemoved():
                 self.removed.add(event.replica_id)
                 self._unsent.pop(event.replica_id, None)
@@ -99,7 +99,7 @@ class Ledger:
 
     @property
     def undone(self) -> dict[str, set[bytes]]:
-        """For each replica that has announced a receiver, removed ones too, the notices that it has not confirmed."""
+        """For each replica that has had a store of keys, removed ones too, the notices that it has not confirmed."""
         return self._undone
 
     @property
@@ -134,10 +134,14 @@ class Ledger:
             if replica_id != maker:
                 unsent.add(key.id)
 
-    def _wanted(self, event: KeysWanted) -> None:
-        replica_id = self._replica_of[event.receiver] = intern(event.replica_id)
+    def _undone_of(self, replica_id: str) -> set[bytes]:
         if replica_id not in self._undone:
             self._undone[replica_id] = set(self._notices)
+        return self._undone[replica_id]
+
+    def _wanted(self, event: KeysWanted) -> None:
+        replica_id = self._replica_of[event.receiver] = intern(event.replica_id)
+        self._undone_of(replica_id)
         if event.receiver in self._ended or replica_id in self.removed:
             return
         if replica_id not in self._unsent:

@@ -6,18 +6,21 @@ step at the same time.
 
 import logging
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from secrets import token_bytes
 
 import anyio
 
+from calliope.errors import ReadOnlyJournalError
 from calliope.personal.forgetting import Erasures, in_portions
 from calliope.personal.key_store import KEY_ID_BYTES, Key
 from calliope.personal.keyring import with_extra
 from calliope.shared_keys.erasing import carry_out
-from calliope.shared_keys.events import KeyEvent, KeysSent, KeysWanted, PeopleForgotten, key_of, person_of
+from calliope.shared_keys.events import KeyEvent, KeysSent, KeysWanted, NoticesDone, PeopleForgotten, key_of, person_of
 from calliope.shared_keys.imported import imported_keys
 from calliope.shared_keys.ledger import Ledger, Receiver
 from calliope.shared_keys.stream import KeyStream, replica_id_of
+from calliope.stores.replica.log_state import is_node_log
 
 WAIT_SECONDS = 10.0
 """How long a query waits for a key that another replica must send. A live query then logs a warning and waits on."""
@@ -64,6 +67,21 @@ class SharedKeys:
             await self._receive()  # first, because a receiver that must go may have envelopes of other people
             await carry_out(self.ledger, self.erasures, self.stream)
 
+    def enrolment(self) -> list[KeyEvent]:
+        """Return the event that tells the other replicas to wait for this one, if they do not know its keys yet.
+
+        A node with keys announces a receiver. But the node may have none, while another process of its journal has.
+        """
+        store = self.stream.store
+        own = replica_id_of(store)
+        return [NoticesDone(own, ())] if is_node_log(store.log_id) and own not in self.ledger.undone else []
+
+    async def enrol(self) -> None:
+        """Write that event. A journal that cannot be written stores no personal data either."""
+        if events := self.enrolment():
+            with suppress(ReadOnlyJournalError):
+                await self.stream.write(events, replica_id_of(self.stream.store))
+
     def is_pending(self, key_id: bytes) -> bool:
         """Return whether a replica made this key, and it has not arrived here."""
         return key_id in self.ledger.missing
@@ -93,6 +111,7 @@ class SharedKeys:
             await self.erasures.destroy(copied, {people[person] for person in imported.values()})
             await self.erasures.forget(subjects)
         elif people:  # also people who are unknown here: another replica may know them
+            await self.keyring.fetch(held)
             notices = [self._notice({person: people[person] for person in some}, held) for some in in_portions(people)]
             await self.stream.write(notices, replica_id_of(store) or store.journal_id)
             await self.catch_up()

@@ -5,7 +5,7 @@ A writer never waits for another replica: if no key of a person is here, it make
 Invariant: a key is durable in the store of keys, and then in the ledger, before an event that needs it is written.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import TypeVar
 
 import anyio
@@ -28,9 +28,11 @@ class WritingKeys:
         self._lacking: set[str] = set()
         self._wanted: set[str] = set()
 
-    async def encoded(self, encode: Callable[[], T], replica_id: str) -> T:
+    async def encoded(self, encode: Callable[[], T], replica_id: str, subjects: Iterable[str]) -> T:
         """Return the result of `encode`. If it lacked keys, make them and call it again."""
+        people = set(subjects)
         while True:
+            await self._fetch(people)
             self._lacking = lacking = set[str]()
             result = encode()
             if not lacking:
@@ -49,11 +51,17 @@ class WritingKeys:
             self._lacking.update([checked_text("the name of a person", each, STREAM_ID_BYTES_MAX) for each in subjects])
         return box or b""
 
+    async def _fetch(self, subjects: Collection[str]) -> None:
+        if subjects:
+            ledger = self._shared.ledger
+            await self._shared.keyring.fetch([each for name in subjects for each in ledger.keys_of(person_of(name))])
+
     def _key_of(self, subject: str) -> bytes | None:
         return next(filter(self._shared.keyring.has, self._shared.ledger.keys_of(person_of(subject))), None)
 
     async def _provide(self, subjects: set[str], replica_id: str) -> None:
         await self._shared.catch_up()
+        await self._fetch(subjects)
         for people in in_portions([person_of(subject) for subject in subjects if self._key_of(subject) is None]):
             await self._make(people, replica_id)
         await self._shared.catch_up()
@@ -66,4 +74,4 @@ class WritingKeys:
         made = tuple([NewKey(key.id, person, ledger.notices_of(person)) for person, key in keys.items()])
         receivers = [each for each in ledger.receivers if each.replica_id != replica_id and ledger.is_newest(each)]
         sent = [shared.sent_to(receiver, secrets) for receiver in receivers]
-        await shared.stream.write([KeysMade(replica_id, made), *sent], replica_id)
+        await shared.stream.write([KeysMade(replica_id, made), *sent, *shared.enrolment()], replica_id)

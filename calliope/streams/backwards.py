@@ -55,12 +55,10 @@ class _BackwardInlet(Generic[T]):
         self._selection = selection
         self._until = until
         self._page_records = FIRST_PAGE_RECORDS
-        self._prepare = decoder.prepare
         self._undelivered = Undelivered(decoder)
 
     async def pull(self, limit: int, /) -> list[T]:
         while not self._undelivered and self._until:
-            await self._prepare()
             page = await page_backwards(self._store, self._selection, until=self._until, limit=self._page_records)
             self._undelivered.put(RecordRun(page.records))
             self._until = page.searched

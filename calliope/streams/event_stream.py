@@ -196,7 +196,7 @@ class EventStream(Generic[E]):
             stored, page = await self._reader.read_since_snapshot(
                 self.stream_id, through=through, limit=PAGE_RECORDS_MIN
             )
-            snapshot = None if stored is None else decoded_snapshot(stored, state_type, evolve_version, keyring)
+            snapshot = None if stored is None else await decoded_snapshot(stored, state_type, evolve_version, keyring)
             if stored is None or snapshot is not None:
                 break
             through = stored.sequence_number - 1

@@ -48,9 +48,9 @@ class ObservingDecoder(RecordDecoder[T], Generic[T]):
         self._decoder = decoder
         self._observed = observed
 
-    async def prepare(self) -> None:
+    async def prepare(self, run: Run) -> None:
         """See `RecordDecoder.prepare`."""
-        await self._decoder.prepare()
+        await self._decoder.prepare(run)
 
     async def wait_for_keys(self, record: StoredRecord, *, for_ever: bool) -> None:
         """See `RecordDecoder.wait_for_keys`."""

@@ -172,10 +172,19 @@ class RecordDecoder(Generic[T]):
         self.decode = decode
         self._decode_run = decode_run
 
-    async def prepare(self) -> None:
-        """Do what decoding would otherwise have to wait for."""
-        if self._keyring is not None:
+    async def prepare(self, run: Run) -> None:
+        """Do what decoding these records would otherwise have to wait for."""
+        if self._keyring is None or not run:
+            return
+        if not self._keyring.may_wait:
             await self._keyring.refresh()
+            return
+        needed = set[bytes]()
+        for record in run.records:
+            with suppress(ValueError):  # decoding reports the damage
+                needed |= key_ids_in(record.payload)
+        if needed:  # so readers of other events do not depend on the store of keys
+            await self._keyring.fetch(needed)
 
     async def wait_for_keys(self, record: StoredRecord, *, for_ever: bool) -> None:
         """Wait for the keys of a record that other replicas must send; see `Arrivals.wait_for`."""
@@ -274,10 +283,13 @@ class Undelivered(Generic[T]):
 
     async def take_with_keys(self, limit: int, *, for_ever: bool) -> list[T]:
         """Like `take`, but wait for a key that another replica must send. Cancellation loses nothing."""
+        if not self._elements:
+            await self._decoder.prepare(self._run or RecordRun(self._records[:limit]))
         try:
             return self.take(limit)
         except (MissingKeyError, KeyPendingError):
             await self._decoder.wait_for_keys(self._records[0], for_ever=for_ever)
+        await self._decoder.prepare(RecordRun(self._records[:limit]))
         return self.take(limit)
 
     def clear(self) -> None:
@@ -321,7 +333,6 @@ class StoredInlet(Generic[T]):
 
     def __init__(self, reading: Reading, decoder: RecordDecoder[T], until: int | None) -> None:
         self._reading = reading
-        self._prepare = decoder.prepare
         self._undelivered = Undelivered(decoder)
         self._until = until
         self._head: int | None = None
@@ -339,7 +350,6 @@ class StoredInlet(Generic[T]):
         self._undelivered.clear()
 
     async def _read(self, limit: int) -> None:
-        await self._prepare()
         limit = min(max(limit, PAGE_RECORDS_MIN), PAGE_RECORDS_MAX)
         if self._until is not None:
             limit = min(limit, self._until - self._reading.after)
@@ -367,7 +377,6 @@ class LiveInlet(Generic[T]):
 
     def __init__(self, reading: Reading, decoder: RecordDecoder[T]) -> None:
         self._reading = reading
-        self._prepare = decoder.prepare
         self._undelivered = Undelivered(decoder)
         self._through = -1
         self._setbacks = len(reading.store.tail.setbacks)
@@ -383,7 +392,6 @@ class LiveInlet(Generic[T]):
         self._undelivered.clear()
 
     async def _read(self, limit: int) -> Run:
-        await self._prepare()
         tail = self._reading.store.tail
         while self._setbacks < len(tail.setbacks):
             setbacks = len(tail.setbacks)

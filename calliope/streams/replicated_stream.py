@@ -13,7 +13,7 @@ from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.flow import Source
 from calliope.flow.inlet import Inlet
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_number, checked_text
-from calliope.personal.payloads import is_sealed
+from calliope.personal.payloads import is_sealed, subjects_in
 from calliope.runtime.tracing import span
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection
@@ -141,7 +141,7 @@ class ReplicatedEventStream(Generic[E]):
                 request = encode()
             else:
                 encode = partial(encode, tags=checked_tags(tags)) if tags else encode  # an iterator works only once
-                request = await self._codec.sharing.encoded(encode, self.replica_id)
+                request = await self._codec.sharing.encoded(encode, self.replica_id, subjects_in(event_or_events))
             appended = await self._store.append_replicated(request, writing)
         if appended.written:
             self._written_as |= {appended.records[-1].writer}

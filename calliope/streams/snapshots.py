@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 
 from typing_extensions import TypeForm
 
-from calliope.errors import EventEncodingError
+from calliope.errors import EventEncodingError, JournalBusyError, StorageError
 from calliope.events.payload import stored_type_of
 from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import EVOLVE_VERSION_MAX, POSITION_MAX, STREAM_ID_BYTES_MAX, checked_number, checked_text
@@ -169,7 +169,7 @@ class SnapshotStore:
         through = POSITION_MAX
         while (stored := await self._store.load_snapshot(snapshot_id, through=through)) is not None:
             through = stored.sequence_number - 1
-            snapshot = decoded_snapshot(stored, state_type, evolve_version, self._keyring)
+            snapshot = await decoded_snapshot(stored, state_type, evolve_version, self._keyring)
             if snapshot is not None:
                 return snapshot
         return None
@@ -187,7 +187,7 @@ class SnapshotStore:
         return await self._store.delete_snapshots(snapshot_id, keep=keep)
 
 
-def decoded_snapshot(
+async def decoded_snapshot(
     stored: StoredSnapshot, state_type: TypeForm[S], evolve_version: int = 1, keyring: Keyring | None = None
 ) -> Snapshot[S] | None:
     """Return the snapshot with its state; None if it is outdated or, after a warning, if it cannot be read."""
@@ -195,13 +195,15 @@ def decoded_snapshot(
     try:
         if stored.payload is None:
             raise ValueError("it does not match its checksum")
-        payload = readable_snapshot(stored.payload, keyring)
+        payload = await readable_snapshot(stored.payload, keyring)
         if payload is None:
             return None
         is_decrypted = is_encrypted(stored.payload)
         state: S = decoded_state(payload, state_type, stored.type, evolve_version)
     except OutdatedStateError:
         return None
+    except (StorageError, JournalBusyError):  # the keys are away; an older snapshot would be a wrong answer
+        raise
     except Exception as error:
         reason = f"it has personal data, and does not fit its type: {type(error).__name__}" if is_decrypted else error
         message = f"snapshot {stored.snapshot_id!r} at {stored.sequence_number} cannot be read: {reason}"

@@ -67,7 +67,7 @@ class KeyExchange:
             removed = {member.replica_id for member in self._members() if member.state == "removed"}
             if self._replica_id in removed | self._shared.ledger.removed:
                 return through
-            for replica_id in removed & self._shared.ledger.replicas:
+            for replica_id in removed & (self._shared.ledger.undone.keys() - self._shared.ledger.removed):
                 await self._write(ReplicaRemoved(replica_id))
             await self._ask()
             for receiver in self._shared.ledger.receivers:

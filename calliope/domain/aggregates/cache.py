@@ -1,7 +1,7 @@
 """`AggregateCache`: keeps aggregates in memory. One task at a time uses each; the least recently used are dropped."""
 
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Generic, TypeVar
 
@@ -42,6 +42,7 @@ class AggregateCache(Generic[State, Event]):
             `forget_idle`.
         clock: returns the time.
         generation: returns a number; when it changes, aggregates in memory are outdated.
+        refresh: does what `generation` would otherwise have to wait for.
     """
 
     def __init__(
@@ -51,7 +52,9 @@ class AggregateCache(Generic[State, Event]):
         idle_seconds: float,
         clock: Clock,
         generation: Callable[[], int] = int,
+        refresh: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._refresh = refresh
         self._generation = generation
         self._new = new
         self._aggregates_max = aggregates_max
@@ -66,10 +69,14 @@ class AggregateCache(Generic[State, Event]):
     @asynccontextmanager
     async def lent(self, stream_id: str) -> AsyncIterator[Aggregate[State, Event]]:
         """Lend the aggregate of a stream to the block. Wait while another task has it."""
+        if self._refresh is not None:
+            await self._refresh()
         kept = self._in_use.get(stream_id) or self._taken_from_idle(stream_id)
         kept.users += 1
         try:
             async with kept.lock:
+                if self._refresh is not None:  # again, because the wait for the lock may have been long
+                    await self._refresh()
                 if kept.generation != (generation := self._generation()):
                     kept.aggregate, kept.generation = self._new(stream_id), generation
                 yield kept.aggregate

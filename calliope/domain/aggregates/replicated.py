@@ -87,7 +87,8 @@ class ReplicatedAggregate(Generic[State, Event]):
         """
         snapshots, stream = self._snapshots, self._open_stream()
         assert snapshots is not None
-        generation = 0 if snapshots.journal.keyring is None else snapshots.journal.keyring.generation()
+        keyring = snapshots.journal.keyring
+        generation = 0 if keyring is None else await keyring.destroyed_count()
         resumed = await snapshots.resumed(stream)
         self.snapshot_version = self.version + len(resumed.records)  # so attempts that fail become rarer
         self.snapshot_version = await snapshots.save(stream, resumed, generation) + snapshots.every

@@ -114,7 +114,10 @@ class Repository(Generic[State, Command, Event]):
         if replica_id is not None and state_type is not None:
             self._shared_snapshots = SharedSnapshots(journal, decider, conflict_policy, state_type, snapshot_every)
         generation = int if journal.keyring is None else journal.keyring.generation
-        self._cache = AggregateCache(self._new_aggregate, cached_aggregates_max, idle_seconds, clock, generation)
+        refresh = None if journal.keyring is None else journal.keyring.refresh
+        self._cache = AggregateCache(
+            self._new_aggregate, cached_aggregates_max, idle_seconds, clock, generation, refresh
+        )
 
     async def execute(
         self,

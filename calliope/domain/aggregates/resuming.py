@@ -121,7 +121,7 @@ class SharedSnapshots(Generic[State, Event]):
         history.begin(changes, resumed.start)
         boundary, state = history.first(count)
         key_ids = await self._keys_behind(resumed)
-        saved = saved_state(
+        saved = await saved_state(
             state, self.state_type, self.decider.evolve_version, self.journal.keyring, key_ids, generation
         )
         if saved is None:

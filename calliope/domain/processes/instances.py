@@ -1,7 +1,7 @@
 """Keeps processes in memory. They are loaded when something happens to them, and removed when there are too many."""
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from itertools import islice
 from typing import Generic, TypeVar
 
@@ -20,16 +20,26 @@ class ProcessInstances(Generic[State, Event]):
     Args:
         make: returns an empty process for an id.
         generation: returns a number; when it changes, processes in memory are outdated.
+        refresh: does what `generation` would otherwise have to wait for.
     """
 
     def __init__(
-        self, make: Callable[[str], ProcessInstance[State, Event]], generation: Callable[[], int] = int
+        self,
+        make: Callable[[str], ProcessInstance[State, Event]],
+        generation: Callable[[], int] = int,
+        refresh: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._refresh = refresh
         self._make = make
         self._generation = generation
-        self._made_in = generation()
+        self._made_in: int | None = None
         self._cached: OrderedDict[str, ProcessInstance[State, Event]] = OrderedDict()
         self._outdated: set[str] = set()
+
+    async def prepare(self) -> None:
+        """Do what `known` and `trim` would otherwise have to wait for."""
+        if self._refresh is not None:
+            await self._refresh()
 
     def known(self, process_ids: Iterable[str]) -> dict[str, ProcessInstance[State, Event]]:
         """Return those of these processes that are in memory and need no check by `get`, by id."""
@@ -50,6 +60,7 @@ class ProcessInstances(Generic[State, Event]):
     async def get(self, process_id: str) -> ProcessInstance[State, Event]:
         """Return a process with everything that this program knows of its stream."""
         await self._drop_if_deleted(process_id)
+        await self.prepare()
         generation = self._note_generation()
         instance = self._cached.get(process_id)
         if instance is None:

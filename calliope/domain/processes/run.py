@@ -50,7 +50,11 @@ class ProcessRun(Generic[State, Event]):
         self._receiving = anyio.Lock()
         self._open: dict[str, None] = {}
         keyring = parts.journal.keyring
-        self._instances = ProcessInstances(parts.instance, int if keyring is None else keyring.generation)
+        self._instances = (
+            ProcessInstances(parts.instance)
+            if keyring is None
+            else ProcessInstances(parts.instance, keyring.generation, keyring.refresh)
+        )
         self._reactions = Reactions(parts, self._log)
         self._deadlines = ProcessDeadlines(
             parts.journal, parts.metadata, Agenda(parts.wall_clock, parts.clock), parts.outages
@@ -120,6 +124,7 @@ class ProcessRun(Generic[State, Event]):
         await self._deliveries.wait_for_room()
 
     async def _receive_each(self, causes: Mapping[str, Sequence[RecordedEvent[Any]]]) -> None:
+        await self._instances.prepare()
         self._instances.trim(self._deliveries.delivering)
         instances = await self._loaded(causes)
         waiting = {process_id: deque(causes[process_id]) for process_id in instances}
@@ -162,6 +167,7 @@ class ProcessRun(Generic[State, Event]):
         self, causes: Mapping[str, Sequence[RecordedEvent[Any]]]
     ) -> dict[str, ProcessInstance[State, Event]]:
         """Return the processes with these ids. If a process cannot be loaded, its records are parked."""
+        await self._instances.prepare()
         loaded = self._instances.known(causes)
         others = [process_id for process_id in causes if process_id not in loaded]
         found = await outcomes_of([self._instances.get(process_id) for process_id in others])

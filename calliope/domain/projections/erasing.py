@@ -13,15 +13,22 @@ from typing import Generic, TypeVar
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import ErasureReport, erasure_report, save_erasure_report
+from calliope.domain.projections.erasure_reports import (
+    WORKER_RENEW_SECONDS,
+    ErasureReport,
+    erasure_report,
+    report_id,
+    save_erasure_report,
+    save_worker_report,
+)
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.progress import first_of
 from calliope.domain.projections.rebuild import Rebuild
-from calliope.domain.projections.target import Claimable, Erasable, can_rebuild
+from calliope.domain.projections.target import Claimable, Erasable, InMemory, can_rebuild
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
-from calliope.errors import JournalClosedError, JournalError
+from calliope.errors import JournalClosedError, JournalError, ReadOnlyJournalError
 from calliope.personal.forgetting import Erasure, Erasures
 
 View = TypeVar("View")
@@ -34,6 +41,11 @@ GATHER_SECONDS_MAX = 2.0
 
 RETRY_SECONDS = (0.5, 10.0)
 """The pauses before a failed erasure is tried again: the first one, and the longest after doubling."""
+
+_CANNOT_REPORT = (
+    "keeps personal data, but cannot report its erasures to a read-only journal, so `remains_of` would overlook its"
+    " view. Open the journal for writing, or pass reports_erasures=False and check this view yourself"
+)
 
 _logger = logging.getLogger(__name__)
 
@@ -51,9 +63,14 @@ class Erasing(Generic[View]):
         self._view = parts.view
         self._stop = stop
         self._logged = ""
+        self._awaits_rebuild = False
 
     async def announce(self) -> None:
-        """Make sure that the report claims no more than the view reflects. Call this before any event is handled."""
+        """Make sure that the report claims no more than the view reflects. Call this before any event is handled.
+
+        Raises:
+            ProjectionError: the view keeps personal data, and the journal takes no report.
+        """
         parts = self._parts
         if parts.selection.erasures is None:
             await self._announce_no_data()
@@ -61,7 +78,18 @@ class Erasing(Generic[View]):
         report = await erasure_report(parts.journal, parts.name) or ErasureReport(0)
         reflected = (await self._view.read())[1].erasures
         gone = min(reflected, report.erasures) if self._has_files else reflected
-        await self._report(ErasureReport(gone, report.error if gone == report.erasures else ""))
+        announced = ErasureReport(gone, report.error if gone == report.erasures else "")
+        if parts.reports_erasures:
+            try:  # written even if it is unchanged, to find out whether later reports can be written
+                await parts.journal.snapshots.save_snapshot(report_id(parts.name), announced, sequence_number=1)
+            except ReadOnlyJournalError as error:
+                raise ProjectionError(parts.name, _CANNOT_REPORT) from error
+        await self._report(announced)
+
+    async def renew(self) -> None:
+        """Wait, then tell the journal that this worker still has its view in memory."""
+        await anyio.sleep(WORKER_RENEW_SECONDS)
+        await save_worker_report(self._parts.journal, self._parts.name, self._view.target)
 
     async def keep(self, erasures: Erasures) -> None:
         """Wait for the next reason to erase, after one attempt to do all that is left. Repeat that while it fails."""
@@ -115,12 +143,31 @@ class Erasing(Generic[View]):
         try:
             report = await erasure_report(parts.journal, parts.name)
             is_clean = report is None or not report.has_personal_data
-            if not is_clean and await self._view.is_usable():  # earlier code has stored some
+            if not is_clean and not await self._view.is_usable():
+                self._awaits_rebuild = True
+            elif not is_clean and await self._drop_earlier_data():
                 is_clean = not self._has_files or await self._erase_files() is None
             if is_clean and not self._stop.requested:
                 await self._report(ErasureReport(0, has_personal_data=False))
         except JournalError as error:  # without the report, tools only say that they do not know this view
             _logger.debug("%s cannot report that it has no personal data: %s", parts.log.title, error)
+
+    async def _drop_earlier_data(self) -> bool:
+        """Rebuild a view in which former handlers have stored personal data; return whether these are gone."""
+        is_declared = self._parts.selection.has_personal_data  # with keeps_personal_data=False
+        if is_declared or self._awaits_rebuild or not await self._view.target.offset(self._view.name):
+            return True
+        if not can_rebuild(self._view.target):
+            return False
+
+        async def is_needed() -> bool:
+            report = await erasure_report(self._parts.journal, self._parts.name)
+            return report is not None and report.has_personal_data
+
+        failure = await Rebuild(self._parts, self._stop).run_if(is_needed, up_to_head=False)
+        if failure is not None:
+            _logger.warning("%s may keep personal data of earlier code: %s", self._parts.log.title, in_words(failure))
+        return failure is None
 
     @property
     def _has_files(self) -> bool:
@@ -187,5 +234,9 @@ class Erasing(Generic[View]):
 
     async def _report(self, report: ErasureReport) -> None:
         journal, name = self._parts.journal, self._parts.name
+        if not self._parts.reports_erasures:
+            return
+        if report.has_personal_data and isinstance(self._view.target, InMemory):
+            await save_worker_report(journal, name, self._view.target, report)
         if report != await erasure_report(journal, name):
             await save_erasure_report(journal, name, report)

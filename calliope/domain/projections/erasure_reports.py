@@ -2,17 +2,40 @@
 
 So a process without the view can tell what remains of a person. The report is a snapshot apart from the report of
 progress, which every worker replaces every few seconds.
+
+Workers with a view in memory each have a view of their own, so each also writes a `WorkerReport`. It counts until the
+worker closes its journal, is known to have ended, or has not renewed it for `WORKER_LOST_SECONDS`.
 """
 
+import logging
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from uuid import uuid4
+from weakref import WeakKeyDictionary
 
-from calliope.errors import ReadOnlyJournalError
+import anyio
+
+from calliope.domain.reacting.program import is_gone, this_program
+from calliope.errors import JournalError, ReadOnlyJournalError
+from calliope.event import event
 from calliope.journal import Journal
+from calliope.personal.snapshots import ERASURE_REPORT_PREFIX
 
-_PREFIX = "calliope:erased:"
+WORKER_RENEW_SECONDS = 15.0
+"""How often a running worker renews its report."""
+
+WORKER_LOST_SECONDS = 120.0
+"""After this long without a renewal, a worker counts as dead. The margin covers clocks that differ between machines."""
+
+_CLOSE_SECONDS_MAX = 1.0
+
+_WORKER_PREFIX = "calliope:erased-by:"
 
 _IDS_AT_ONCE = 100
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -34,27 +57,119 @@ class ErasureReport:
         return number <= self.erasures or not self.has_personal_data
 
 
+@event("calliope.erasure.worker")
+@dataclass(frozen=True)
+class WorkerReport:
+    """Which erasures the view in the memory of one worker reflects.
+
+    Attributes:
+        name: the projection.
+        program: the worker's process; see `this_program`.
+        report: what its view reflects.
+    """
+
+    name: str
+    program: str
+    report: ErasureReport
+
+
+@dataclass
+class _Worker:
+    snapshot_id: str
+    last: WorkerReport | None = None
+
+
+_workers: dict[Journal, WeakKeyDictionary[object, _Worker]] = {}
+"""The views in the memory of this process, for each open journal."""
+
+
+def report_id(name: str) -> str:
+    """Return the id of the snapshot that has the report of a projection."""
+    return ERASURE_REPORT_PREFIX + name
+
+
 async def erasure_report(journal: Journal, name: str) -> ErasureReport | None:
     """Return the report of a projection; None if it has written none."""
-    saved = await journal.snapshots.load_snapshot(_PREFIX + name, ErasureReport)
+    saved = await journal.snapshots.load_snapshot(report_id(name), ErasureReport)
     return None if saved is None else saved.state
 
 
 async def erasure_reports(journal: Journal) -> dict[str, ErasureReport]:
     """Return the reports of all projections of a journal, by their names."""
     reports: dict[str, ErasureReport] = {}
-    after = _PREFIX
-    while ids := await journal.store.snapshot_ids(after=after, limit=_IDS_AT_ONCE):
-        for after in ids:
-            if not after.startswith(_PREFIX):
-                return reports
-            name = after.removeprefix(_PREFIX)
-            if (report := await erasure_report(journal, name)) is not None:
-                reports[name] = report
+    async for snapshot_id in _ids_with(ERASURE_REPORT_PREFIX, journal):
+        name = snapshot_id.removeprefix(ERASURE_REPORT_PREFIX)
+        if (report := await erasure_report(journal, name)) is not None:
+            reports[name] = report
     return reports
 
 
 async def save_erasure_report(journal: Journal, name: str, report: ErasureReport) -> None:
-    """Replace the report of a projection. A projection of a read-only journal leaves no trace in it."""
+    """Replace the report of a projection. If the journal cannot be written, the old report stays."""
     with suppress(ReadOnlyJournalError):
-        await journal.snapshots.save_snapshot(_PREFIX + name, report, sequence_number=1)
+        await journal.snapshots.save_snapshot(report_id(name), report, sequence_number=1)
+
+
+async def save_worker_report(journal: Journal, name: str, view: object, report: ErasureReport | None = None) -> None:
+    """Replace the report of a view in memory. Without a report, renew the last one.
+
+    Raises:
+        ReadOnlyJournalError: the journal cannot be written.
+    """
+    if journal not in _workers:
+        _workers[journal] = WeakKeyDictionary()
+        journal.before_closing(partial(_withdraw, journal))
+    is_new = view not in _workers[journal]
+    worker = _workers[journal].setdefault(view, _Worker(_WORKER_PREFIX + uuid4().hex))
+    if report is not None:
+        worker.last = WorkerReport(name, this_program(), report)
+    if worker.last is not None:
+        await journal.snapshots.save_snapshot(worker.snapshot_id, worker.last, sequence_number=1)
+    if is_new:
+        await delete_worker_reports(journal)
+
+
+async def worker_reports(journal: Journal) -> list[WorkerReport]:
+    """Return the reports of the workers that may still have a view in memory."""
+    return [worker async for _, worker, is_alive in _stored_workers(journal) if is_alive]
+
+
+async def delete_worker_reports(journal: Journal, name: str | None = None) -> None:
+    """Delete the reports of dead workers, and those of all workers of a projection."""
+    async for snapshot_id, worker, is_alive in _stored_workers(journal):
+        if not is_alive or worker.name == name:
+            await journal.snapshots.delete_snapshots(snapshot_id)
+
+
+async def _stored_workers(journal: Journal) -> AsyncIterator[tuple[str, WorkerReport, bool]]:
+    """Yield each report with its id, and whether its view may still exist."""
+    async for snapshot_id in _ids_with(_WORKER_PREFIX, journal):
+        if (saved := await journal.snapshots.load_snapshot(snapshot_id, WorkerReport)) is not None:
+            is_fresh = journal.now() / 1e6 - saved.timestamp.timestamp() < WORKER_LOST_SECONDS
+            yield snapshot_id, saved.state, is_fresh and not _has_ended(snapshot_id, saved.state.program)
+
+
+def _has_ended(snapshot_id: str, program: str) -> bool:
+    if not program or program != this_program():
+        return is_gone(program)
+    return all(each.snapshot_id != snapshot_id for views in [*_workers.values()] for each in [*views.values()])
+
+
+async def _withdraw(journal: Journal) -> None:
+    """Delete the reports of this process. If the journal is away, they expire."""
+    workers = list(_workers.pop(journal).values())
+    try:
+        with anyio.move_on_after(_CLOSE_SECONDS_MAX):
+            for worker in workers:
+                await journal.snapshots.delete_snapshots(worker.snapshot_id)
+    except JournalError as error:
+        _logger.debug("the reports of views in memory stay until they expire: %s", error)
+
+
+async def _ids_with(prefix: str, journal: Journal) -> AsyncIterator[str]:
+    after = prefix
+    while ids := await journal.store.snapshot_ids(after=after, limit=_IDS_AT_ONCE):
+        for after in ids:
+            if not after.startswith(prefix):
+                return
+            yield after

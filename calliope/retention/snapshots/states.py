@@ -18,7 +18,7 @@ from calliope.stores.record import StoredType
 from calliope.streams.saved_state import OutdatedStateError, decoded_state, encoded_state
 
 
-def saved_state(
+async def saved_state(
     state: Any,
     state_type: Any,
     evolve_version: int,
@@ -48,12 +48,13 @@ def saved_state(
         raise EventEncodingError(Hidden(type(state)), without_values(error.reason)) from None
     left: list[bytes] = []
     if keyring is not None and key_ids:
-        left = sorted(keyring.not_destroyed(key_ids))
+        left = sorted(await keyring.left_of(key_ids))
         # Asked second, and `has_forgotten` asks the store: it sees each destruction that `left` reflects.
-        if keyring.has_forgotten() and keyring.generation() != generation:
+        if await keyring.has_forgotten() and keyring.generation() != generation:
             return None
         if len(left) > KEYS_MAX:
             raise ValueError(f"its events need {len(left)} keys of personal data, at most {KEYS_MAX} are allowed")
+        await keyring.fetch(left)
         box = keyring.encrypted_with(payload, left) if left else payload
         if box is None:
             return None
@@ -89,12 +90,13 @@ def keys_of(saved: SavedState) -> set[bytes]:
 async def _decrypted(box: bytes, keyring: Keyring | None) -> bytes:
     if keyring is None:
         raise ValueError(f"it is encrypted: {NO_KEYS}")
-    await keyring.refresh()
+    await keyring.fetch(keys_in(box))
     try:
         content: bytes = keyring.decrypted(box)
     except (UnknownKeyError, KeyPendingError):
         if keyring.arrivals is not None:
             await keyring.arrivals.wait_for(keys_in(box), for_ever=False)
+            await keyring.fetch(keys_in(box))
         content = keyring.decrypted(box)
     if content is FORGOTTEN:
         raise OutdatedStateError

@@ -8,13 +8,17 @@ from pathlib import Path
 from typing import Annotated
 
 import anyio
+import psycopg
 import pytest
 from click.testing import CliRunner
 
 from calliope import Journal
 from calliope.domain import JournalOffsets
 from calliope.personal import Personal
+from examples.demo.postgres_server import postgres_programs
+from replication import Node
 from replication.commands.application import application
+from tests import postgres
 from tests.integration.backups.shop import buy, check_continues, contents, fill, mails
 
 DOCS = Path(__file__).parents[3] / "docs"
@@ -119,3 +123,42 @@ def test_a_restore_undoes_no_erasure_and_the_copy_of_the_keys_is_private(reader)
     anyio.run(lambda: emails("orders.db", forget=("ada",)))
     reader.run("calliope restore monday restored.db")
     assert anyio.run(emails, "restored.db") == ["", "bob@example.org"]
+
+
+@pytest.mark.anyio
+async def test_the_recipe_for_a_node_on_postgres_restores_a_replica_that_catches_up(reader, postgres_url):
+    databases = {name: postgres.new_schema() for name in ("shop", "shop2")}
+    with psycopg.connect(postgres_url, autocommit=True) as sql:
+        for database in databases.values():
+            sql.execute(f"CREATE DATABASE {database}")
+    urls = {f"postgresql://owner@host/{name}": f"{postgres_url}&dbname={each}" for name, each in databases.items()}
+    first, restored = (postgres.url_of_schema(url, "orders") for url in urls.values())
+    dump, restore = (
+        shlex.split(re.sub(r"postgresql://[^']*", lambda found: urls[found[0]], command))
+        for command in reader.commands("production/backup.md", "A node on PostgreSQL")
+    )
+    programs = postgres_programs() or Path()
+
+    def people(node):
+        return node.journal.replicated_event_stream("people", Joined, replica_id=node.replica_id)
+
+    async with Node.open("memory://", replica_id="lisbon", listen="127.0.0.1:0", keys="memory://") as lisbon:
+        options = {"replica_id": "berlin", "peers": [lisbon.address], "keys": "keys.db"}
+        async with Node.open(first, **options) as berlin:
+            await berlin.journal.event_stream("plain", Joined).persist(Joined("eve", "eve@example.org"))
+            await people(berlin).persist(Joined("ada", "ada@example.org"))
+            await anyio.run_process([programs / dump[0], *dump[1:]])
+            await people(berlin).persist(Joined("bob", "bob@example.org"))
+            await berlin.journal.forget("ada")
+            await berlin.wait_until_held(2, 60)
+        await anyio.run_process([programs / restore[0], *restore[1:]])
+        async with Node.open(restored, **options) as berlin:
+            await people(berlin).persist(Joined("cid", "cid@example.org"))
+            for node in (berlin, lisbon):
+                with anyio.fail_after(60):
+                    emails = sorted([each.email for each in await people(node).live_query().take(3).run_collect()])
+                assert emails == ["", "bob@example.org", "cid@example.org"]
+            assert await berlin.journal.event_stream("plain", Joined).query().run_first() == Joined(
+                "eve", "eve@example.org"
+            )
+            assert not berlin.forks

@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
+import anyio
 import psycopg
 import pytest
 from psycopg.conninfo import conninfo_to_dict
@@ -10,7 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 from calliope import Journal, KeyStoreError, StorageError
 from calliope.personal.postgres_keys import PostgresKeys
 from tests import postgres
-from tests.unit.personal.people import ADA, GRACE, Happened, Registered
+from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
 
 
 def test_processes_that_meet_a_person_at_once_use_one_key(postgres_url):
@@ -118,3 +119,26 @@ def test_keys_use_the_primary_and_follow_a_failover(running):
                 sql.execute(f"ALTER ROLE {role} RESET ALL")
                 keys.keys_of(["grace"])
                 assert sql.execute(f"SELECT subject FROM {schema}.key").fetchall() == [("grace",)]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_the_event_loop_runs_while_a_reader_waits_for_the_server_of_its_keys():
+    with postgres.own_server() as server:
+        async with Journal.open("memory://", keys=f"{server.url}&timeout=300") as journal:
+            people, read = journal.event_stream("people", Happened), []
+            await people.persist(Registered("ada", ADA))
+            await journal.event_stream("plain", Happened).persist(Moved("ada", "GB"))
+            server.kill()
+            with pytest.raises(StorageError):  # as a process manager encrypts a command
+                journal.keyring.encrypted(b"command", ["grace"])
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(people.query().run_for_each, read.append)
+                while not journal.keyring._store._is_away:  # noqa: ASYNC110 - a worker thread sets it
+                    await anyio.sleep(0.01)
+                with pytest.raises(StorageError, match="waits for its server"):
+                    journal.keyring.encrypted(b"command", ["grace"])
+                assert await journal.event_stream("plain", Happened).query().run_collect() == [Moved("ada", "GB")]
+                assert read == []
+                server.start()
+            assert read == [Registered("ada", ADA)]

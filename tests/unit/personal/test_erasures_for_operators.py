@@ -89,7 +89,9 @@ async def test_a_failed_erasure_is_shown_until_it_is_done(cluster):
             await people(a).persist(BOTH)
             await emails(b, 2)
             await agree(a, b)
-        broken = Projection("addresses", a.journal, InMemory[list[str]](list), attempts=1)
+        target = InMemory[list[str]](list)
+        broken, repaired = (Projection("addresses", a.journal, target, attempts=1) for _ in range(2))
+        repaired.on(Registered)(lambda record, view: view.append(record.data.email[:1]))
         broken.on(Registered)(lambda record, view: view.append(record.data.email[0]))  # fails for a forgotten person
         await broken.catch_up()
         await a.journal.forget("ada")
@@ -106,7 +108,7 @@ async def test_a_failed_erasure_is_shown_until_it_is_done(cluster):
             'calliope_member_erasures{replica_id="b"} 1',
         ]
         assert "IndexError" in page["views"][0]["error"]
-        async with cluster.node("b", "a"), addresses_in(a.journal)[0].running():
+        async with cluster.node("b", "a"), repaired.running():
             await a.wait_until_forgotten("ada", timeout=PATIENCE)
         assert await shown(url) == ([], ["calliope_erasures_failed 0"], {"views": [], "replicas": [], "key_error": ""})
 

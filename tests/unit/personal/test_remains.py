@@ -1,14 +1,21 @@
 """What remains of a person: the answer lists every place that has their data, and ends when none does."""
 
 import math
+import shutil
 from contextlib import closing
+from functools import partial
 
+import anyio
 import apsw
 import pytest
 
 from calliope import Journal
-from calliope.domain import InMemory, Projection
+from calliope.copying import copy_journal
+from calliope.domain import InMemory, Projection, ProjectionError
+from calliope.domain.projections import erasing
+from calliope.domain.projections.erasure_reports import WORKER_LOST_SECONDS, worker_reports
 from calliope.domain.projections.reports import REPORT_PREFIX, Report
+from calliope.domain.sql_view import SqlView
 from calliope.errors import JournalBusyError, KeyPendingError, KeyStoreError, ReadOnlyJournalError
 from calliope.inspection import (
     ErasureTimeoutError,
@@ -22,7 +29,7 @@ from calliope.inspection import (
 from calliope.personal import key_file
 from calliope.shared_keys import shared_keys
 from replication.errors import QuorumTimeoutError
-from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, addresses_in, opened
+from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, addresses_in, files_with, opened
 from tests.unit.personal.replicas import PATIENCE, agree, emails, people
 
 pytestmark = pytest.mark.anyio
@@ -180,3 +187,113 @@ async def test_a_key_that_only_a_lost_replica_had_can_be_given_up(cluster, monke
         assert (await remains_of(b.journal, "ada")).keys == 1
         assert await give_up_keys(b.journal, *await lost_keys(b.journal)) == 1
         assert await people(b).query().run_collect() == [Registered("ada", "")]
+
+
+async def test_the_view_in_the_memory_of_each_worker_remains_until_that_worker_is_done(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("people", Happened).persist(BOTH)
+        quick, _ = addresses_in(journal)
+        async with opened(tmp_path) as other:
+            slow, view = addresses_in(other)
+            await slow.catch_up()
+            await journal.forget("ada")
+            await quick.catch_up()
+            assert (await names(journal, "ada"), view.view["ada"]) == (["addresses"], ADA)
+            await slow.catch_up()
+            assert (await names(journal, "ada"), view.view["ada"]) == ([], "")
+            await journal.forget("grace")
+            await quick.catch_up()
+            assert await names(journal, "grace") == ["addresses"]
+        assert not await remains_of(journal, "grace")
+        assert len(await journal.store.snapshot_ids(after="calliope:erased-by:", limit=9)) == 3  # one worker is left
+
+
+async def test_a_worker_counts_while_it_renews_its_report(tmp_path, monkeypatch):
+    monkeypatch.setattr(erasing, "WORKER_RENEW_SECONDS", 0.001)
+    now = [10**15]
+    async with opened(tmp_path, clock=lambda: now[0]) as journal:
+        projection, _ = addresses_in(journal)
+        await projection.catch_up()
+        async with projection.running():
+            for _ in range(2):
+                now[0] += int(WORKER_LOST_SECONDS * 1e6)
+                with anyio.fail_after(PATIENCE):
+                    while not await worker_reports(journal):  # noqa: ASYNC110 - a report is no event
+                        await anyio.sleep(0.001)
+        now[0] += int(WORKER_LOST_SECONDS * 1e6)
+        assert await worker_reports(journal) == []
+
+
+async def test_a_view_that_cannot_report_its_erasures_is_refused_unless_its_owner_checks_it(tmp_path):
+    async with opened(tmp_path) as journal, opened(tmp_path, read_only=True) as readable:
+        await journal.event_stream("people", Happened).persist(BOTH)
+        projection, target = addresses_in(readable)
+        with pytest.raises(ProjectionError, match=r"read-only journal.*reports_erasures=False"):
+            await projection.catch_up()
+        assert target.view == {}
+        projection = Projection("addresses", readable, target, reports_erasures=False)
+        projection.on(Registered)(lambda record, view: view.update({record.data.customer_id: record.data.email}))
+        await projection.catch_up()
+        await journal.forget("ada")
+        await projection.catch_up()
+        assert target.view == {"ada": "", "grace": GRACE}
+
+
+@on_asyncio
+@pytest.mark.slow
+async def test_a_view_is_rebuilt_when_its_handlers_of_personal_data_are_removed(tmp_path):
+    async with opened(tmp_path) as journal, SqlView(tmp_path / "v.db", "CREATE TABLE IF NOT EXISTS t (x)") as view:
+        await journal.event_stream("people", Happened).persist([*BOTH, Moved("ada", "GB")])
+        old, new = Projection("t", journal, view), Projection("t", journal, view)
+        old.on(Registered)(lambda record, rows: rows.write("INSERT INTO t VALUES (:x)", x=record.data.email))
+        for projection in (old, new):
+            projection.on(Moved)(lambda record, rows: rows.write("INSERT INTO t VALUES (:x)", x=record.data.country))
+            await projection.catch_up()
+        await journal.forget("ada")
+        assert not await remains_of(journal, "ada")
+        assert (await view.fetch("SELECT x FROM t"), files_with(ADA, tmp_path)) == ([("GB",)], [])
+
+
+async def test_a_copy_with_other_positions_still_knows_its_views(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("people", Happened).persist(BOTH)
+        await journal.event_stream("gone", Happened).persist(BOTH)
+        await addresses_in(journal)[0].catch_up()
+        await journal.delete_stream("gone")
+        await journal.forget("ada")
+        async with Journal.open(tmp_path / "copy.db") as copy:
+            assert not (await copy_journal(journal, copy, renumber=True)).same_positions
+    async with Journal.open(tmp_path / "copy.db", keys=tmp_path / "keys.db") as copy:
+        assert await names(copy, "ada") == ["addresses"]
+
+
+async def test_the_lost_key_of_a_person_who_returned_remains_also_in_the_archive(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("people", Happened).persist(BOTH[0])
+        await journal.forget("ada")
+    shutil.copy(tmp_path / "keys.db", tmp_path / "old-keys.db")
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("people", Happened).persist(BOTH[0])
+    with_old_keys = partial(Journal.open, tmp_path / "shop.db", keys=tmp_path / "old-keys.db")
+    async with with_old_keys(archive=tmp_path / "archive.db") as journal:
+        assert (await remains_of(journal, "ada")).lost_keys == 1
+        await journal.archive(prefix="people", whole_streams=True)
+        assert (await remains_of(journal, "ada")).lost_keys == 1
+    async with with_old_keys() as journal:
+        assert str(await remains_of(journal, "ada")) == "archived events: unknown; open the journal with its archive"
+
+
+@on_asyncio
+@pytest.mark.slow
+async def test_a_replica_remains_if_only_another_process_than_its_node_has_keys(cluster):
+    async with cluster.node("a") as a:
+        async with cluster.node("b", "a", keys=None), cluster.journal("b") as web:
+            await web.event_stream("local", Happened).persist(BOTH[0])
+            with anyio.fail_after(PATIENCE):
+                while not (await remains_of(a.journal, "ada")).replicas:  # noqa: ASYNC110 - nothing to await
+                    await anyio.sleep(0.01)
+            await a.journal.forget("ada")
+            assert str(await remains_of(a.journal, "ada")) == "replica b: not confirmed"
+        async with cluster.node("b", "a") as b:
+            assert not await a.wait_until_forgotten("ada", timeout=PATIENCE)
+            assert await b.journal.event_stream("local", Happened).query().run_collect() == [Registered("ada", "")]

@@ -5,6 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from calliope.inspection import remains_of
+from calliope.personal.snapshots import DROPPED
+from calliope.shared_keys.events import PeopleForgotten
+from tests.data.stored.write_erasure_records import WRITTEN_AT
 from tests.unit.personal.people import GRACE, Happened, MessageSent, Registered, opened
 
 STORED = sorted((Path(__file__).parents[2] / "data" / "stored").glob("personal-*.tar.gz"))
@@ -44,3 +48,18 @@ async def test_stored_envelopes_and_notices_are_understood(tmp_path):
         assert await people.query().run_collect() == [Registered("ada", ""), Registered("grace", GRACE)]
         assert await journal.forget("grace") == 1
         assert await people.query(1).run_collect() == [Registered("grace", "")]
+
+
+@pytest.mark.anyio
+async def test_stored_confirmations_dropped_snapshots_and_reports_of_workers_are_understood(tmp_path):
+    with tarfile.open(STORED[0].with_name("erasure-records-1.tar.gz")) as archive:
+        archive.extractall(tmp_path, filter="data")
+    async with opened(tmp_path, clock=lambda: WRITTEN_AT) as journal:
+        assert not await remains_of(journal, "ada")
+        assert str(await remains_of(journal, "grace")) == "view addresses: not erased; replica a: not confirmed"
+        notices = [event async for events, _ in journal.shared_keys.stream.pages(0) for event in events]
+        assert [len(each.subjects) for each in notices if isinstance(each, PeopleForgotten)] == [1, 1]
+        assert [each.type == DROPPED for each in await journal.store.list_snapshots("alan")] == [False, True, False]
+        assert [each.sequence_number for each in await journal.snapshots.list_snapshots("alan")] == [3, 1]
+        await journal.forget("alan")
+        assert (await journal.snapshots.load_snapshot("alan", str)).state == "state 1"

@@ -1,0 +1,59 @@
+"""`Codecs`: the codecs and decoders of one journal. All handles on streams with one event type share a codec."""
+
+from typing import Any
+
+from calliope.events.across_streams import AcrossStreams
+from calliope.events.codec import EventCodec, UntypedEvent
+from calliope.events.known_types import KnownTypes
+from calliope.events.names_in_use import NamesInUse
+from calliope.events.recorded_event import RecordedEvent
+from calliope.personal.keyring import Keyring
+from calliope.personal.sharing import Encrypting
+from calliope.streams.reading import RecordDecoder, recorded_event_decoder
+
+
+class Codecs:
+    """Makes each codec once, and remembers the event types that the journal was used with.
+
+    Args:
+        keyring: the keys of personal data.
+
+    Attributes:
+        sharing: encrypts for replicated streams. The journal sets it when it has opened its keys.
+    """
+
+    def __init__(self, keyring: Keyring | None) -> None:
+        self.sharing: Encrypting | None = None
+        self._keyring = keyring
+        self._names = NamesInUse()
+        self._codecs: dict[Any, EventCodec[Any]] = {}
+        self._across: dict[Any, AcrossStreams[Any]] = {}
+        self._known = KnownTypes(self._codecs, keyring)
+
+    def plain(self, event_type: Any) -> EventCodec[Any]:
+        """Return the codec for plain streams."""
+        codec = self._codecs.get(event_type)
+        if codec is None:
+            codec = self._codecs[event_type] = EventCodec(event_type, self._names, self._keyring)
+        return codec
+
+    def replicated(self, event_type: Any) -> EventCodec[Any]:
+        """Return the codec for replicated streams."""
+        key = ("replicated", event_type)
+        codec = self._codecs.get(key)
+        if codec is None:
+            codec = self._codecs[key] = EventCodec(event_type, self._names, self._keyring, self.sharing)
+        return codec
+
+    def decoder(self, event_type: Any, prefix: str, journal_id: str) -> RecordDecoder[RecordedEvent[Any]]:
+        """Return the decoder for records of many streams.
+
+        A caller that passes a prefix knows which types those streams have.
+        """
+        if event_type is None:
+            return recorded_event_decoder(self._known, journal_id)
+        codec = self.plain(event_type)
+        if prefix or event_type is UntypedEvent:
+            return recorded_event_decoder(codec, journal_id)
+        across = self._across.setdefault(event_type, AcrossStreams(codec, self._names))
+        return recorded_event_decoder(across, journal_id)

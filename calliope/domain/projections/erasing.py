@@ -80,8 +80,8 @@ class Erasing(Generic[View]):
         gone = min(reflected, report.erasures) if self._has_files else reflected
         announced = ErasureReport(gone, report.error if gone == report.erasures else "")
         if parts.reports_erasures:
-            try:  # written even if it is unchanged, to find out whether later reports can be written
-                await parts.journal.snapshots.save_snapshot(report_id(parts.name), announced, sequence_number=1)
+            try:  # this write changes nothing; saving an unchanged report could overwrite another worker's newer one
+                await parts.journal.snapshots.delete_snapshots(report_id(parts.name), keep=1)
             except ReadOnlyJournalError as error:
                 raise ProjectionError(parts.name, _CANNOT_REPORT) from error
         await self._report(announced)

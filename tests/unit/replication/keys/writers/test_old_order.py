@@ -1,10 +1,14 @@
 """A newcomer of 0.1.0 could log an operation before the operations that it had seen in a snapshot."""
 
+import json
+from pathlib import Path
+
 import msgspec
 import pytest
 
 from calliope.stores.replica_store import StoredState
 from crdts import Crdt, GCounter, ORSet, Text, VersionVector
+from replication.keys.states.key_state import KeyState
 from replication.keys.states.old_forgetting import NOTICE
 from tests.unit.replication.keys.replicators import new_store, running, value_of, written
 
@@ -73,3 +77,15 @@ async def test_missing_causes_are_forgotten_ones_once_0_2_4_has_given_notice(arr
         elif arrival == "snapshot":
             await c.replicator.merge_states(states)
         assert await value_of(c, "k", ORSet) == {"tea"}
+
+
+def test_stored_records_keep_a_waiting_operation_and_a_clear():
+    sample = json.loads((Path(__file__).parents[4] / "data/stored/key-records-2.json").read_text())
+    waiting, cleared = (
+        KeyState.load("k", "c~01", StoredState("k", "ORSet", bytes.fromhex(sample[name])))
+        for name in ("waiting", "cleared")
+    )
+    assert cleared.current.clears == {A: 2}
+    cause, _, value = cause_and_effect(*STORIES[0])
+    waiting.apply(cause.changes[0], A, 1)
+    assert (waiting.current.shown.value, [*waiting.unread]) == (value, [])

@@ -43,8 +43,8 @@ RETRY_SECONDS = (0.5, 10.0)
 """The pauses before a failed erasure is tried again: the first one, and the longest after doubling."""
 
 _CANNOT_REPORT = (
-    "keeps personal data, but cannot report its erasures to a read-only journal, so `remains_of` would overlook its"
-    " view. Open the journal for writing, or pass reports_erasures=False and check this view yourself"
+    "projection %r keeps personal data, but cannot report its erasures to a read-only journal, so `remains_of` "
+    "overlooks its view. Open the journal for writing, or check this view yourself"
 )
 
 _logger = logging.getLogger(__name__)
@@ -64,13 +64,10 @@ class Erasing(Generic[View]):
         self._stop = stop
         self._logged = ""
         self._awaits_rebuild = False
+        self._can_report = True
 
     async def announce(self) -> None:
-        """Make sure that the report claims no more than the view reflects. Call this before any event is handled.
-
-        Raises:
-            ProjectionError: the view keeps personal data, and the journal takes no report.
-        """
+        """Make sure that the report claims no more than the view reflects. Call this before any event is handled."""
         parts = self._parts
         if parts.selection.erasures is None:
             await self._announce_no_data()
@@ -79,17 +76,19 @@ class Erasing(Generic[View]):
         reflected = (await self._view.read())[1].erasures
         gone = min(reflected, report.erasures) if self._has_files else reflected
         announced = ErasureReport(gone, report.error if gone == report.erasures else "")
-        if parts.reports_erasures:
+        if self._can_report:
             try:  # this write changes nothing; saving an unchanged report could overwrite another worker's newer one
                 await parts.journal.snapshots.delete_snapshots(report_id(parts.name), keep=1)
-            except ReadOnlyJournalError as error:
-                raise ProjectionError(parts.name, _CANNOT_REPORT) from error
+            except ReadOnlyJournalError:
+                self._can_report = False
+                _logger.warning(_CANNOT_REPORT, parts.name)
         await self._report(announced)
 
     async def renew(self) -> None:
         """Wait, then tell the journal that this worker still has its view in memory."""
         await anyio.sleep(WORKER_RENEW_SECONDS)
-        await save_worker_report(self._parts.journal, self._parts.name, self._view.target)
+        if self._can_report:
+            await save_worker_report(self._parts.journal, self._parts.name, self._view.target)
 
     async def keep(self, erasures: Erasures) -> None:
         """Wait for the next reason to erase, after one attempt to do all that is left. Repeat that while it fails."""
@@ -234,7 +233,7 @@ class Erasing(Generic[View]):
 
     async def _report(self, report: ErasureReport) -> None:
         journal, name = self._parts.journal, self._parts.name
-        if not self._parts.reports_erasures:
+        if not self._can_report:
             return
         if report.has_personal_data and isinstance(self._view.target, InMemory):
             await save_worker_report(journal, name, self._view.target, report)

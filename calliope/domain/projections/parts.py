@@ -39,7 +39,6 @@ class ProjectionParts(Generic[View]):
         log: the parked events.
         outages: waits while something is unavailable.
         repositories: their conflict policies decide which events of their aggregates count.
-        reports_erasures: whether the projection tells the journal which erasures its view reflects.
         rebuilding: is locked while this process rebuilds the view or waits for its turn to do so.
     """
 
@@ -55,7 +54,6 @@ class ProjectionParts(Generic[View]):
     log: FollowerLog
     outages: Outages
     repositories: Repositories
-    reports_erasures: bool = True
     rebuilding: anyio.Lock = field(default_factory=anyio.Lock)
 
     async def feed(self, view: StoredView[View], stop: Stop, *, in_order_until: int = 0) -> Feed[View]:

@@ -112,8 +112,6 @@ class Projection(Generic[View]):
             rebuilt and that saves a lineage.
         keeps_personal_data: False says that the handlers store no personal value anywhere, so that erasures need no
             work. Use it for a projection that only sends mails, or only counts.
-        reports_erasures: False lets a projection with personal data run on a read-only journal. It still erases people
-            from its view, but `remains_of` cannot tell when.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -141,7 +139,6 @@ class Projection(Generic[View]):
         skip_removed: bool = False,
         version: int = 1,
         keeps_personal_data: bool = True,
-        reports_erasures: bool = True,
     ) -> None:
         self.name = checked_text("name", name, NAME_BYTES_MAX)
         if not isinstance(target, Target):
@@ -187,7 +184,6 @@ class Projection(Generic[View]):
             log=FollowerLog(journal, "projection", name, outages),
             outages=outages,
             repositories=repositories,
-            reports_erasures=reports_erasures,
         )
         self._run = ProjectionRun(self._parts)
 

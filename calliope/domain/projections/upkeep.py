@@ -58,7 +58,7 @@ class Upkeep(Generic[View]):
             tasks.start_soon(self._repeat, "requests to rebuild its view", answer)
             if parts.selection.erasures is not None:
                 tasks.start_soon(self._repeat, "erasures", self._keep_erased)
-                if isinstance(self._view.target, InMemory) and parts.reports_erasures:
+                if isinstance(self._view.target, InMemory):
                     tasks.start_soon(self._repeat, "its report of erasures", self._erasing.renew)
             if can_rebuild(self._view.target):
                 tasks.start_soon(self._repeat, "concurrent events", self._keep_order)

@@ -11,7 +11,7 @@ import pytest
 
 from calliope import Journal
 from calliope.copying import copy_journal
-from calliope.domain import InMemory, Projection, ProjectionError
+from calliope.domain import InMemory, Projection
 from calliope.domain.projections import erasing
 from calliope.domain.projections.erasure_reports import WORKER_LOST_SECONDS, worker_reports
 from calliope.domain.projections.reports import REPORT_PREFIX, Report
@@ -224,16 +224,12 @@ async def test_a_worker_counts_while_it_renews_its_report(tmp_path, monkeypatch)
         assert await worker_reports(journal) == []
 
 
-async def test_a_view_that_cannot_report_its_erasures_is_refused_unless_its_owner_checks_it(tmp_path):
+async def test_a_view_that_cannot_report_its_erasures_warns_and_still_erases(tmp_path, caplog):
     async with opened(tmp_path) as journal, opened(tmp_path, read_only=True) as readable:
         await journal.event_stream("people", Happened).persist(BOTH)
         projection, target = addresses_in(readable)
-        with pytest.raises(ProjectionError, match=r"read-only journal.*reports_erasures=False"):
-            await projection.catch_up()
-        assert target.view == {}
-        projection = Projection("addresses", readable, target, reports_erasures=False)
-        projection.on(Registered)(lambda record, view: view.update({record.data.customer_id: record.data.email}))
         await projection.catch_up()
+        assert "'addresses' keeps personal data, but cannot report its erasures to a read-only journal" in caplog.text
         await journal.forget("ada")
         await projection.catch_up()
         assert target.view == {"ada": "", "grace": GRACE}

@@ -21,6 +21,7 @@ from calliope.copying.manifest import (
     MANIFEST,
     Manifest,
     SavedJournal,
+    close_for_good,
     partial_folder,
     read_manifest,
     save_file,
@@ -31,8 +32,9 @@ from calliope.retention.reader import WholeReader
 from calliope.stores.opening import is_on_server, opener, path_of
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredType
-from calliope.stores.restoring import UNFINISHED_ID, RestorableStore
+from calliope.stores.restoring import UNFINISHED_ID, RestorableStore, note_restore
 from calliope.stores.shown_url import without_password
+from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
 from calliope.streams.event_stream import system_clock
 
@@ -121,6 +123,11 @@ async def _restore_file(file: Path, path: Path) -> None:
             await save_file(frozen, folder / JOURNAL)
         finally:
             await frozen.aclose()
+        store = await SqliteStore.open(folder / JOURNAL)
+        try:
+            await note_restore(store, store, system_clock())
+        finally:
+            await close_for_good(store)
         await to_thread.run_sync(_publish, folder / JOURNAL, path)
 
 
@@ -134,6 +141,7 @@ def _publish(file: Path, path: Path) -> None:
 async def _restore_on_server(source: WholeReader, target: RestorableStore, tell: Tell) -> None:
     await target.save_snapshot(StoredSnapshot(UNFINISHED_ID, 0, _UNFINISHED, system_clock(), b"\xc0"))
     await Copier(source, target, ExactCopy(source, target), tell).run(verify=True)
+    await note_restore(source, target, system_clock())
     for snapshot_id in (UNFINISHED_ID, NOTE_ID):
         await target.delete_snapshots(snapshot_id, keep=0)
 

@@ -5,11 +5,12 @@ and its positions. A copy that has both is the same journal, and nothing that re
 """
 
 from collections.abc import Sequence
-from typing import Protocol, runtime_checkable
+from secrets import token_hex
+from typing import NamedTuple, Protocol, runtime_checkable
 
-from calliope.stores.protocol import EventStore
+from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.read_only import ReadOnlyStore
-from calliope.stores.record import StoredRecord
+from calliope.stores.record import StoredRecord, StoredType, decode_plain, encode_plain
 from calliope.stores.removing import RemovingStore
 from calliope.stores.rows.restoring import KeptRequest
 
@@ -17,6 +18,43 @@ __all__ = ["KeptRequest", "RestorableStore"]
 
 UNFINISHED_ID = "calliope:restoring"
 """The id of a snapshot that a journal on a server has while a backup is restored into it."""
+
+RESTORED_ID = "calliope:restored"
+"""The id of the snapshot that describes a journal's last restore."""
+
+_RESTORED = StoredType("calliope.restored", 1)
+
+
+class Restore(NamedTuple):
+    """A restore of a journal. Afterwards the journal gives the positions after its backup to other events.
+
+    Attributes:
+        name: random; empty if the journal was never restored.
+        earlier: the name of the last restore before the backup.
+        position: the last position of the backup.
+    """
+
+    name: str = ""
+    earlier: str = ""
+    position: int = 0
+
+    def has_kept(self, position: int, name: str) -> bool:
+        """Return whether a position is known to mean the same as it did after the restore with this name."""
+        return name == self.name or (name == self.earlier and position <= self.position)
+
+
+async def last_restore(store: EventStore) -> Restore:
+    """Return the last restore of a journal."""
+    found = await store.load_snapshot(RESTORED_ID, through=0)
+    if found is None:
+        return Restore()
+    return Restore("damaged") if found.payload is None else Restore(*decode_plain(found.payload))
+
+
+async def note_restore(backup: EventStore, restored: EventStore, timestamp: int) -> None:
+    """Record in a journal that it was restored from a backup."""
+    restore = [token_hex(4), (await last_restore(backup)).name, await head_of(backup)]
+    await restored.save_snapshot(StoredSnapshot(RESTORED_ID, 0, _RESTORED, timestamp, encode_plain(restore)))
 
 
 @runtime_checkable

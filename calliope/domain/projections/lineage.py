@@ -4,7 +4,9 @@ An offset alone does not identify its journal. After the journal was deleted, re
 another one, the same position belongs to another event or to none, and the view would silently miss events. So the
 lineage names the journal and one of its events:
 
-    <journal> [<position> <checksum>] [forgotten=<erasures>] [disordered] [version=<version>]
+    <journal> [<position> <checksum>] [restored=<name>] [forgotten=<erasures>] [disordered] [version=<version>]
+
+If that event was deleted, nothing can be compared. Then the view counts unless a restore may have replaced the event.
 """
 
 from contextlib import suppress
@@ -16,6 +18,7 @@ from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.retention.ledger import may_be_removed
+from calliope.stores.restoring import last_restore
 
 STALE = "stale"
 """The anchor of a view that must be rebuilt. No journal has such an id."""
@@ -31,26 +34,30 @@ class Lineage:
         erasures: the view has no data of the erasures up to this number.
         is_disordered: whether the view has handled concurrent events of a replicated stream in the order of arrival.
         version: the version of the projection that built the view.
+        restore: the name of the journal's last restore when the view was last opened; empty if there was none.
     """
 
     anchor: str = ""
     erasures: int = 0
     is_disordered: bool = False
     version: int = 1
+    restore: str = ""
 
     @classmethod
     def parse(cls, text: str) -> Self:
         """Return the lineage that was saved as a text."""
         text, _, version = text.partition(" version=")
         anchor, _, erasures = text.removesuffix(" disordered").partition(" forgotten=")
-        return cls(anchor, int(erasures or 0), text.endswith(" disordered"), int(version or 1))
+        anchor, _, restore = anchor.partition(" restored=")
+        return cls(anchor, int(erasures or 0), text.endswith(" disordered"), int(version or 1), restore)
 
     def __str__(self) -> str:
         version = f" version={self.version}" if self.version > 1 else ""
         # A worker that knows no versions cannot read a count that a version follows. So it stops, and does not take the
         # view for a foreign one, which it would rebuild.
         erasures = f" forgotten={self.erasures}" if self.erasures or version else ""
-        return f"{self.anchor}{erasures}{' disordered' if self.is_disordered else ''}{version}"
+        restore = f" restored={self.restore}" if self.restore else ""
+        return f"{self.anchor}{restore}{erasures}{' disordered' if self.is_disordered else ''}{version}"
 
     def including(self, anchor: str) -> Self:
         """Return the lineage with another anchor of the same journal, unless its own names a later event."""
@@ -68,14 +75,15 @@ async def anchor_at(journal: Journal, position: int) -> str:
     return journal.id if found is None else anchor_of(found)
 
 
-async def belongs(journal: Journal, offset: int, anchor: str) -> bool:
+async def belongs(journal: Journal, offset: int, lineage: Lineage) -> bool:
     """Return whether a view belongs to this journal and includes nothing that the journal does not contain.
 
     Args:
         journal: the journal.
         offset: the position up to which the view includes its journal.
-        anchor: the saved anchor. If it is empty, only the offset can be checked.
+        lineage: the saved lineage. If its anchor is empty, only the offset can be checked.
     """
+    anchor = lineage.anchor
     if anchor == STALE or offset > await journal.head():
         return False
     if not anchor or offset == 0:
@@ -86,7 +94,8 @@ async def belongs(journal: Journal, offset: int, anchor: str) -> bool:
     if (found := await _record_at(journal, position)) is not None:
         return anchor == anchor_of(found)
     with suppress(CorruptRecordError):
-        return await may_be_removed(journal.store, position)
+        if await may_be_removed(journal.store, position):
+            return (await last_restore(journal.store)).has_kept(position, lineage.restore)
     return False
 
 

@@ -20,6 +20,7 @@ from calliope.domain.projections.lineage import STALE, Lineage, anchor_at, belon
 from calliope.domain.projections.progress import Progress
 from calliope.domain.projections.selection import ProjectionSelection
 from calliope.domain.projections.target import Claimable, Exclusive, Target, Traceable, Transaction, can_rebuild
+from calliope.stores.restoring import last_restore
 
 View = TypeVar("View")
 
@@ -68,7 +69,7 @@ class StoredView(Generic[View]):
         erasures = self._selection.erasures
         if erasures and offset and lineage.erasures > await erasures.count():
             return False
-        return await belongs(self._journal, offset, lineage.anchor)
+        return await belongs(self._journal, offset, lineage)
 
     async def is_usable(self) -> bool:
         """Return whether the view belongs to this journal, and no older version of the projection has built it."""
@@ -108,6 +109,7 @@ class StoredView(Generic[View]):
                 lineage = Lineage(await anchor_at(self._journal, latest), count, version=self.version)
             elif not lineage.anchor:
                 lineage = lineage.including(await anchor_at(self._journal, offset))
+            lineage = replace(lineage, restore=(await last_restore(self._journal.store)).name)
             if isinstance(self.target, Traceable) and str(lineage) != await self._saved():
                 async with self.transaction(offset, heeded) as transaction:
                     transaction.reflected = lineage

@@ -24,17 +24,23 @@ class Rule:
 
     only_if: Callable[[Any], object] | None
     arguments: dict[str, Argument]
+    weight: int
 
     def chosen(self, choices: Choices) -> dict[str, Any]:
         """Return a value for each argument."""
         return {name: each(choices) if callable(each) else choices.pick(each) for name, each in self.arguments.items()}
 
 
-def rule(only_if: Callable[[Any], object] | None = None, **arguments: Argument) -> Callable[[Any], Any]:
-    """Mark a method as a step. `only_if` gets the machine, and returns whether the step is possible now."""
+def rule(
+    only_if: Callable[[Any], object] | None = None, *, weight: int = 1, **arguments: Argument
+) -> Callable[[Any], Any]:
+    """Mark a method as a step.
+
+    `only_if` gets the machine, and returns whether the step is possible now. A `weight` of 2 makes it twice as likely.
+    """
 
     def mark(method: Any) -> Any:
-        method.rule = Rule(only_if, arguments)
+        method.rule = Rule(only_if, arguments, weight)
         return method
 
     return mark
@@ -118,4 +124,5 @@ def _some_of(rules: dict[str, Rule], choices: Choices) -> list[str]:
     """
     left_out = choices.below(4)
     always = choices.pick([name for name, each in rules.items() if each.only_if is None])
-    return [name for name in rules if choices.below(4) >= left_out or name == always]
+    names = [name for name in rules if choices.below(4) >= left_out or name == always]
+    return [name for name in names for _ in range(rules[name].weight)]

@@ -1,0 +1,298 @@
+"""The steps of a club's stories.
+
+To add one, write a method with `@rule`: call the library inside `self.attempt`, then change the model. That gives the
+step its kills, and `Club.check` runs after it. A new kind of durable write belongs in `interruptions.WRITES`.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from copy import deepcopy
+from functools import partial
+from pathlib import Path
+
+import anyio
+import pytest
+
+from calliope import AggregateClosedError
+from calliope.copying import back_up, restore
+from calliope.domain import ParkedEvents, ProjectionOutdatedError, ProjectionParkedError
+from calliope.inspection import remains_of, wait_until_forgotten
+from tests.property.choices import Choices
+from tests.property.club.club import MEMBERS, STREAMS, WORKERS, Club, Trouble, trouble_within
+from tests.property.club.interruptions import Process
+from tests.property.club.model import Fact, History
+from tests.property.club.worker import PROJECTIONS, VIEWS, Card
+from tests.property.machines import rule
+
+FLAG = (False, True)
+ANYTHING = ("forget", "forget", "persist", "delete", "archive")
+
+News = tuple[str, str, str]
+"""The arguments of `Club.operate`."""
+
+HANG_SECONDS = 300
+"""After this long, a step counts as hanging."""
+
+
+def new_events(choices: Choices) -> list[tuple[str, str | None, bool]]:
+    """Choose events: each has a stream, a member or None, and may be bad."""
+    return choices.several(lambda _: (choices.pick(STREAMS), choices.maybe(MEMBERS), not choices.below(4)), 1, 3)
+
+
+def news(choices: Choices) -> list[News]:
+    """Choose what the operator does."""
+    kinds = ("persist", "persist", "persist", "forget", "forget", "delete")
+    return choices.several(lambda _: (choices.pick(kinds), choices.pick(MEMBERS), choices.pick(STREAMS)), 1, 3)
+
+
+class ClubStory(Club):
+    async def begin(self, choices: Choices) -> None:
+        await super().begin(choices)
+        self.backups: list[tuple[Path, History]] = []
+        await self.persist(1, new_events(choices), None)
+
+    async def end(self) -> None:
+        await self.settle()
+        await self.check()
+
+    # Aggregates.
+
+    @rule(worker=WORKERS, events=new_events, trouble=trouble_within(3), weight=3)
+    async def persist(self, worker: int, events: list[tuple[str, str | None, bool]], trouble: Trouble | None) -> None:
+        for stream_id, member, is_bad in events:
+            self.workers[worker].wait_a_second()
+            happened = self.new_event(member, is_bad=is_bad)
+            execute = partial(self.workers[worker].cards.execute, stream_id, happened)
+            if stream_id in self.history.closed:
+                with pytest.raises(AggregateClosedError):
+                    await execute()
+                continue
+            is_done, trouble = await self.attempt(worker, execute, trouble), None
+            stored = [each for each in await self.records() if each.data.number == happened.number]
+            assert stored or not is_done, "an acknowledged event is missing"
+            self.history.facts += [Fact(stream_id, happened, each.position) for each in stored[:1]]
+            await self.check_aggregate(self.workers[worker].cards, stream_id)
+
+    @rule(worker=WORKERS, stream_id=STREAMS, trouble=trouble_within(2, "forget"))
+    async def snapshot(self, worker: int, stream_id: str, trouble: Trouble | None) -> None:
+        cards, snapshots = self.workers[worker].cards, self.workers[worker].journal.snapshots
+
+        async def save() -> None:
+            loaded = await cards.load(stream_id)
+            await snapshots.save_snapshot(
+                stream_id, loaded.state, sequence_number=loaded.version, keep=2, state_type=Card
+            )
+
+        if self.history.of_aggregate(stream_id):
+            await self.attempt(worker, save, trouble)
+
+    @rule(worker=WORKERS, member=MEMBERS, trouble=trouble_within(4), weight=2)
+    async def forget(self, worker: int, member: str, trouble: Trouble | None) -> None:
+        is_done = await self.attempt(worker, partial(self.workers[worker].journal.forget, member), trouble)
+        if is_done or not await self.operator.journal.keyring.ids_of([member]):
+            self.people.forget(member)
+
+    # Removal.
+
+    @rule(worker=WORKERS, stream_id=STREAMS, trouble=trouble_within(6, "forget", "persist"))
+    async def archive(self, worker: int, stream_id: str, trouble: Trouble | None) -> None:
+        await self.attempt(worker, partial(self.workers[worker].journal.archive, stream_id=stream_id), trouble)
+
+    @rule(worker=WORKERS, stream_id=STREAMS, trouble=trouble_within(4, "forget", "persist"))
+    async def delete_old_events(self, worker: int, stream_id: str, trouble: Trouble | None) -> None:
+        delete = partial(self.workers[worker].journal.delete_events, stream_id=stream_id, needs_snapshot=True)
+        await self.attempt(worker, delete, trouble)
+        left = {each.data.number for each in await self.records()}
+        for fact in self.history.of_aggregate(stream_id):  # the library chooses them; the aggregate must still load
+            fact.is_readable &= fact.number in left
+
+    @rule(worker=WORKERS, stream_id=STREAMS, close=FLAG, trouble=trouble_within(10, "forget"))
+    async def delete_stream(self, worker: int, stream_id: str, close: bool, trouble: Trouble | None) -> None:
+        while not await self.attempt(
+            worker, partial(self.workers[worker].journal.delete_stream, stream_id, close=close), trouble
+        ):
+            trouble = None
+        self.note_deleted(stream_id)
+        self.history.closed |= {stream_id} if close else set()
+
+    @rule(worker=WORKERS, stream_id=STREAMS, trouble=trouble_within(12, "forget"))
+    async def archive_stream(self, worker: int, stream_id: str, trouble: Trouble | None) -> None:
+        while not await self.attempt(
+            worker, partial(self.workers[worker].journal.archive, stream_id=stream_id, whole_streams=True), trouble
+        ):
+            trouble = None
+        for fact in self.history.of_aggregate(stream_id):
+            fact.is_in_aggregate = False
+            self.history.closed.add(stream_id)
+
+    @rule(lambda club: club.history.closed, worker=WORKERS, weight=3)
+    async def reopen(self, worker: int) -> None:
+        stream_id = min(self.history.closed)
+        await self.workers[worker].journal.reopen_stream(stream_id)
+        self.history.closed.remove(stream_id)
+
+    # Projections.
+
+    @rule(
+        worker=WORKERS,
+        names=[("ledger",), ("contacts",), ("mails",), PROJECTIONS],
+        is_repaired=FLAG,
+        news=news,
+        trouble=trouble_within(24, *ANYTHING),
+        weight=5,
+    )
+    async def catch_up(
+        self, worker: int, names: tuple[str, ...], is_repaired: bool, news: list[News], trouble: Trouble | None
+    ) -> None:
+        for each in news:  # without work, there are no points
+            await self.operate(*each)
+        for name in names:
+            await self._project(worker, name, "catch_up", is_repaired, trouble)
+
+    @rule(worker=WORKERS, name=VIEWS, is_repaired=FLAG, trouble=trouble_within(24, *ANYTHING), weight=2)
+    async def rebuild(self, worker: int, name: str, is_repaired: bool, trouble: Trouble | None) -> None:
+        deleted = {fact.number for fact in self.history.facts if not fact.is_readable}
+        if await self._project(worker, name, "rebuild", is_repaired, trouble):
+            assert deleted.isdisjoint(dict(await self.rows(name))), f"{name} was rebuilt with deleted events"
+
+    @rule(name=PROJECTIONS, second=["catch_up", "rebuild"], trouble=trouble_within(20, "forget"))
+    async def race(self, name: str, second: str, trouble: Trouble | None) -> None:
+        """Both workers do their work at the same time."""
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._project, 0, name, "catch_up", True, trouble)
+            tasks.start_soon(self._project, 1, name, second if name in VIEWS else "catch_up", True, None)
+
+    @rule(
+        lambda club: any(fact.event.is_bad for fact in club.history.facts), worker=WORKERS, name=PROJECTIONS, weight=2
+    )
+    async def park_and_skip(self, worker: int, name: str) -> None:
+        await self._project(worker, name, "catch_up", False, None)
+        events = ParkedEvents(self.workers[1 - worker].journal)
+        for parked in await events.all():
+            await events.skip(parked)
+            self.history.skipped.add((parked.follower.removeprefix("projection:"), self._bad_at(parked.position)))
+
+    @rule(worker=WORKERS, name=VIEWS, trouble=trouble_within(24, *ANYTHING), weight=2)
+    async def deploy(self, worker: int, name: str, trouble: Trouble | None) -> None:
+        """A worker gets the newest version, or a new one if it has that. Then each worker tries one view."""
+        await self.start(worker, max(self.workers[worker].version + 1, self.workers[self.newest].version))
+        await self._project(worker, name, "catch_up", True, trouble)
+        await self._project(1 - worker, name, "catch_up", True, None)
+
+    @rule()
+    async def settle(self) -> None:
+        """With repaired code, one pass ends all erasures and all parking."""
+        await self.catch_up(self.newest, PROJECTIONS, is_repaired=True, news=[], trouble=None)
+        assert await ParkedEvents(self.operator.journal).all() == []
+        for member in MEMBERS:
+            remains = await remains_of(self.operator.journal, member)
+            assert remains.keys or not remains, f"{member} is forgotten, but this remains: {remains}"
+        leftovers = self.places.leftovers()
+        assert not [each for each in self.people.forgotten if each.encode() in leftovers], "erased rows can be read"
+
+    @rule(news=news, trouble=trouble_within(24))
+    async def run_live(self, news: list[News], trouble: Trouble | None) -> None:
+        """Both workers run all projections while the operator works. The one that is not the newest may be killed."""
+        newest, is_over = self.newest, anyio.Event()
+
+        async def run(worker: int) -> None:
+            async with self._running(worker):
+                await is_over.wait()
+
+        with anyio.fail_after(HANG_SECONDS):
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(self.attempt, newest, partial(run, newest), None)
+                tasks.start_soon(self.attempt, 1 - newest, partial(run, 1 - newest), trouble)
+                for each in news:
+                    await self.operate(*each)
+                for name in PROJECTIONS:
+                    await self._wait_for(newest, name)
+                for member in MEMBERS:
+                    if not await self.operator.journal.keyring.ids_of([member]):
+                        await wait_until_forgotten(self.operator.journal, member, timeout=HANG_SECONDS)
+                        rows = repr([await self.rows(name) for name in VIEWS])
+                        assert f"{member}." not in rows, f"nothing remains, but {member} can be read: {rows}"
+                is_over.set()
+        self.unsettled.clear()
+        through = next(self.numbers)
+        self.check_no_gap("mails", self.history.mailed, through)
+        for name in VIEWS:
+            self.check_no_gap(name, list(dict(await self.rows(name))), through)
+
+    # Backups.
+
+    @rule(trouble=trouble_within(4), weight=2)
+    async def back_up(self, trouble: Trouble | None) -> None:
+        folder = self.places.folder / f"backup-{next(self.numbers)}"
+        if await self.survives(Process(), partial(back_up, self.url, folder, archive=self.archive_url), trouble):
+            self.backups.append((folder, deepcopy(self.history)))
+        else:
+            assert not folder.exists()
+
+    @rule(lambda club: club.backups, age=[0, 0, 1], news=news, trouble=trouble_within(6), weight=2)
+    async def restore(self, age: int, news: list[News], trouble: Trouble | None) -> None:
+        """The journal and its archive go back. Keys and views stay, and the journal gets events before they run."""
+        folder, history = self.backups[max(len(self.backups) - 1 - age, 0)]
+        self.url, self.archive_url = self.places.new_url(), self.places.new_url()
+        while not await self.survives(Process(), partial(restore, folder, self.url, archive=self.archive_url), trouble):
+            trouble = None
+        self.history, self.unsettled = deepcopy(history), set(VIEWS)
+        await self.start_all([worker.version for worker in self.workers])
+        for each in news:
+            await self.operate(*each)
+
+    async def _project(self, index: int, name: str, method: str, is_repaired: bool, trouble: Trouble | None) -> bool:
+        """Call `catch_up` or `rebuild`, and check the outcome. Return whether the call has returned."""
+        worker, outcome = self.workers[index], list[Exception | None]()
+        worker.is_repaired = is_repaired
+        forgotten, built = set(self.people.forgotten), self.built.get(name, 0)
+        through = max([fact.number for fact in self.history.facts], default=0)
+
+        async def call() -> None:
+            try:
+                outcome.append(await getattr(worker.projections[name], method)())
+            except (ProjectionParkedError, ProjectionOutdatedError) as error:
+                outcome.append(error)
+
+        with anyio.fail_after(HANG_SECONDS):
+            if not await self.attempt(index, call, trouble):
+                return False
+        if isinstance(outcome[0], ProjectionOutdatedError):
+            assert worker.version < self.workers[self.newest].version
+            return False
+        assert worker.version >= built, f"an old worker has not stood back from {name}"
+        if isinstance(outcome[0], ProjectionParkedError):
+            assert not is_repaired
+            assert (name, self._bad_at(outcome[0].position)) not in self.history.skipped, "a skipped event is parked"
+            return False
+        if name == "mails":
+            self.check_no_gap(name, self.history.mailed, through)
+            self.history.may_repeat = self.mailer = None
+            return True
+        self.built[name] = max(self.built[name], worker.version)
+        self.unsettled.discard(name)
+        rows = await self.rows(name)
+        self.check_no_gap(name, [number for number, _ in rows], through)
+        if is_repaired and worker.version == self.workers[self.newest].version:  # else the rebuild may have failed
+            assert forgotten.isdisjoint(email for _, email in rows), f"{name} has a forgotten person: {rows}"
+        return True
+
+    def _bad_at(self, position: int) -> int:
+        numbers = [fact.number for fact in self.history.facts if fact.position == position and fact.event.is_bad]
+        assert numbers, f"position {position} is parked, but has no bad event"
+        return numbers[0]
+
+    @asynccontextmanager
+    async def _running(self, worker: int) -> AsyncIterator[None]:
+        self.workers[worker].is_repaired = True
+        async with AsyncExitStack() as stack:
+            for projection in self.workers[worker].projections.values():
+                await stack.enter_async_context(projection.running())
+            yield
+
+    async def _wait_for(self, worker: int, name: str) -> None:
+        head = await self.operator.journal.head()
+        while True:
+            with suppress(ProjectionParkedError):  # until the repaired code has handled that event
+                return await self.workers[worker].projections[name].wait_for(head)
+            await anyio.sleep(0.05)

@@ -34,6 +34,7 @@ from replication.keys.expiry_times import EXPIRY, Expiry, ExpiryTimes, as_expiry
 from replication.keys.following import Following
 from replication.keys.key_space import KeySpace
 from replication.keys.writes.inheriting import Cluster
+from replication.keys.writes.requests import Request
 from replication.keys.writes.updating import Submitted, Updating
 
 GRACE_SECONDS = 60.0
@@ -100,11 +101,11 @@ class Expiring:
         self._changed = anyio.Event()
         self._has_overdue = anyio.Event()
 
-    async def set(self, key: str, seconds: float | None) -> Submitted:
+    async def set(self, key: str, seconds: float | None, request: Request | None = None) -> Submitted:
         """Let a key expire after some seconds, or not at all. An expired key is deleted first, if that is allowed."""
         with suppress(UnconfirmedExpiryError):  # then the caller's new time keeps the key
             await self.make_way(key, 0.0)
-        return await self._write(key, seconds)
+        return await self._write(key, seconds, request)
 
     async def forget(self, key: str) -> None:
         """Forget the time of a key, if it has one."""
@@ -349,7 +350,7 @@ class Expiring:
         finally:
             self._deleting.pop(key).set()
 
-    async def _write(self, key: str, seconds: float | None) -> Submitted:
+    async def _write(self, key: str, seconds: float | None, request: Request | None = None) -> Submitted:
         def change(register: LWWMap[str, Any]) -> None:
             now = self._clocks.now()
             # Also on a slow clock, this write must beat a concurrent removal, which keeps the old timestamp.
@@ -362,7 +363,7 @@ class Expiring:
                 register.assign(key, list(expiry), timestamp)
                 self._set_here[key] = expiry, self._clocks.monotonic() + seconds
 
-        return await self._updating.with_function(register_of(key), LWWMap.type_name, change)
+        return await self._updating.with_function(register_of(key), LWWMap.type_name, change, request)
 
     async def _promised(self, key: str) -> Expiry | None:
         """Return the newest expiry of a key, durable or not. `_registers` can be behind, most of all after a start."""

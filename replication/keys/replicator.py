@@ -27,6 +27,7 @@ from replication.keys.arguments import (
     checked_type_name,
     checked_until,
 )
+from replication.keys.expiry_times import EXPIRY
 from replication.keys.machinery import KeyMachinery
 from replication.keys.names import KeyNames
 from replication.keys.past_values import past_value
@@ -223,7 +224,7 @@ class Replicator(KeyMachinery):
                 await self._expiring.forget(key)
         return await self._acknowledged(submitted, replicas, timeout)
 
-    async def expire(self, key: str, after: float | timedelta | None) -> VersionToken:
+    async def expire(self, key: str, after: float | timedelta | None, *, request_id: str | None = None) -> VersionToken:
         """Let a key be deleted after some time, even if it is updated until then. Another call sets a new time.
 
         No replica returns the key once its own clock has passed that time. A later update begins with an empty value
@@ -233,14 +234,18 @@ class Replicator(KeyMachinery):
         Args:
             key: the key, which need not exist yet.
             after: seconds, or a `timedelta`; None: the key does not expire.
+            request_id: makes a repetition set no time again. It can be the id of the update that this time belongs to.
 
         Raises:
             TypeError, ValueError: an argument is invalid.
-            JournalError: as for `update`.
+            TooManyRequestsError, JournalError: as for `update`.
         """
         checked_key(key)
+        seconds = checked_expiry(after)
+        # Under another name, the receipt of the time differs from the receipt of an update with the same id.
+        request, _ = await self._request(EXPIRY + key, request_id, "expire", 0.0)
         with self._gate:
-            return (await self._expiring.set(key, checked_expiry(after))).token
+            return (await self._expiring.set(key, seconds, request)).token
 
     @overload
     def updates(

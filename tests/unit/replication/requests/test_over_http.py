@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from crdts import LWWMap
+from replication.keys.expiry_times import register_of
 from tests.unit.replication.http_api.http_nodes import api
 
 pytestmark = pytest.mark.anyio
@@ -73,3 +75,26 @@ async def test_a_feed_marks_the_end_of_the_present_and_deletions(path):
             await berlin.delete("/keys/n")
             assert (await anext(lines)).items() >= {"key": "n", "value": 0, "deleted": True}.items()
             await lines.aclose()
+
+
+@pytest.mark.parametrize("order", [("repetition", "other"), ("other", "repetition")])
+async def test_a_repetition_does_not_let_a_later_value_of_the_key_expire(order):
+    bodies = {"repetition": {"request_id": "r", "expires_after": 3600}, "other": {}}
+    async with api() as berlin:
+        await berlin.post("/keys/n", **INCREMENT, **bodies["repetition"])
+        assert await times_of(berlin, "n") != {}
+        await berlin.delete("/keys/n")
+        for name in order:
+            await berlin.post("/keys/n", **INCREMENT, **bodies[name])
+        assert (await berlin.value("n"), await times_of(berlin, "n")) == (1, {})
+
+
+async def test_a_repetition_sets_the_time_that_an_interrupted_first_attempt_did_not_set():
+    async with api() as berlin:
+        await berlin.post("/keys/n", **INCREMENT, request_id="r")
+        await berlin.post("/keys/n", **INCREMENT, request_id="r", expires_after=0)
+        await berlin.get("/keys/n", 404)
+
+
+async def times_of(berlin, key):
+    return (await berlin.node.replicator.get(register_of(key), LWWMap)).value

@@ -471,13 +471,13 @@ class Node:
     async def remove(self, replica_id: str) -> None:
         """Remove a replica from the cluster permanently.
 
-        The cluster keeps those entries of the replica that another replica holds. From now on, members refuse the
-        replica and do not wait for it. It can join again only under another replica id.
+        Members keep the entries that they have of it, refuse it, and do not wait for it. It can return under a new id.
 
         Raises:
-            ValueError: the id is this replica's own, or not that of a member.
+            ValueError: the id is this replica's own, or neither a member's nor one that erasures wait for.
+            WriteRefusedError: this replica was removed itself.
         """
-        self._engine.remove(replica_id)
+        self._engine.remove(replica_id, is_known=bool(self._key_exchange and self._key_exchange.knows(replica_id)))
         if self._key_exchange is not None:
             await self._key_exchange.step(for_others=False)
 

@@ -155,6 +155,8 @@ def run_node(
     """
     if archive_after_days is not None and archive is None:
         raise click.UsageError("--archive-after-days needs --archive.")
+    if offline and leave_on_stop:
+        raise click.UsageError("--leave-on-stop needs a connection, so it cannot be used with --offline.")
     with checked_arguments():
         files = CredentialFiles(secret_file, http_token_file, tls_certificate, tls_key, tls_ca)
         credentials = files.read()

@@ -200,6 +200,8 @@ def _member_cells(member: dict[str, Any]) -> tuple[str, ...]:
     if member.get("clock_differs"):  # a node of 0.2.4 does not say
         ahead = member["clock_ahead_seconds"]
         state += f", clock {abs(ahead):,.0f} s {'ahead' if ahead > 0 else 'behind'}"
+    if member.get("duplicate_id"):
+        state += ", two running nodes have this id"
     return (
         printable(member["replica_id"]),
         state,

@@ -212,15 +212,15 @@ class Membership:
         """Return whether a replica was removed."""
         return peer in self._members.fences
 
-    def remove(self, replica_id: str, effects: Effects) -> None:
-        """Remove a member for ever.
+    def remove(self, replica_id: str, effects: Effects, *, is_known: bool = False) -> None:
+        """Remove a member for ever. With `is_known`, the replica need not be a member.
 
         Raises:
             ValueError: it is this replica itself, or not a member.
         """
         if replica_id == self._incarnation.replica_id:
             raise ValueError(f"{replica_id!r} is this replica itself; remove it from another replica")
-        if replica_id not in self._members:
+        if replica_id not in self._members and not is_known:
             raise ValueError(f"{replica_id!r} is not a member of the cluster")
         self.fence(Fence(replica_id, VersionVector()), effects)
 

@@ -409,8 +409,8 @@ class ReplicaCore:
         self._parts.leaving.begin(effects)
         return effects
 
-    def remove(self, now: float, replica_id: str) -> Effects:
-        """Remove a replica for ever.
+    def remove(self, now: float, replica_id: str, *, is_known: bool = False) -> Effects:
+        """Remove a replica for ever. With `is_known`, it need not be a member.
 
         Its entries count only as far as a remaining replica holds them, and no quorum waits for it any more.
 
@@ -418,6 +418,6 @@ class ReplicaCore:
             ValueError: it is this replica itself, or not a member.
         """
         effects = Effects()
-        self._parts.membership.remove(replica_id, effects)
+        self._parts.membership.remove(replica_id, effects, is_known=is_known)
         self._parts.gossip.tell_everybody(now, effects)
         return effects

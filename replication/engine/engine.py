@@ -55,7 +55,7 @@ from replication.engine.persist_lane import PersistLane
 from replication.engine.progress_log import ProgressLog
 from replication.engine.staging import StagingArea
 from replication.engine.twins import Twins
-from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
+from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError, WriteRefusedError
 from replication.keys.replicator import Replicator
 from replication.restarts.log_count import LogCount
 from replication.transports.protocol import Connection
@@ -216,9 +216,11 @@ class Engine:
         """Return a report for each member that holds another branch of a log."""
         return [fork_report(Forked(peer, fork.log_id, fork.number)) for peer, fork in sorted(self._core.forks.items())]
 
-    def remove(self, replica_id: str) -> None:
+    def remove(self, replica_id: str, *, is_known: bool = False) -> None:
         """Remove a replica for ever; see `ReplicaCore.remove`."""
-        self._do(self._core.remove(self._clock(), replica_id))
+        if self._core.is_removed:  # no member would hear of it now, but all would if the journal joins under a new id
+            raise WriteRefusedError(self._core.replica_id)
+        self._do(self._core.remove(self._clock(), replica_id, is_known=is_known))
 
     def leave(self) -> None:
         """Begin to leave the cluster; see `ReplicaCore.leave`."""

@@ -38,11 +38,16 @@ class KeyExchange:
         self._members = members
         self._settings = settings
         self._lock = anyio.Lock()
+        self._has_reported = False
 
     @property
     def has_keys(self) -> bool:
         """Whether replicated streams have personal data, as of the last step."""
         return bool(self._shared.ledger.keys)
+
+    def knows(self, replica_id: str) -> bool:
+        """Return whether erasures wait for a replica. A moved journal brings such replicas, which are no members."""
+        return replica_id in self._shared.ledger.undone
 
     async def run(self) -> None:
         """Run until cancelled. While the store of keys fails, the node still replicates events."""
@@ -66,6 +71,13 @@ class KeyExchange:
             through = self._shared.through
             removed = {member.replica_id for member in self._members() if member.state == "removed"}
             if self._replica_id in removed | self._shared.ledger.removed:
+                if self._replica_id not in removed and not self._has_reported:
+                    self._has_reported = True
+                    logger.error(
+                        "replica %s exchanges no keys of personal data: its id was removed, perhaps in a cluster from "
+                        "which a journal has moved here; start it with another replica id",
+                        self._replica_id,
+                    )
                 return through
             for replica_id in removed & (self._shared.ledger.undone.keys() - self._shared.ledger.removed):
                 await self._write(ReplicaRemoved(replica_id))

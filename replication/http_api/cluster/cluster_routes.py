@@ -109,6 +109,8 @@ async def list_members(request: web.Request) -> web.Response:
     for member in await node.members():
         what = held_back(member, node.settings)
         shown = _shown(member, node.peers) | _clock(clocks.get(member.replica_id))
+        if member.replica_id in node.duplicate_ids:
+            shown["duplicate_id"] = True
         members.append(shown | ({"holds_back": what} if what else {}))
     return answer({"members": members})
 
@@ -118,11 +120,13 @@ async def list_members(request: web.Request) -> web.Response:
 async def remove_member(request: web.Request) -> web.Response:
     """Remove a replica from the cluster permanently. It can join again only under another id."""
     node, replica_id = request.app[NODE], request.match_info["replica"]
-    if replica_id not in [member.replica_id for member in await node.members()]:
-        raise RefusedRequestError(404, f"there is no member {replica_id!r}")
     if replica_id == node.replica_id:
         raise RefusedRequestError(409, f"{replica_id!r} is this replica itself: send the request to another one")
-    await node.remove(replica_id)
+    try:
+        await node.remove(replica_id)
+    except ValueError:
+        if replica_id not in [member.replica_id for member in await node.members()]:  # else it is removed already
+            raise RefusedRequestError(404, f"there is no member {replica_id!r}") from None
     return answer({"replica_id": replica_id, "state": "removed"})
 
 

@@ -9,8 +9,10 @@ import pytest
 
 from crdts import GCounter
 from replication import Node
+from replication.commands.status import _lines
 from replication.engine.twins import REPORTED_SECONDS, Twins
 from replication.transports.memory import MemoryNetwork
+from tests.unit.replication.http_api.http_nodes import api_of
 
 pytestmark = pytest.mark.anyio
 
@@ -95,6 +97,10 @@ async def test_nodes_report_twins_that_meet_only_through_others(peers, writes, c
         with anyio.fail_after(30):
             while not all(node.duplicate_ids == ["worker"] for node in nodes.values()):  # noqa: ASYNC110 - no event
                 await anyio.sleep(0.02)
+        async with api_of(nodes["worker1"]) as api:
+            status = {**await api.get("/health"), **await api.get("/members"), "erasures": None, "keys": []}
+    [line] = [line for line in _lines(status | {"more_keys": False}) if "two running nodes have this id" in line]
+    assert line.startswith("member  worker  ")
     assert "two running nodes have the replica id 'worker'" in caplog.text
 
 

@@ -1,0 +1,53 @@
+"""The flags `--announce`, `--move-from` and `--offline` of `calliope node`."""
+
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from crdts import GCounter
+from replication import Node
+from tests.integration.commands.test_node_command import PATIENCE_SECONDS, Machine, Service, asked
+
+pytestmark = [pytest.mark.anyio, pytest.mark.soak]
+
+NODE = ("node", "--data", "old.db", "--http", "127.0.0.1:0")
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    started = Machine(tmp_path)
+    yield started
+    started.end()
+
+
+async def test_a_journal_is_read_offline_and_then_moved_and_announced(machine: Machine) -> None:
+    async with Node.open(machine.folder / "old.db", replica_id="old", cluster="staging") as old:
+        await old.replicator.update("visits", GCounter, GCounter.increment)
+
+    code, _, errors = machine.run(*NODE, "--offline", "--leave-on-stop")
+    assert (code, "cannot be used with --offline" in errors) == (2, True), errors
+    code, _, errors = machine.run(*NODE, "--cluster", "shop")
+    assert (code, "--move-from" in errors) == (1, True), errors
+
+    async with aiohttp.ClientSession() as session:
+        offline = Service(machine.begin(*NODE, "--cluster", "shop", "--offline"))
+        assert (await asked(session.get(f"{offline.url}/keys/visits")))["value"] == 1
+        own = offline.url.removeprefix("http://")
+        async with session.post(f"{offline.url}/peers", params={"address": own}) as refused:
+            assert (refused.status, "offline" in await refused.text()) == (400, True)
+        assert offline.end(signal.SIGTERM)[0] == 0
+
+    async with Node.open("memory://", replica_id="new", cluster="shop", listen="127.0.0.1:0") as new:
+        announced = f"ws://{new.address}/proxy"  # an address of this test, in case a node dials it
+        moving = ("--cluster", "shop", "--move-from", "staging", "--peer", new.address)
+        machine.begin(*NODE, *moving, "--listen", "127.0.0.1:0", "--announce", announced)
+        assert (await new.replicator.get("visits", GCounter, replicas=2, timeout=PATIENCE_SECONDS)).value == 1
+        assert {member.replica_id: member.address for member in await new.members()}["old"] == announced

@@ -121,7 +121,8 @@ async def update_key(request: web.Request) -> web.Response:
             except (RefusedRequestError, CrdtError, KeyTypeError, StaleValueError) as error:
                 token = await _if_repeated(node, key, crdt_type, request_id, error, replicas, asked.timeout)
         if asked.expires_after is not None:
-            await node.replicator.expire(key, asked.expires_after, request_id=request_id and request_id.text)
+            same_id = None if request_id is None else request_id.text
+            await node.replicator.expire(key, asked.expires_after, request_id=same_id)
         if replicas != asked.replicas:
             await node.wait_until_held(asked.replicas, asked.timeout)
     request.app[OBSERVED].note_change(key, _connection(request))

@@ -17,7 +17,6 @@ from calliope.domain.projections.erasure_reports import (
     WORKER_RENEW_SECONDS,
     ErasureReport,
     erasure_report,
-    report_id,
     save_erasure_report,
     save_worker_report,
 )
@@ -28,7 +27,7 @@ from calliope.domain.projections.rebuild import Rebuild
 from calliope.domain.projections.target import Claimable, Erasable, InMemory, can_rebuild
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
-from calliope.errors import JournalClosedError, JournalError, ReadOnlyJournalError
+from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
 
 View = TypeVar("View")
@@ -64,7 +63,7 @@ class Erasing(Generic[View]):
         self._stop = stop
         self._logged = ""
         self._awaits_rebuild = False
-        self._can_report = True
+        self._can_report = parts.journal.keyring is None or not parts.journal.keyring.read_only
 
     async def announce(self) -> None:
         """Make sure that the report claims no more than the view reflects. Call this before any event is handled."""
@@ -76,12 +75,8 @@ class Erasing(Generic[View]):
         reflected = (await self._view.read())[1].erasures
         gone = min(reflected, report.erasures) if self._has_files else reflected
         announced = ErasureReport(gone, report.error if gone == report.erasures else "")
-        if self._can_report:
-            try:  # this write changes nothing; saving an unchanged report could overwrite another worker's newer one
-                await parts.journal.snapshots.delete_snapshots(report_id(parts.name), keep=1)
-            except ReadOnlyJournalError:
-                self._can_report = False
-                _logger.warning(_CANNOT_REPORT, parts.name)
+        if not self._can_report:
+            _logger.warning(_CANNOT_REPORT, parts.name)
         await self._report(announced)
 
     async def renew(self) -> None:

@@ -217,6 +217,10 @@ class ReplicaCore:
         """Return the log that each member probably writes, ourselves included; empty where it is not known."""
         return self._parts.membership.logs() | {self.replica_id: self.log_id}
 
+    def is_alive(self, replica_id: str) -> bool:
+        """Return whether another member was heard recently, directly or through others."""
+        return self._parts.members.is_alive(replica_id)
+
     def named(self, roster: int, members: int) -> list[str]:
         """Return the replicas that bits of a roster stand for; none if our roster is a different one by now."""
         known = self._parts.members

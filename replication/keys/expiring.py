@@ -7,6 +7,7 @@ so it needs more than the clock of this machine. One of these must hold:
 * It set the time in this run, and its monotonic clock shows that the period is over.
 * It set the time, and the clock of another member agrees with its own.
 * The time passed `GRACE_SECONDS` ago, also for the replica that set it, and the clocks of a majority agree.
+  If that replica is alive and its clock is unknown here, the deletion is left to it.
 
 In the last two cases this replica may know only an old time, so it first catches up with as many replicas.
 
@@ -182,7 +183,8 @@ class Expiring:
     def _may_replace(self, key: str, expiry: Expiry) -> bool:
         """Return whether an update may delete an expired key."""
         differences = self._differences()
-        if self._is_certain(key, expiry) or any(map(agree, differences)):
+        agreeing = sum(map(agree, differences))
+        if self._is_certain(key, expiry) or (agreeing and agreeing + 1 >= len(differences) - agreeing):
             return True
         # A device that works offline must be able to use its own keys again, unless its clock is known to be off.
         return self._is_own(expiry) and not differences and key not in self._set_here
@@ -199,6 +201,8 @@ class Expiring:
         if self._is_own(expiry):
             return 2
         at_setter = self._clocks.time_of(expiry.setter)
+        if at_setter is None and self._cluster is not None and self._cluster.is_alive(expiry.setter):
+            return inf
         is_over = min(self._clocks.now(), inf if at_setter is None else at_setter) >= expiry.time + GRACE_SECONDS
         return self._cluster.member_count // 2 + 1 if is_over and self._cluster is not None else inf
 

@@ -42,6 +42,10 @@ class Cluster(Protocol):
         """Return the log that each member probably writes, this replica included; empty where it is not known."""
         ...
 
+    def is_alive(self, replica_id: str) -> bool:
+        """Return whether another member was heard recently, directly or through others."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class _Logs(Owners):

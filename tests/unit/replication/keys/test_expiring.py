@@ -75,9 +75,13 @@ class Cluster:
 
     def __init__(self, members):
         self._members, self.member_count = members, len(members)
+        self.alive = set()
 
     def member_logs(self):
         return dict.fromkeys(self._members, "")
+
+    def is_alive(self, replica_id):
+        return replica_id in self.alive
 
 
 async def test_a_time_that_is_set_during_the_deletion_stays():

@@ -19,10 +19,11 @@ PERIOD = 300
 
 
 @asynccontextmanager
-async def expiring_cart(members="abc"):
+async def expiring_cart(members="abc", alive=""):
     """Yield a, which has stored a cart for a period, b, its wall clock and the peers of b. Only b's time moves."""
     stores = [await new_store(f"{name}~01") for name in "bac"]
     peers, cluster = Peers(*stores), Cluster(members)
+    cluster.alive.update(alive)
     async with running(stores[1], cluster=cluster) as a, running(stores[0], agreement=peers, cluster=cluster) as b:
         Wall(a)
         wall = Wall(b)
@@ -95,6 +96,22 @@ async def test_another_replica_deletes_a_key_only_if_the_clocks_of_a_majority_ag
             b.replicator.clocks.hear(peer, time)
         await let_pass(wall, PERIOD)
         assert await stored(b) == ([] if is_deleted else ["cart"])
+
+
+async def test_a_majority_leaves_the_deletion_to_a_living_setter_whose_clock_it_does_not_know():
+    async with expiring_cart(alive="ac") as (_, b, wall, _):
+        b.replicator.clocks.hear("c", START)
+        await let_pass(wall, PERIOD)
+        assert await stored(b) == ["cart"]
+
+
+async def test_an_update_is_refused_if_most_known_clocks_disagree_that_the_key_has_expired():
+    async with expiring_cart("abcde") as (_, b, wall, _):
+        for peer in "acde":
+            b.replicator.clocks.hear(peer, START + DAY * (peer == "e"))
+        wall.now += DAY
+        with pytest.raises(UnconfirmedExpiryError):
+            await add(b, "cart")
 
 
 async def test_a_replica_that_is_cut_off_keeps_a_key_that_was_renewed_elsewhere():

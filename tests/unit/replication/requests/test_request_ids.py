@@ -199,6 +199,9 @@ class Members:
     def member_logs(self):
         return dict.fromkeys(self.names, "")
 
+    def is_alive(self, replica_id):
+        return replica_id in self.names
+
 
 @pytest.fixture
 def small(monkeypatch):

@@ -6,6 +6,9 @@ from calliope import Journal
 from calliope.copying import back_up, restore
 from calliope.domain import InMemory, Projection
 from calliope.domain.projections.lineage import Lineage
+from calliope.stores.protocol import StoredSnapshot
+from calliope.stores.record import StoredType
+from calliope.stores.restoring import Restore, last_restore
 from tests.integration.backups.shop import Bought, buy
 
 pytestmark = pytest.mark.anyio
@@ -62,3 +65,11 @@ def test_the_stored_lineage_names_the_restore():
     text = "journal 7 123 restored=0a1b2c3d forgotten=2 disordered version=3"
     assert Lineage.parse(text) == Lineage("journal 7 123", 2, is_disordered=True, version=3, restore="0a1b2c3d")
     assert str(Lineage.parse(text)) == text
+
+
+async def test_the_stored_record_of_a_restore_is_read():
+    payload = bytes.fromhex("93a83061316232633364a007")
+    async with Journal.open("memory://") as journal:
+        stored = StoredSnapshot("calliope:restored", 0, StoredType("calliope.restored", 1), 0, payload)
+        await journal.store.save_snapshot(stored)
+        assert await last_restore(journal.store) == Restore("0a1b2c3d", "", 7)

@@ -64,6 +64,9 @@ class Rebuild(Generic[View]):
 
     async def run_if_requested(self, requests: RebuildRequests, request: int) -> None:
         """Rebuild the view unless another process has done so for this request, and record the outcome."""
+        if not isinstance(self._view.target, Rebuildable):
+            await requests.answer(request, _why_not(self._view.target))
+            return
         async with self.turn():
             await requests.load()
             is_own = isinstance(self._view.target, InMemory)  # each process has its own
@@ -118,7 +121,7 @@ class Rebuild(Generic[View]):
     async def _rebuilding(self) -> AsyncIterator[Target[View]]:
         target = self._view.target
         if not isinstance(target, Rebuildable):
-            raise TypeError(f"{type(target).__name__} cannot be rebuilt next to itself")
+            raise TypeError(_why_not(target))
         async with target.rebuilding(self._view.name) as rebuilt:
             in_use = target.view if isinstance(target, InMemory) else None
             if in_use is not None and isinstance(rebuilt, InMemory) and rebuilt.view is in_use:
@@ -190,3 +193,7 @@ class Rebuild(Generic[View]):
             " Open the journal to which the view belongs; or give the projection a new name and an empty view, and"
             " after=… to start after the events that must not be handled again"
         )
+
+
+def _why_not(target: object) -> str:
+    return f"{type(target).__name__} cannot be rebuilt next to itself"

@@ -68,7 +68,10 @@ class Node:
         settings: times and limits of the protocol.
         listens: whether other replicas can connect to this one.
         file: no longer needed: a node finds and locks the file of its journal itself.
-        mark_file, announce, move_from, offline: as for `open`.
+        mark_file: as for `open`.
+        announce: as for `open`.
+        move_from: as for `open`.
+        offline: as for `open`.
 
     Attributes:
         journal: the journal. Events in its replicated streams reach every replica.

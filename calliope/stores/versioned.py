@@ -13,6 +13,9 @@ The entries of a node's log form a hash chain: the body begins with the byte 0xC
 checksum of the entry before it (4 bytes, big-endian). So a checksum stands for the whole log up to its entry. A CRC-32
 is enough for this, because it guards against accidents, and replicas trust each other.
 
+A *seam* is the first entry that a node writes to a log after its start. The log of a restored disk image forks there.
+The array of a seam has msgpack's longest header, which no other entry needs and every decoder reads.
+
 A log id is a replica id, "~" and a random incarnation. The writer of operations is the log id; the writer of events is
 the replica id of the handle. Item i of a change has the dot (writer, counter + i) and the version
 `observed` + {writer: counter + i}.
@@ -44,6 +47,7 @@ UNKNOWN = 0
 """Stands for a checksum that is not known."""
 
 _CHAINED = b"\xc1"
+_LONGEST_ARRAY = b"\xdd"
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -108,6 +112,11 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return self.body[:1] == _CHAINED
 
     @property
+    def is_seam(self) -> bool:
+        """Whether it is the first entry that a node wrote to this log after its start."""
+        return self.body[1 + CHECKSUM_BYTES : 2 + CHECKSUM_BYTES] == _LONGEST_ARRAY and self.is_chained
+
+    @property
     def previous_checksum(self) -> int:
         """The checksum of the entry before it, as the writer had it; or `UNKNOWN`."""
         return int.from_bytes(self.body[1 : 1 + CHECKSUM_BYTES], "big") if self.is_chained else UNKNOWN
@@ -169,12 +178,14 @@ class EntryGathering:
 
     Attributes:
         number: the number of the entry that contains the last change.
+        is_seam: whether the next entry is a seam. Only a log that forms a chain has seams.
     """
 
     def __init__(self, log_id: str, number: int, previous: int | None = None) -> None:
         self.log_id = log_id
         self._previous = previous
         self.number = number
+        self.is_seam = False
         self._entries: list[LogEntry] = []
         self._kind: EntryKind = "operations"
         self._changes: list[bytes] = []
@@ -200,7 +211,8 @@ class EntryGathering:
 
     def _finish(self) -> None:
         if self._changes:
-            body = _body_of(self._changes, self._previous)
+            body = _body_of(self._changes, self._previous, is_seam=self.is_seam)
+            self.is_seam = False
             checksum = checksum_of(self.log_id, self.number, self._kind, body)
             self._entries.append(LogEntry(self.log_id, self.number, self._kind, checksum, body))
             self._previous = None if self._previous is None else checksum
@@ -208,15 +220,15 @@ class EntryGathering:
             self._byte_count = 0
 
 
-def _body_of(changes: Sequence[bytes], previous: int | None) -> bytes:
+def _body_of(changes: Sequence[bytes], previous: int | None, *, is_seam: bool = False) -> bytes:
     """Return the msgpack array (https://github.com/msgpack/msgpack/blob/master/spec.md) of encoded changes."""
     count = len(changes)
-    if count < 16:
+    if count >= 65_536 or (is_seam and previous is not None):
+        head = _LONGEST_ARRAY + count.to_bytes(4, "big")
+    elif count < 16:
         head = bytes([0x90 | count])
-    elif count < 65_536:
-        head = b"\xdc" + count.to_bytes(2, "big")
     else:
-        head = b"\xdd" + count.to_bytes(4, "big")
+        head = b"\xdc" + count.to_bytes(2, "big")
     if previous is not None:
         head = _CHAINED + previous.to_bytes(CHECKSUM_BYTES, "big") + head
     return head + b"".join(changes)

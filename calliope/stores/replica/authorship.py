@@ -28,6 +28,7 @@ class Authorship:
         self.raise_mark: Callable[[str, int], None] | None = None
         self._guest_log_id = ""
         self._number = 0
+        self._began_after = "", 0
 
     def log_id(self, state: LogState) -> str:
         """Return the log for the next events of this process. The journal must have a current log."""
@@ -38,6 +39,12 @@ class Authorship:
             self._guest_log_id = _continued(state, replica_id) or new_log_id(replica_id)
             self._number = state.vector[self._guest_log_id]
         return self._guest_log_id
+
+    def begins_after(self, log_id: str, number: int) -> bool:
+        """Return whether the entry after this one is the first that the node writes to a log, also at a second try."""
+        if self._began_after[0] != log_id:
+            self._began_after = log_id, number
+        return self.raise_mark is not None and self._began_after[1] == number
 
     def note(self, log_id: str, number: int) -> None:
         """Note an entry before its commit.

@@ -71,6 +71,7 @@ class LogBatch:
         if self._gathering is None or self._gathering.log_id != log_id:
             self.finish()
             self._gathering = self.state.gathering(log_id, self._held)
+            self._gathering.is_seam = self._authorship.begins_after(log_id, self._gathering.number)
         return self._gathering.add(kind, changes)
 
     def add_operations(self, changes: Sequence[bytes]) -> tuple[str, int]:

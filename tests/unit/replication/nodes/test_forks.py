@@ -165,10 +165,13 @@ async def test_the_health_check_fails_until_the_operator_has_replaced_one_side(o
 
 
 async def test_the_entries_of_a_node_form_one_chain_over_restarts(opened):
+    firsts = []
     for items in ("ab", "c", "de"):
         async with opened("till") as till:
-            await sell(till, *items)
             store = till.journal.store
+            firsts.append(store.vector[store.log_id] + 1)
+            await sell(till, *items)
             entries = (await store.read_log(have=store.floor, after=0, bytes_max=2**20)).entries
     assert len(entries) >= 5
+    assert [entry.number for entry in entries if entry.is_seam] == firsts
     assert [entry.previous_checksum for entry in entries[1:]] == [entry.checksum for entry in entries[:-1]]

@@ -8,6 +8,8 @@ So the story knows the final value of each key without any CRDT.
 import asyncio
 import copy
 import selectors
+import sys
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -16,9 +18,12 @@ from random import Random
 from typing import Any, NamedTuple
 
 import anyio
+import anyio.to_thread
 import pytest
 
 from calliope import Journal
+from calliope.personal.key_file import KeyFile
+from calliope.personal.keyring import keyring_of
 from calliope.stores.log_tail import LogTail
 from calliope.stores.memory import MemoryStore
 from calliope.stores.tail import Tail
@@ -28,7 +33,7 @@ from replication import node as node_module
 from replication.connections.links import Links
 from replication.core.replica import ReplicaCore
 from replication.engine.engine import Engine
-from replication.transports.memory import MemoryNetwork
+from replication.transports.memory import MemoryNetwork, MemoryTransport
 
 NAMES = ("anna", "ben", "carla", "dora", "emil")
 
@@ -104,10 +109,12 @@ def copy_of(store: MemoryStore) -> MemoryStore:
 
 
 class Machine:
-    """A replica, its journal, its mark and its backups."""
+    """A replica, its journal, its mark and its backups. The name is its address."""
 
     def __init__(self, name: str, story: "Story", store: MemoryStore) -> None:
         self.name, self.store, self._story = name, store, story
+        self.replica_id, self.peers = name, NAMES[:2]
+        self.key_store: KeyFile | None = None
         self.backups = [copy_of(store)]
         self.mark: tuple[str, int] | None = None
         self.node: Node | None = None
@@ -127,8 +134,9 @@ class Machine:
             return self.store
 
         story, self._leave, self._has_stopped = self._story, anyio.Event(), anyio.Event()
-        transport = story.network.transport(self.name, address=self.name)
-        node = Node(Journal(opened), transport, replica_id=self.name, peers=NAMES[:2], settings=story.settings)
+        journal = Journal(opened, keyring=self.key_store and keyring_of(self.key_store, read_only=False))
+        transport = story.transport_of(self)
+        node = Node(journal, transport, replica_id=self.replica_id, peers=self.peers, settings=story.settings)
         with anyio.CancelScope() as self._scope:
             async with node as self.node:
                 task_status.started()
@@ -148,12 +156,20 @@ class Story:
         self.settings = Settings(gossip_interval_seconds=1.0, batch_bytes=random.choice([1, 500, 100_000]))
         if collects_eagerly:
             self.settings = replace(self.settings, garbage_bytes=0)
+        self.limits = {"log_kept_bytes": 0} if collects_eagerly else {}
         self.keys = random.sample(sorted(KEYS), random.choice([1, 2]))
         self.machines: list[Machine] = []
         self.writes: list[Write] = []
         self.tokens = count()
         self.told: list[str] = []
         self.refusals = self.quarantined = 0
+
+    def prepare(self, patch: pytest.MonkeyPatch, loop: VirtualLoop) -> None:
+        make_repeatable(patch, self, loop)
+
+    def transport_of(self, machine: Machine) -> MemoryTransport:
+        """Return the transport of a machine that starts. The task of its node calls this."""
+        return self.network.transport(machine.replica_id, address=machine.name)
 
     async def tell(self) -> None:
         weights = {self.add: 7, self.delete: 3, self.wait: 6, self.cut: 3, self.heal: 1, self.stop: 1, self.reboot: 0.5}
@@ -253,9 +269,14 @@ class Story:
 
 def tell(seed: int) -> Story:
     """Run the story of a seed. With an odd seed, garbage is collected at every opportunity."""
-    story, loop = Story(seed, collects_eagerly=seed % 2 == 1), VirtualLoop()
+    return run(Story(seed, collects_eagerly=seed % 2 == 1), seed)
+
+
+def run(story: Story, seed: int) -> Story:
+    """Run a story in virtual time. A failure shows the seed, and what has happened."""
+    loop = VirtualLoop()
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
-        make_repeatable(patch, story, loop)
+        story.prepare(patch, loop)
         try:
             runner.run(story.tell())
         except Exception as error:
@@ -275,14 +296,21 @@ def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) 
         return store.log_id if machine.mark == (store.log_id, store.vector[store.log_id]) else fresh_log_id
 
     random = Random(story.random.random())
-    limits = {"log_kept_bytes": 0} if story.collects_eagerly else {}
+    replicator = partial(Replicator, wall_clock=lambda: int(loop.now * 1e6), **story.limits)
     patch.setattr("os.urandom", random.randbytes)
+    patch.setattr("random._urandom", random.randbytes)
+    patch.setattr("replication.personal.exchange.uniform", random.uniform)
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("calliope.", "replication.")):
+            for real, virtual in ((time.monotonic, loop.time), (anyio.to_thread.run_sync, in_this_thread)):
+                if vars(module).get(real.__name__) is real:
+                    patch.setattr(module, real.__name__, virtual)
     patch.setattr("anyio.to_thread.run_sync", in_this_thread)
-    patch.setattr(node_module, "monotonic", loop.time)
+    patch.setattr(node_module, "Readiness", partial(node_module.Readiness, clock=loop.time))
     patch.setattr(node_module, "SystemRandom", lambda: random)
     patch.setattr(node_module, "Engine", partial(Engine, clock=loop.time))
     patch.setattr(node_module, "Links", partial(Links, random=random.random))
-    patch.setattr(node_module, "Replicator", partial(Replicator, wall_clock=lambda: int(loop.now * 1e6), **limits))
+    patch.setattr(node_module, "Replicator", replicator)
     patch.setattr(node_module, "begin_log", begin_log)
     if story.collects_eagerly:  # replicas must agree even if the stable version is far too high
         for name in ("stable", "tidied", "forgettable"):

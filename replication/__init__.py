@@ -22,12 +22,13 @@ from replication.errors import (
     StaleValueError,
     TooManyRequestsError,
     UnconfirmedExpiryError,
+    UnreadableKeyError,
     VersionNotKeptError,
     WriteRefusedError,
     WrongClusterError,
 )
 from replication.keys.replicator import Replicator
-from replication.keys.updates import EndOfPresent, Update
+from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.history import KeyHistory
 from replication.keys.writes.request_id import RequestId
@@ -57,6 +58,8 @@ __all__ = [
     "StaleValueError",
     "TooManyRequestsError",
     "UnconfirmedExpiryError",
+    "UnreadableKey",
+    "UnreadableKeyError",
     "Update",
     "VersionNotKeptError",
     "VersionToken",

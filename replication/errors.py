@@ -6,6 +6,7 @@
     │       └── WriteRefusedError     it knew that already, so nothing was written
     ├── HandoverError                 this replica could not hand over its writes and leave; keep its journal
     ├── KeyTypeError                  the key holds a CRDT of another type
+    │   └── UnreadableKeyError        this program cannot read a part of the key (also a MalformedOperationError)
     ├── StaleValueError               changes to this value can no longer be submitted: get the key again
     ├── RequestIdError                a change with this request id could count twice, or is another change
     ├── TooManyRequestsError          this replica cannot remember another request id now
@@ -27,6 +28,7 @@ Invalid arguments, which no retry can fix, raise `TypeError` and `ValueError`.
 from collections.abc import Collection, Sequence
 
 from calliope.errors import CalliopeError, shortened
+from crdts.errors import MalformedOperationError
 
 
 class ReplicationError(CalliopeError):
@@ -110,6 +112,25 @@ class KeyTypeError(ReplicationError):
         self.expected = expected
         self.actual = actual
         super().__init__(f"key {key!r} holds a {actual}, not a {expected}; nothing was changed")
+
+
+class UnreadableKeyError(KeyTypeError, MalformedOperationError):
+    """This program cannot read a part of a key, so it neither shows nor changes the key. Nothing was changed.
+
+    Attributes:
+        key: the key.
+        expected: the name of the requested type; empty if the call named none.
+        actual: the name of the key's type that cannot be read, or that contains the part.
+        reason: what this program lacks.
+    """
+
+    def __init__(self, key: str, expected: str, actual: str, reason: str, *, can_skip: bool = False) -> None:
+        super().__init__(key, expected, actual)
+        self.reason = reason
+        what = f"key {shortened(key)} holds a {shortened(actual)[1:-1]} that this program cannot read ({reason:.300})"
+        skipping = ". If no program can read the change, call replicator.skip_unreadable(key)" if can_skip else ""
+        remedy = "Restart the node with a program that has the writer's version of the type"
+        self.args = (f"{what}; nothing was changed, and the key is still stored and forwarded. {remedy}{skipping}",)
 
 
 class StaleValueError(ReplicationError):

@@ -18,7 +18,6 @@ from weakref import WeakValueDictionary
 import anyio
 from anyio.abc import ByteStream, SocketAttribute, SocketListener
 
-from calliope import Source
 from calliope.runtime.background_tasks import owned, single_error
 from calliope.stores.lanes.forks import keep_from_children
 from crdts import Crdt, Operation
@@ -29,7 +28,7 @@ from replication.errors import StaleValueError
 from replication.http_api.server import ENDING_SECONDS
 from replication.keys.replicator import Replicator
 from replication.keys.states.key_state import known_type
-from replication.keys.updates import EndOfPresent, Update
+from replication.keys.updates import EndOfPresent, UnreadableKey
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.inheriting import Logs
 from replication.keys.writes.local_changes import changes_of
@@ -172,7 +171,7 @@ class KeyCalls:
 
     async def _updates(self, channel: Channel, key: str | None, prefix: str | None) -> None:
         """Send the next update whenever the caller asks for one. So a slow reader skips values, as on the node."""
-        updates: Source[Update[Any] | EndOfPresent] = self._replicator.updates(key, prefix=prefix, end_of_present=True)
+        updates = self._replicator.updates(key, prefix=prefix, end_of_present=True, unreadable=prefix is not None)
         wanted = anyio.Semaphore(0)
 
         async def listen() -> None:  # it also notices that the caller has left
@@ -188,6 +187,8 @@ class KeyCalls:
                     update = await anext(each)
                     if isinstance(update, EndOfPresent):
                         await channel.send()
+                    elif isinstance(update, UnreadableKey):
+                        await channel.send(update.key, update.error.actual, update.error.reason)
                     else:
                         await channel.send(update.key, _plain(update.value), update.origin, update.is_deleted)
 

@@ -25,7 +25,7 @@ from replication.keys.arguments import (
     checked_type_name,
 )
 from replication.keys.states.plain_functions import check_has_run
-from replication.keys.updates import EndOfPresent, Update
+from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.inheriting import Logs, needs_earlier_rights
 from replication.keys.writes.local_changes import LocalChanges
@@ -134,13 +134,28 @@ class SharedReplicator:
     def updates(
         self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool
     ) -> Source[Update[Any] | EndOfPresent]: ...
+    @overload
     def updates(
-        self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool = False
+        self, *, prefix: str, end_of_present: Literal[False] = False, unreadable: bool
+    ) -> Source[Update[Any] | UnreadableKey]: ...
+    @overload
+    def updates(
+        self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool, unreadable: bool
+    ) -> Source[Update[Any] | EndOfPresent | UnreadableKey]: ...
+    def updates(
+        self,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        end_of_present: bool = False,
+        unreadable: bool = False,
     ) -> Source[Any]:
         """Follow a key or a prefix, as `Replicator.updates` does. The source goes on when another worker takes over."""
-        checked_followed(key, prefix, end_of_present)
+        checked_followed(key, prefix, end_of_present, unreadable=unreadable)
         source = Source.from_inlet(
-            lambda: SharedUpdatesInlet(self._socket(), key, prefix, end_of_present=end_of_present)
+            lambda: SharedUpdatesInlet(
+                self._socket(), key, prefix, end_of_present=end_of_present, unreadable=unreadable
+            )
         )
         return source.recover(lambda error: Source.failed(JournalBusyError(_NOT_SERVED)), NotServedError)
 

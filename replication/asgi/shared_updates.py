@@ -12,7 +12,7 @@ from typing import Any
 from replication.asgi.channel import Channel, connected
 from replication.asgi.connecting import CutOffError, when_served
 from replication.asgi.key_calls import value_from
-from replication.errors import ConnectionLostError
+from replication.errors import ConnectionLostError, UnreadableKeyError
 from replication.keys.states.key_state import known_type
 from replication.keys.updates import NAMES_REMEMBERED_MAX, EndOfPresent, Yielded
 
@@ -20,7 +20,9 @@ from replication.keys.updates import NAMES_REMEMBERED_MAX, EndOfPresent, Yielded
 class SharedUpdatesInlet:
     """Yields what `Replicator.updates` yields on the node. It remembers the name of each key that exists."""
 
-    def __init__(self, path: Path, key: str | None, prefix: str | None, *, end_of_present: bool) -> None:
+    def __init__(
+        self, path: Path, key: str | None, prefix: str | None, *, end_of_present: bool, unreadable: bool = False
+    ) -> None:
         self._path = path
         self._followed = key, prefix
         self._owes_end = end_of_present
@@ -31,7 +33,7 @@ class SharedUpdatesInlet:
         self._is_in_present = True
         self._unconfirmed: set[str] = set()
         self._exists = False
-        self._yielded = Yielded(lambda key: self._exists)
+        self._yielded = Yielded(lambda key: self._exists, "yield" if unreadable else "raise if stale")
 
     async def pull(self, limit: int) -> Sequence[Any]:
         """Wait until there is a value that was not returned before, and return it."""
@@ -51,6 +53,12 @@ class SharedUpdatesInlet:
                 continue
             if not message:
                 self._is_in_present = False
+            elif len(message) == 3:
+                key, type_name, reason = message
+                self._unconfirmed.discard(key)
+                self._existing.pop(key, None)
+                if marks := self._yielded.unreadable(UnreadableKeyError(key, "", type_name, reason)):
+                    return marks
             elif self._note(*message):
                 key, plain, origin, is_deleted = message
                 self._exists = not is_deleted

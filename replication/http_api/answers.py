@@ -67,6 +67,8 @@ def refusing() -> Iterator[None]:
     """Refuse a request with status 400 if the library raises `TypeError` or `ValueError`: an argument is invalid."""
     try:
         yield
+    except KeyTypeError:  # an unreadable key is a `ValueError` too, but no fault of the request
+        raise
     except (TypeError, ValueError) as error:
         raise RefusedRequestError(400, str(error)) from error
 

@@ -104,6 +104,11 @@ OFFSETS = Parameter(
 END_OF_PRESENT = Parameter(
     "end_of_present", 'Whether to send {"end_of_present": true} after the current values.', {"type": "boolean"}
 )
+UNREADABLE = Parameter(
+    "unreadable",
+    'Whether to send {"key": …, "unreadable": …} for a key that the node cannot read.',
+    {"type": "boolean"},
+)
 TICKET = Parameter("ticket", "From POST /ticket, if neither its cookie nor a token can be sent.", _TEXT)
 REQUEST_ID = Parameter("request_id", "Identifies the change, so that a repetition counts once.", _TEXT)
 IDEMPOTENCY_KEY = Parameter("Idempotency-Key", "The same as request_id.", _TEXT)

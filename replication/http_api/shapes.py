@@ -119,6 +119,14 @@ class EndOfPresent(TypedDict):
     end_of_present: bool
 
 
+class UnreadableKey(TypedDict):
+    """A key that the node cannot read, its type, and why not. A value that the feed sent before is out of date."""
+
+    key: str
+    type: str
+    unreadable: str
+
+
 class ListedStream(TypedDict):
     """A stream, and how many events it has."""
 

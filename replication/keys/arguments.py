@@ -23,7 +23,7 @@ def checked_key(key: object, name: str = "key") -> str:
     return checked_text(name, key, STREAM_ID_BYTES_MAX)
 
 
-def checked_followed(key: object, prefix: object, end_of_present: object) -> str:
+def checked_followed(key: object, prefix: object, end_of_present: object, *, unreadable: object = False) -> str:
     """Check the arguments of `updates`, and return the key or the prefix.
 
     Raises:
@@ -31,9 +31,12 @@ def checked_followed(key: object, prefix: object, end_of_present: object) -> str
     """
     if key is not None and prefix is not None:
         raise TypeError(f"updates takes a key or a prefix, not both: key={key!r:.100}, prefix={prefix!r:.100}")
-    if not isinstance(end_of_present, bool):
-        raise TypeError(f"end_of_present must be True or False, not {end_of_present!r:.100}")
+    for name, flag in (("end_of_present", end_of_present), ("unreadable", unreadable)):
+        if not isinstance(flag, bool):
+            raise TypeError(f"{name} must be True or False, not {flag!r:.100}")
     if prefix is None:
+        if unreadable:
+            raise TypeError("unreadable=True needs a prefix: the stream of one key raises UnreadableKeyError")
         return checked_key(key)
     return "" if prefix == "" else checked_key(prefix, "prefix")
 

@@ -19,7 +19,7 @@ from replication.keys.key_space import KeySpace
 from replication.keys.names import KeyNames
 from replication.keys.states.key_state import known_type
 from replication.keys.states.plain_functions import check_has_run
-from replication.keys.updates import PrefixUpdatesInlet, UpdatesInlet
+from replication.keys.updates import OnUnreadable, PrefixUpdatesInlet, UpdatesInlet
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.local_changes import handed_out
 
@@ -42,11 +42,16 @@ class Following:
         self._is_over = False
 
     async def value(self, key: str) -> Crdt | None:
-        """Return an independent copy of the current durable value of a key, or None if it has none or has expired."""
+        """Return an independent copy of the current durable value of a key, or None if it has none or has expired.
+
+        Raises:
+            UnreadableKeyError: this program cannot read a part of the key.
+        """
         await self._keys.reach()
-        if await self._expiry.hides(key):
-            return None
-        typed = (await self._keys.state(key)).current
+        is_hidden = await self._expiry.hides(key)
+        state = await self._keys.state(key)
+        state.check_readable()
+        typed = None if is_hidden else state.current
         if typed is None or not typed.shown.version:
             return None
         return handed_out(typed.shown, key, self._time, self._keys.owners)
@@ -72,11 +77,20 @@ class Following:
             self._keys.watches, key, self.value, self._empty, self._exists, end_of_present=end_of_present
         )
 
-    def prefix_inlet(self, prefix: str, *, end_of_present: bool = False) -> PrefixUpdatesInlet:
+    def prefix_inlet(
+        self, prefix: str, *, end_of_present: bool = False, unreadable: OnUnreadable = "skip"
+    ) -> PrefixUpdatesInlet:
         """Return an inlet that yields the values of all keys with a prefix, then newest values after changes."""
         names = KeyNames(self._store, self._keys, self._expiry, prefix)
         return PrefixUpdatesInlet(
-            self._keys.watches, prefix, names, self.value, self._empty, self._exists, end_of_present=end_of_present
+            self._keys.watches,
+            prefix,
+            names,
+            self.value,
+            self._empty,
+            self._exists,
+            end_of_present=end_of_present,
+            unreadable=unreadable,
         )
 
     async def until(self, key: str, predicate: Callable[[Any], object], timeout: float | None) -> Any:

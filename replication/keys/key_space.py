@@ -36,6 +36,7 @@ from replication.keys.states.large_states import LARGE_BYTES, decoded
 from replication.keys.states.loads import Loads
 from replication.keys.states.old_forgetting import LATE, NOTICE, LateWriters
 from replication.keys.states.old_order import changes_in
+from replication.keys.states.skipped import SKIPPED, Skipped
 from replication.keys.states.spent_twice import report_spent_twice
 from replication.keys.stored_keys import StoredKeys
 from replication.keys.watching import Watches
@@ -90,6 +91,7 @@ class KeySpace:
         self.behind = OperationsBehind()
         self.held_back = HeldBack(store)
         self.late = LateWriters(store)
+        self._skipped = Skipped(store)
         self._has_facts = self._has_notice = False
         self.watches = Watches()
         self.quarantine = quarantine
@@ -133,6 +135,7 @@ class KeySpace:
             self.forgotten.recall(facts.get(FORGOTTEN))
             self.held_back.recall(facts.get(HELD_BACK))
             self.late.recall(facts.get(LATE))
+            self._skipped.recall(facts.get(SKIPPED))
             self._has_facts = True
 
     async def read_page(self) -> bool:
@@ -163,6 +166,17 @@ class KeySpace:
         self.renew()
         found = self.cache.peek(key)
         return await self._loaded(key) if found is None else found
+
+    async def skip_unreadable(self, key: str) -> None:
+        """Let callers use a key without the changes that cannot be read now; see `Replicator.skip_unreadable`."""
+        await self.reach()
+        if changes := (await self.state(key)).unreadable_changes():
+            await self._skipped.add(key, changes)
+        state = await self.state(key)
+        state.skipped = self._skipped.of(key)
+        state.check_readable()
+        if changes:
+            self.watches.notify(key, None)
 
     def may_exist(self, key: str) -> bool:
         """Return False if there is certainly no durable state of a key. This never reads the store."""
@@ -237,6 +251,7 @@ class KeySpace:
                 state.take_notice()
 
     def _caught_up(self, state: KeyState) -> KeyState:
+        state.skipped = self._skipped.of(state.key)
         if self._has_notice:
             state.take_notice()
         for behind in self.behind.of(state.key):

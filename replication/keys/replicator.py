@@ -8,6 +8,7 @@ The replicator knows CRDTs. The store only knows bytes, and the core of replicat
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, Literal, TypeVar, overload
 
 from calliope.errors import JournalError
@@ -33,7 +34,7 @@ from replication.keys.machinery import KeyMachinery
 from replication.keys.names import KeyNames
 from replication.keys.past_values import past_value
 from replication.keys.states.key_state import known_type
-from replication.keys.updates import EndOfPresent, Update
+from replication.keys.updates import EndOfPresent, OnUnreadable, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.local_changes import changes_of, handed_out
 from replication.keys.writes.request_id import RequestId, checked_request_id
@@ -49,6 +50,9 @@ class Replicator(KeyMachinery):
     A key is 1 to 512 bytes in UTF-8, without NUL, and holds a CRDT of one type. Readers see a change once it is durable
     here, and never see an older value after a newer one. All keys are stored in the journal. Memory holds the keys in
     use, up to limits. `KeyMachinery` has the arguments, and the methods for the node.
+
+    If this program lacks a type or an action that a key has, each call that reads or changes the key raises
+    `UnreadableKeyError`. The key is still listed, stored and forwarded.
     """
 
     async def get(self, key: str, crdt_type: type[C], replicas: Replicas = 1, timeout: float = 5.0) -> C:
@@ -65,6 +69,7 @@ class Replicator(KeyMachinery):
 
         Raises:
             KeyTypeError: the key holds another type.
+            UnreadableKeyError: this program cannot read a part of the key.
             QuorumTimeoutError: too few replicas answered in time, or their entries did not arrive in time.
         """
         name = checked_type_name(crdt_type)
@@ -73,24 +78,28 @@ class Replicator(KeyMachinery):
         return value
 
     async def find(self, key: str, replicas: Replicas = 1, timeout: float = 5.0) -> Crdt | None:
-        """Return the value of a key of any type, or None if the key does not exist or its type is unknown here.
+        """Return the value of a key of any type, or None if the key does not exist.
 
         Raises:
-            QuorumTimeoutError: as for `get`.
+            UnreadableKeyError, QuorumTimeoutError: as for `get`.
         """
         await self._caught_up(key, replicas, timeout)
         state = await self._keys.state(key)
+        state.check_readable()
         return await self._following.value(key) if state.is_listed else None
 
     async def by_type(self, key: str) -> dict[str, Crdt]:
         """Return all values of a key by the names of their types, the one that `find` returns first.
 
         There are several if replicas gave the key different types before they knew of each other. Only the first can be
-        updated. Types that are unknown here are left out.
+        updated.
         """
         checked_key(key)
         await self._keys.reach()
-        types = {} if await self._expiry.hides(key) else (await self._keys.state(key)).types
+        is_hidden = await self._expiry.hides(key)
+        state = await self._keys.state(key)
+        state.check_readable()
+        types = {} if is_hidden else state.types
         return {name: types[name].shown.copy() for name in sorted(types) if types[name].shown.version}
 
     async def get_past(self, key: str, crdt_type: type[C], until: VersionVector | datetime) -> C:
@@ -213,7 +222,7 @@ class Replicator(KeyMachinery):
         With a `request_id`, a repetition does not delete what was written after the first attempt; see `update`.
 
         Raises:
-            MalformedOperationError: this replica cannot read the value, for example because its type is unknown here.
+            UnreadableKeyError: this program cannot read a part of the key. Nothing was written.
             QuorumTimeoutError, RequestIdError, TooManyRequestsError, JournalError: as for `update`.
         """
         _check(key, replicas, timeout)
@@ -242,6 +251,8 @@ class Replicator(KeyMachinery):
         """
         checked_key(key)
         seconds = checked_expiry(after)
+        await self._keys.reach()
+        (await self._keys.look(key)).check_readable()  # this replica could not delete the key
         # Under another name, the receipt of the time differs from the receipt of an update with the same id.
         request, _ = await self._request(EXPIRY + key, request_id, "expire", 0.0)
         with self._gate:
@@ -255,8 +266,21 @@ class Replicator(KeyMachinery):
     def updates(
         self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool
     ) -> Source[Update[Any] | EndOfPresent]: ...
+    @overload
     def updates(
-        self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool = False
+        self, *, prefix: str, end_of_present: Literal[False] = False, unreadable: bool
+    ) -> Source[Update[Any] | UnreadableKey]: ...
+    @overload
+    def updates(
+        self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool, unreadable: bool
+    ) -> Source[Update[Any] | EndOfPresent | UnreadableKey]: ...
+    def updates(
+        self,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        end_of_present: bool = False,
+        unreadable: bool = False,
     ) -> Source[Any]:
         """Yield the current value of a key, if it has one, and then its newest value after each change, without end.
 
@@ -268,12 +292,18 @@ class Replicator(KeyMachinery):
             key: the key to follow; not together with `prefix`.
             prefix: the beginning of the keys to follow; "" for all keys.
             end_of_present: whether to yield one `EndOfPresent` after the current values, even if there are none.
+            unreadable: with `prefix`: whether to yield an `UnreadableKey` for a key that this program cannot read.
+                Otherwise the stream leaves such a key out and logs a warning, unless it has yielded a value of it.
 
         Raises:
+            UnreadableKeyError: from the stream: `key` cannot be read, or a value that it has yielded is out of date.
             TypeError, ValueError: an argument is invalid.
         """
-        followed = checked_followed(key, prefix, end_of_present)
-        inlet = self._following.inlet if prefix is None else self._following.prefix_inlet
+        followed = checked_followed(key, prefix, end_of_present, unreadable=unreadable)
+        on_unreadable: OnUnreadable = "yield" if unreadable else "raise if stale"
+        inlet = (
+            self._following.inlet if prefix is None else partial(self._following.prefix_inlet, unreadable=on_unreadable)
+        )
         return Source.from_inlet(lambda: inlet(followed, end_of_present=end_of_present))
 
     async def wait_until(self, key: str, predicate: Callable[[Any], object], timeout: float | None = None) -> Any:
@@ -309,6 +339,18 @@ class Replicator(KeyMachinery):
             if text != "":
                 checked_key(text, name)
         return Source.from_inlet(lambda: KeyNames(self._store, self._keys, self._expiry, prefix, after))
+
+    async def skip_unreadable(self, key: str) -> None:
+        """Use a key on this replica without the changes that it cannot read now.
+
+        This is for invalid changes, which no program reads. The value then lacks them and all changes that depend on
+        them. The journal keeps the decision, and the changes too: a program that can read them applies them.
+
+        Raises:
+            UnreadableKeyError: the key still cannot be read, because a whole state or a change by this log is affected.
+            JournalError: the decision could not be stored.
+        """
+        await self._keys.skip_unreadable(checked_key(key))
 
     def stable(self) -> VersionVector:
         """Return the stable version, which all replicas have held, as a version vector of log ids."""
@@ -346,8 +388,10 @@ class Replicator(KeyMachinery):
 
     async def _value(self, key: str, type_name: str, *, is_hidden: bool = False) -> Any:
         typed = None
-        if not is_hidden:
-            state = await self._keys.state(key)
+        state = await self._keys.state(key)
+        if is_hidden:
+            state.check_readable(type_name)
+        else:
             state.check_type(type_name)
             typed = state.types.get(type_name)
         shown = typed.shown if typed is not None else known_type(type_name)(self._keys.log_id)

@@ -1,17 +1,19 @@
 """`Update`: a new value of a key, and the streams of such updates of one key or of many."""
 
+import logging
 from array import array
 from bisect import bisect_left, insort
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic
+from typing import Any, Generic, Literal
 
 from typing_extensions import TypeVar
 
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, ValueChange
 from crdts.value_changes import changes_since
+from replication.errors import UnreadableKeyError
 from replication.keys.names import KeyNames, is_hidden
 from replication.keys.watching import PrefixWatch, Watch, Watches
 
@@ -31,6 +33,14 @@ Empty = Callable[[str, str], Crdt | None]
 
 Exists = Callable[[str], bool]
 """Returns whether the key exists whose value `ValueOf` has just returned."""
+
+OnUnreadable = Literal["skip", "raise if stale", "yield"]
+"""What a stream of many keys does with a key that cannot be read; see `Yielded.unreadable`."""
+
+WARNINGS_MAX = 10
+"""Of how many keys a stream logs that it leaves them out."""
+
+_log = logging.getLogger("calliope.replication")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +69,19 @@ class Update(Generic[C_co]):
 @dataclass(frozen=True, slots=True)
 class EndOfPresent:
     """Marks that a stream has yielded every key that existed on this replica from the stream's start until now."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadableKey:
+    """Marks that this program cannot read a key. A value that the stream yielded for it before is out of date.
+
+    Attributes:
+        key: the key.
+        error: what `get` raises for it.
+    """
+
+    key: str
+    error: UnreadableKeyError = field(compare=False)
 
 
 class UpdatesInlet:
@@ -124,9 +147,10 @@ class PrefixUpdatesInlet:
         exists: Exists,
         *,
         end_of_present: bool = False,
+        unreadable: OnUnreadable = "skip",
     ) -> None:
         self._empty = empty
-        self._yielded = Yielded(exists)
+        self._yielded = Yielded(exists, unreadable)
         self._owes_end = end_of_present
         self._watches = watches
         self._prefix = prefix
@@ -147,7 +171,12 @@ class PrefixUpdatesInlet:
             key, origin = await self._watch.changed() if present is None else (present, None)
             if is_hidden(key, self._prefix):
                 continue
-            value = await self._value_of(key)
+            try:
+                value = await self._value_of(key)
+            except UnreadableKeyError as error:
+                if marks := self._yielded.unreadable(error):
+                    return marks
+                continue
             if value is None:
                 value = self._empty(key, self._watch.type_name or self._yielded.type_name(key))
             if value is not None:
@@ -172,7 +201,9 @@ class PrefixUpdatesInlet:
 class Yielded:
     """The values that a stream yielded last, of a limited number of keys. An empty value counts like no value."""
 
-    def __init__(self, exists: Exists) -> None:
+    def __init__(self, exists: Exists, unreadable: OnUnreadable = "skip") -> None:
+        self._on_unreadable = unreadable
+        self._warned: set[str] = set()
         self._exists = exists
         self._values: OrderedDict[str, tuple[str, Any]] = OrderedDict()
         self._dropped = array("q")  # the sorted hashes of the keys that have left `_values`
@@ -198,6 +229,24 @@ class Yielded:
             self._drop_oldest()
         is_deleted = not (value.version and self._exists(key))  # the value of an expired key is a new, empty one
         return Update(key, value, None if origin is None else replica_of(origin), changes, is_deleted)
+
+    def unreadable(self, error: UnreadableKeyError) -> tuple[UnreadableKey, ...]:
+        """Return what to yield for a key that cannot be read: a mark, or nothing. The latter is logged.
+
+        A reader that takes no marks must not keep an old value, so it gets the error. Its next run leaves the key out.
+
+        Raises:
+            UnreadableKeyError: the stream has yielded a value of the key, and must raise if that is stale.
+        """
+        key = error.key
+        if self._on_unreadable == "yield":
+            return (UnreadableKey(key, error),)
+        if self._on_unreadable == "raise if stale" and (key in self._values or self._take_dropped(key)):
+            raise error
+        if key not in self._warned and len(self._warned) < WARNINGS_MAX:
+            self._warned.add(key)
+            _log.warning("a stream of updates leaves a key out; with unreadable=True it reports such keys: %s", error)
+        return ()
 
     def _drop_oldest(self) -> None:
         key, _ = self._values.popitem(last=False)

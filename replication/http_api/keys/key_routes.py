@@ -49,12 +49,13 @@ from replication.http_api.route_declarations import (
     REQUEST_AGE,
     REQUEST_ID,
     TIMEOUT,
+    UNREADABLE,
     VERSION,
     returning,
     takes,
 )
 from replication.http_api.route_declarations import OBSERVED as WITH_OBSERVED
-from replication.keys.updates import EndOfPresent, Update
+from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.request_id import RequestId
 from replication.node import Node
@@ -278,8 +279,8 @@ async def _observed(request: web.Request, key: str, crdt_type: type[Crdt], versi
 
 @routes.get("/updates")
 @needs(READ_PREFIX)
-@takes(PREFIX, WITH_OBSERVED, OFFSETS, END_OF_PRESENT, answers=FEED)
-@returning(shapes.KeyUpdate, shapes.EndOfPresent)
+@takes(PREFIX, WITH_OBSERVED, OFFSETS, END_OF_PRESENT, UNREADABLE, answers=FEED)
+@returning(shapes.KeyUpdate, shapes.EndOfPresent, shapes.UnreadableKey)
 async def follow_keys(request: web.Request) -> web.StreamResponse:
     """Send the values of all keys with a prefix, then the newest value of each key that changes.
 
@@ -289,7 +290,9 @@ async def follow_keys(request: web.Request) -> web.StreamResponse:
     offsets = offsets_in(request)
     with refusing():
         source = request.app[NODE].replicator.updates(
-            prefix=key_prefix_in(request), end_of_present=flag_in(request, "end_of_present")
+            prefix=key_prefix_in(request),
+            end_of_present=flag_in(request, "end_of_present"),
+            unreadable=flag_in(request, "unreadable"),
         )
     return await feed(request, source.map(lambda update: (None, _updated(update, observed, offsets))))
 
@@ -314,11 +317,13 @@ def _changes(update: Update[Any], offsets: Offsets) -> Any:
 
 
 def _updated(
-    update: Update[Any] | EndOfPresent, observed: ObservedValues | None, offsets: Offsets | None = None
+    update: Update[Any] | EndOfPresent | UnreadableKey, observed: ObservedValues | None, offsets: Offsets | None = None
 ) -> dict[str, Any]:
     """Return an element of a feed; with `offsets`, it includes the changes."""
     if isinstance(update, EndOfPresent):
         return {"end_of_present": True}
+    if isinstance(update, UnreadableKey):
+        return {"key": update.key, "type": update.error.actual, "unreadable": str(update.error)}
     shown = {**_shown(update.key, update.value), "origin": update.origin}
     if observed is not None:
         shown["observed"] = observed.add(update.key, update.value, len(encoded(shown)))

@@ -8,31 +8,34 @@ A type that is deleted counts only if all types are, and a deleted key accepts a
 A replica may be unable to read an operation, for example because its type is not imported there, or because a later
 version of the type wrote it. It then sets aside this operation and all later ones by the same writer on that key. They
 stay in the stored state until a program can read them, and the replica still sends them to other replicas. The same
-applies to whole states of unknown types. So a replica holds everything that its version vector claims, and an upgrade
-of one replica after another loses nothing.
+applies to a state that it cannot decode, and to all other states and later operations of this type. So a replica holds
+everything that its version vector claims, and an upgrade of one replica after another loses nothing. Until then,
+callers get `UnreadableKeyError` instead of a value that lacks a part.
 
 Invariant: the states contain all operations of the key in the log up to the followed position, except those in
 `unread` and those that are forgotten. A writer whose operations are all forgotten is not in `entries`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from zlib import crc32
 
 import msgspec
 
 from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import Versioned
 from crdts import CausalityError, CrdtError, Dot, MalformedOperationError, Operation, VersionVector
-from replication.errors import KeyTypeError, MalformedStateError
+from replication.errors import KeyTypeError, MalformedStateError, UnreadableKeyError
 from replication.keys.states import endings as forgetting
 from replication.keys.states.endings import FORGETS, Endings
-from replication.keys.states.key_writers import COPY_MARK, KeyWriters, known_type, without_copy_mark
+from replication.keys.states.key_writers import KeyWriters, known_type
 from replication.keys.states.old_order import as_old
+from replication.keys.states.opaque import COPY_MARK, named_apart, newest, version_of, without_copy_mark
 from replication.keys.states.record import DELETED, KeyRecord, TypeRecord, decode_record, encode_record
 from replication.keys.states.short_contexts import ROW, SHORT, Row, context_of, row_in
+from replication.keys.states.skipped import ChangeName
 from replication.keys.states.typed_state import TypedState
 from replication.keys.states.unread import UnreadChanges
+from replication.keys.states.unreadable import described, has_uncleared, is_known, what_is_lacking
 
 __all__ = ["COPY_MARK", "UNREAD_BYTES_MAX", "KeyState", "known_type"]
 
@@ -53,9 +56,10 @@ class KeyState(KeyWriters):
         had_list: whether it had a list or text at a `tidy`. No log then forgets itself, because a late move can still
             name an item by its writer.
         weighed_bytes: its size when its removed pieces were last found too few for a `tidy`.
+        skipped: the unreadable changes without which callers can use the key.
     """
 
-    __slots__ = ("byte_count", "had_list", "key", "rows", "weighed_bytes")
+    __slots__ = ("_awaited", "_undecoded", "byte_count", "had_list", "key", "rows", "skipped", "weighed_bytes")
 
     def __init__(self, key: str, log_id: str) -> None:
         super().__init__(log_id)
@@ -64,6 +68,9 @@ class KeyState(KeyWriters):
         self.rows: dict[str, dict[str, Row]] = {}
         self.had_list = False
         self.weighed_bytes = 0
+        self.skipped: frozenset[ChangeName] = frozenset()
+        self._undecoded: dict[str, str] = {}  # by type: why a state of it could not be decoded
+        self._awaited: dict[str, int] = {}  # by type: the last operation that was underway when it became opaque
 
     @classmethod
     def load(cls, key: str, log_id: str, stored: StoredState) -> "KeyState":
@@ -76,8 +83,7 @@ class KeyState(KeyWriters):
         self = cls(key, log_id)
         self.entries = dict(record.entries)
         self.rows, self.had_list = record.rows, record.had_list
-        for part in record.types:
-            self._load_type(part)
+        self._load_types(record.types)
         self.byte_count += len(stored.body)
         self.unread = UnreadChanges(record.unread if record.format > 1 else map(as_old, record.unread))
         self._read_again()
@@ -92,7 +98,7 @@ class KeyState(KeyWriters):
         copied.byte_count = self.byte_count
         copied.rows = {name: dict(rows) for name, rows in self.rows.items()}
         copied.had_list, copied.has_notice = self.had_list, self.has_notice
-        copied.opaque = dict(self.opaque)
+        copied.opaque, copied._undecoded = dict(self.opaque), dict(self._undecoded)
         return copied
 
     @property
@@ -101,7 +107,9 @@ class KeyState(KeyWriters):
         used = [name for name, typed in self.types.items() if typed.is_used]
         if len(used) > 1:  # a deleted type, or a late clear of it, must not hide the new one
             used = [name for name in used if self.types[name].is_alive] or used
-        return min([*used, *self.opaque], default=None)
+        if self.opaque:
+            used += filter(self._has_uncleared, self.opaque_types)
+        return min(used, default=None)
 
     @property
     def current(self) -> TypedState | None:
@@ -112,7 +120,9 @@ class KeyState(KeyWriters):
     @property
     def is_listed(self) -> bool:
         """Whether the key exists: it has an operation that no deletion has seen."""
-        return bool(self.unread or self.opaque) or any(typed.is_listed for typed in self.types.values())
+        if self.unread or self.opaque:
+            return any(map(self._has_uncleared, {*self.types, *self.opaque_types, *self.unread.type_names}))
+        return any(typed.is_listed for typed in self.types.values())
 
     @property
     def is_empty(self) -> bool:
@@ -127,11 +137,11 @@ class KeyState(KeyWriters):
     @property
     def is_promised(self) -> bool:
         """Whether the key has updates whose commit has not finished."""
-        return any(typed.underway for typed in self.types.values())
+        return bool(self._awaited) or any(typed.underway for typed in self.types.values())
 
     def left_by_own_log(self) -> list[TypedState]:
         """Return the states in which this replica's log can forget itself: it has changed a key that is deleted."""
-        if self.is_listed or self.had_list:
+        if self.unread or self.opaque or self.is_listed or self.had_list:
             return []
         return [typed for typed in self.types.values() if typed.can_lose_own_log]
 
@@ -140,10 +150,29 @@ class KeyState(KeyWriters):
 
         Raises:
             KeyTypeError: it has another type.
+            UnreadableKeyError: see `check_readable`.
         """
+        self.check_readable(type_name)
         actual = self.type_name
-        if actual is not None and actual != type_name and (actual in self.opaque or self.types[actual].is_alive):
+        if actual is not None and actual != type_name and self.types[actual].is_alive:
             raise KeyTypeError(self.key, type_name, actual)
+
+    def check_readable(self, expected: str = "") -> None:
+        """Check that the states here lack nothing that another program would show. The caller may expect a type.
+
+        Raises:
+            UnreadableKeyError: they may lack something.
+        """
+        if self.unread or self.opaque or self._awaited:
+            for type_name, reason, is_change in self._obstacles():
+                if is_known(type_name) or self._has_uncleared(
+                    type_name
+                ):  # else it is deleted, and no caller can use it
+                    raise UnreadableKeyError(self.key, expected, type_name, reason, can_skip=is_change)
+
+    def unreadable_changes(self) -> list[ChangeName]:
+        """Return the first change of each writer that this program does not accept."""
+        return [_name_of(change) for change in self.unread.first() if what_is_lacking(change) is not None]
 
     def context_of(self, change: Versioned) -> dict[str, int]:
         """Return the operations of other logs that a change of this key has seen.
@@ -168,6 +197,9 @@ class KeyState(KeyWriters):
             change = forgetting.as_resuming(change)
         self.entries[log_id] = max(number, self.entries.get(log_id, 0))
         self.byte_count += _byte_count([change])
+        if self._awaited and log_id == self.log_id:
+            written, through = change.items[0].type_name, change.counter + len(change.items) - 1
+            self._awaited = {name: last for name, last in self._awaited.items() if name != written or last > through}
         try:
             new = self._apply(change)
         except CrdtError:
@@ -184,10 +216,12 @@ class KeyState(KeyWriters):
             MalformedStateError: the states do not fit. Nothing was changed.
         """
         self._check_joins(other)
-        self._keep_opaque(other)
-        for name, typed in other.types.items():
+        opaque_types = self.opaque_types | other.opaque_types
+        for name in sorted(opaque_types):
+            self._merge_opaque(name, other)
+        for name in [name for name in other.types if name not in opaque_types]:
             try:
-                self.typed(name).merge(typed)
+                self.typed(name).merge(other.types[name])
             except CrdtError as error:
                 raise MalformedStateError(self.key, str(error)) from error
         for log_id, number in other.entries.items():
@@ -214,6 +248,7 @@ class KeyState(KeyWriters):
 
     def take_back(self) -> None:
         """Remove operations that are promised but not durable."""
+        self._awaited.clear()
         for typed in self.types.values():
             typed.take_back()
 
@@ -234,11 +269,7 @@ class KeyState(KeyWriters):
         if self.is_empty:
             self.byte_count = 256
             return StoredState.absent(self.key)
-        types = [
-            TypeRecord(name, typed.shown.to_bytes(), typed.written, typed.cleared, typed.clears or None)
-            for name, typed in sorted(self.types.items())
-            if typed.shown.version
-        ]
+        types = [part for name in sorted(self.types) for part in self.readable_of(name)]
         types += self.opaque.values()
         is_extended = self.rows or self.had_list or self.unread or any(part.clears for part in types)
         record = KeyRecord(2 if is_extended else 1, self.entries, types, [*self.unread], self.rows, self.had_list)
@@ -248,19 +279,47 @@ class KeyState(KeyWriters):
         """Return the durable state, given its encoded body."""
         used = [name for name, typed in self.types.items() if typed.shown.version]
         used = [name for name in used if self.types[name].is_listed] or used
-        name = min([*used, *self.opaque, *self.unread.type_names] or self.rows, default="")
+        name = min([*used, *self.opaque_types, *self.unread.type_names] or self.rows, default="")
         self.byte_count = 256 + len(body)
         return StoredState(self.key, name if self.is_listed else DELETED + name, body)
+
+    def _has_uncleared(self, type_name: str) -> bool:
+        typed, parts, changes = self.types.get(type_name), self.opaque_of(type_name), self.unread.of(type_name)
+        return has_uncleared(typed, parts, changes, self.context_of, self.unread.forgotten(type_name))
+
+    def _obstacles(self) -> Iterator[tuple[str, str, bool]]:
+        """Yield the type of each part that cannot be read, the reason, and whether a caller can skip it."""
+        for name in sorted(self.opaque_types | self._awaited.keys()):
+            yield name, self._undecoded.get(name, "its state cannot be decoded"), False
+        first = self.unread.first()
+        for change in first:
+            if _name_of(change) not in self.skipped and (lacking := what_is_lacking(change)) is not None:
+                yield change.items[0].type_name, lacking, change.writer != self.log_id
+        for change in first:
+            if change.writer == self.log_id:  # an update would use the counter of this change again
+                yield change.items[0].type_name, "a change that this replica's log wrote is set aside", False
+
+    def _load_types(self, parts: list[TypeRecord]) -> None:
+        """Decode states. If one cannot be decoded, keep all states of its type as they are."""
+        for part in parts:
+            self._load_type(part)
+        for part in parts if self.opaque else ():
+            if self.opaque_of(name := without_copy_mark(part.type_name)):
+                self.types.pop(name, None)
+                self.opaque[part.type_name] = part
 
     def _load_type(self, part: TypeRecord) -> None:
         name = without_copy_mark(part.type_name)
         try:
-            found = known_type(name)
-        except MalformedOperationError:
+            value = known_type(name).from_bytes(part.body, self.log_id)
+        except Exception as error:  # an application's `_load` can fail in any way at a state of another shape
+            if is_known(name) and not version_of(part):  # no class makes such bytes
+                raise MalformedStateError(self.key, str(error)) from error
             self.opaque[part.type_name] = part
+            self._undecoded[name] = f"its state cannot be decoded: {described(error)}"
             return
+        typed = TypedState(value, None if part.written is None else dict(part.written), part.cleared, part.clears)
         try:
-            typed = TypedState(found.from_bytes(part.body, self.log_id), part.written, part.cleared, part.clears)
             if name in self.types:
                 self.types[name].merge(typed)
             else:
@@ -278,19 +337,18 @@ class KeyState(KeyWriters):
             except CrdtError as error:
                 raise MalformedStateError(self.key, str(error)) from error
 
-    def _keep_opaque(self, other: "KeyState") -> None:
-        """Keep another replica's states of unknown types, beside those here if neither contains the other."""
-        ours, theirs = VersionVector.wrap(self.entries), VersionVector.wrap(other.entries)
-        if theirs.descends(ours):
-            replaced = {without_copy_mark(name) for name in other.opaque}
-            kept = {name: part for name, part in self.opaque.items() if without_copy_mark(name) not in replaced}
-            self.opaque = kept | other.opaque
+    def _merge_opaque(self, type_name: str, other: "KeyState") -> None:
+        """Keep the newest states of a type, of which one side has a state that cannot be decoded."""
+        readable = self.readable_of(type_name)
+        theirs = other.readable_of(type_name)
+        parts = newest([*readable, *theirs, *self.opaque_of(type_name), *other.opaque_of(type_name)])
+        if parts == readable:
             return
-        for name, part in other.opaque.items():
-            known = self.opaque.setdefault(name, part)
-            if known.body != part.body and not ours.descends(theirs):
-                copy = f"{without_copy_mark(name)}{COPY_MARK}{crc32(part.body):08x}"
-                self.opaque[copy] = msgspec.structs.replace(part, type_name=copy)
+        typed = self.types.pop(type_name, None)
+        if typed is not None and typed.underway:
+            self._awaited[type_name] = typed.underway[-1].counter
+        self.opaque = {name: part for name, part in self.opaque.items() if without_copy_mark(name) != type_name}
+        self._load_types(named_apart(type_name, parts))
 
     def _apply(self, change: Versioned) -> bool:
         new, index = False, 0
@@ -322,6 +380,11 @@ class KeyState(KeyWriters):
         except CrdtError:
             self._set_aside(change, index)
             raise
+        except Exception as error:
+            if (lacking := what_is_lacking(change, index)) is None:  # not the check of the argument has failed
+                raise
+            self._set_aside(change, index)
+            raise MalformedOperationError(lacking) from error
         return new
 
     def _set_aside(self, change: Versioned, index: int) -> None:
@@ -343,6 +406,10 @@ class KeyState(KeyWriters):
                     progress = True
                 except CrdtError:  # `_apply` has set it aside again, from the first unreadable operation on
                     progress |= before != [typed.shown.version for typed in self.types.values()]  # a writer went on
+
+
+def _name_of(change: Versioned) -> ChangeName:
+    return change.items[0].type_name, change.writer, change.counter
 
 
 def _byte_count(changes: Iterable[Versioned]) -> int:

@@ -1,6 +1,6 @@
 """`KeyWriters`: which writers a key has in each of its types, and what happens when they are forgotten.
 
-A writer's operations can be in three places: in the state of a known type, in the bytes of an unknown type, and among
+A writer's operations can be in three places: in the state of a known type, in a state that cannot be decoded, and among
 the changes that were set aside. Forgetting removes them from all three. `writes/forgetting.py` explains the protocol.
 """
 
@@ -9,19 +9,15 @@ from typing import cast
 
 from calliope.stores.versioned import Versioned
 from crdts import CausalityError, Crdt, MalformedOperationError, Operation, VersionVector
-from crdts.crdt import version_in
 from crdts.crdt_type import crdt_type
 from crdts.forgetting import Ending, ending_of, has_seen
 from replication.keys.states import endings as forgetting
 from replication.keys.states.endings import ANEW, RESUMES, RETIRES, Endings
 from replication.keys.states.old_order import OLD
+from replication.keys.states.opaque import version_of, without_copy_mark
 from replication.keys.states.record import TypeRecord
 from replication.keys.states.typed_state import TypedState
 from replication.keys.states.unread import UnreadChanges
-
-COPY_MARK = "~copy~"
-"""Separates the name of an unknown type from a checksum, if there are several states of the type that only a later
-program can merge."""
 
 
 class KeyWriters:
@@ -34,7 +30,7 @@ class KeyWriters:
         types: the state of each known type.
         entries: for each log, the last entry with operations on this key.
         unread: changes that could not be read.
-        opaque: the stored states of types that are unknown here.
+        opaque: the stored states that cannot be decoded here. Their types are not in `types`.
         has_notice: whether writers of earlier releases can be forgotten; see `old_order.py`.
         late: by type, the forgotten writers that went on without knowing it, and how far they are forgotten; see
             `old_forgetting.py`.
@@ -55,21 +51,39 @@ class KeyWriters:
         """Return the state of a type. Create an empty state if the key has no state of this type.
 
         Raises:
-            MalformedOperationError: the type is unknown here.
+            MalformedOperationError: the type is unknown here, or a state of it cannot be decoded.
         """
         typed = self.types.get(type_name)
         if typed is None:
+            if self.opaque and self.opaque_of(type_name):  # its operations wait for a program that can apply them
+                raise MalformedOperationError(f"a state of type {type_name!r} cannot be decoded here")
             typed = self.types[type_name] = TypedState(known_type(type_name)(self.log_id))
         return typed
+
+    @property
+    def opaque_types(self) -> set[str]:
+        """The types with a state that cannot be decoded."""
+        return set(map(without_copy_mark, self.opaque))
+
+    def readable_of(self, type_name: str) -> list[TypeRecord]:
+        """Return the state of a type as a record, if it can be read and has any operation."""
+        typed = self.types.get(type_name)
+        if typed is None or not typed.shown.version:
+            return []
+        written = None if typed.written is None else dict(typed.written)  # the state changes it in place
+        return [TypeRecord(type_name, typed.shown.to_bytes(), written, typed.cleared, typed.clears or None)]
+
+    def opaque_of(self, type_name: str) -> list[TypeRecord]:
+        """Return the states of a type that cannot be decoded."""
+        return [part for name, part in self.opaque.items() if without_copy_mark(name) == type_name]
 
     def versions(self) -> dict[str, VersionVector]:
         """Return for each type the last operation of each writer, whether it can be read here or not."""
         found = [(name, typed.shown.version) for name, typed in self.types.items()]
-        found += [(without_copy_mark(name), _version_of(part)) for name, part in self.opaque.items()]
-        for change in self.unread:
-            if not forgetting.leaves_nothing(change):
-                last = {change.writer: change.counter + len(change.items) - 1}
-                found.append((change.items[0].type_name, VersionVector.wrap(last)))
+        found += [(without_copy_mark(name), version_of(part)) for name, part in self.opaque.items()]
+        for change in self.unread.last():
+            last = {change.writer: change.counter + len(change.items) - 1}
+            found.append((change.items[0].type_name, VersionVector.wrap(last)))
         versions: dict[str, VersionVector] = {}
         for name, version in found:
             versions[name] = version.merge(versions.get(name, version))
@@ -138,7 +152,7 @@ class KeyWriters:
             if is_new and self.unread.begins_within(type_name, through):
                 raise CausalityError("the operations to forget are not applied yet", through.to_dict())
             self.unread.forget(type_name, endings)
-        if not is_whole or type_name in self.types or type_name in map(without_copy_mark, self.opaque):
+        if not is_whole or type_name in self.types or self.opaque_of(type_name):
             self.typed(type_name).forget(endings, operation)
         versions = self.versions()
         version = versions.pop(type_name, through)
@@ -158,7 +172,7 @@ class KeyWriters:
         self.unread.forget(type_name, endings)
         gone = through.merge(self.unread.forgotten(type_name))
         for name, part in list(self.opaque.items()):
-            if without_copy_mark(name) == type_name and (version := _version_of(part)) and gone.descends(version):
+            if without_copy_mark(name) == type_name and (version := version_of(part)) and gone.descends(version):
                 del self.opaque[name]
 
     def _drop_unnamed(self) -> None:
@@ -176,16 +190,3 @@ def known_type(type_name: str) -> type[Crdt]:
         MalformedOperationError: the type is unknown here.
     """
     return cast("type[Crdt]", crdt_type(type_name))
-
-
-def without_copy_mark(type_name: str) -> str:
-    """Return the name of a type from the name of one of its unknown states."""
-    return type_name.partition(COPY_MARK)[0]
-
-
-def _version_of(part: TypeRecord) -> VersionVector:
-    """Return the version of a state whose type is unknown; an empty one if a later release has changed its format."""
-    try:
-        return version_in(part.body)
-    except MalformedOperationError:
-        return VersionVector()

@@ -7,11 +7,20 @@ type are applied in order, so only the first of them has to be tried again.
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 from operator import attrgetter
 
 from calliope.stores.versioned import Versioned
 from crdts import CrdtError, VersionVector
-from replication.keys.states.endings import FORGETS, Endings, endings_in, forgets_itself, forgetting_in, rest_after
+from replication.keys.states.endings import (
+    FORGETS,
+    Endings,
+    endings_in,
+    forgets_itself,
+    forgetting_in,
+    leaves_nothing,
+    rest_after,
+)
 
 
 class UnreadChanges:
@@ -48,6 +57,15 @@ class UnreadChanges:
     def first(self) -> list[Versioned]:
         """Return the first change of each writer and type."""
         return [changes[0] for changes in self._waiting.values()]
+
+    def last(self) -> list[Versioned]:
+        """Return the last change of each writer and type, not counting those that forget themselves."""
+        kept = ((each for each in reversed(changes) if not leaves_nothing(each)) for changes in self._waiting.values())
+        return [change for changes in kept for change in islice(changes, 1)]
+
+    def of(self, type_name: str) -> list[Versioned]:
+        """Return the changes of a type."""
+        return [change for (_, name), changes in self._waiting.items() if name == type_name for change in changes]
 
     def is_first(self, change: Versioned) -> bool:
         """Return whether a change that `first` returned is still the first."""

@@ -133,7 +133,7 @@ class Updating:
         """Clear everything known of a key, and wait until that is durable.
 
         Raises:
-            MalformedOperationError, JournalError: see `Replicator.delete`.
+            UnreadableKeyError, JournalError: see `Replicator.delete`.
         """
         while True:
             state, receipt = await self._state_for(key, request)
@@ -174,11 +174,12 @@ class Updating:
         This does not wait until the operation is durable. `garbage_bytes` is as in `Settings`.
 
         Raises:
-            JournalError, MalformedStateError: nothing can be written, or the key cannot be read.
+            JournalError, MalformedStateError, UnreadableKeyError: nothing can be written, or the key cannot be read.
         """
         if garbage_bytes:
             versions = await worth_tidying(await self._keys.state(key), versions, garbage_bytes)
         state = await self._state(key)
+        state.check_readable()
         batch = self._committing.gathering
         for type_name, version in versions.items():
             self._add_tidying(batch, state, state.typed(type_name), partial(Crdt.tidy, version=version))
@@ -321,6 +322,7 @@ class Updating:
         return batch if operations else None
 
     def _prepare_deletion(self, state: KeyState) -> CommitBatch | None:
+        state.check_readable()
         if not (state.is_listed or state.is_promised):
             return None
         used = [typed for typed in state.types.values() if typed.is_used]

@@ -5,7 +5,7 @@ import pytest
 
 from calliope.stores.versioned import LogEntry, checksum_of
 from crdts import GCounter, ORSet, PNCounter, VersionVector
-from replication.errors import QuorumTimeoutError
+from replication.errors import QuorumTimeoutError, UnreadableKeyError
 from replication.keys.version_token import VersionToken
 from tests.unit.replication.keys.replicators import Peers, exchange, new_store, running, two_replicas, value_of, written
 
@@ -153,6 +153,9 @@ async def test_an_unreadable_operation_is_kept_and_does_not_stop_others(caplog):
         good, odd, later = source.add("milk"), source.add("bread"), source.add("beer")
         odd.type_name = "NoSuchType"
         await a.store.receive([written("cart", good), written("cart", odd, number=2), written("cart", later, number=3)])
+        with pytest.raises(UnreadableKeyError, match="NoSuchType"):
+            await value_of(a, "cart", ORSet)
+        await a.replicator.skip_unreadable("cart")
         assert await value_of(a, "cart", ORSet) == {"milk"}
         await a.replicator.update("cart", ORSet, lambda cart: cart.add("cheese"))
         assert await value_of(a, "cart", ORSet) == {"milk", "cheese"}

@@ -123,6 +123,7 @@ async def test_unreadable_operations_survive_checkpoints_and_are_sent_to_others(
         original, odd.type_name = odd.type_name, "NoSuchType"
         await a.store.receive([written("cart", first), written("cart", odd, number=2)])
         await a.replicator.checkpoint()
+        await a.replicator.skip_unreadable("cart")
         a.replicator._keys.cache.clear()
         assert await value_of(a, "cart", ORSet) == {"milk"}
         await b.replicator.merge_states((await a.replicator.export_states("", 10**6)).states)

@@ -1,0 +1,245 @@
+"""A node or a hub that a test controls over a pipe. It runs with each release, so it imports nothing from `tests`.
+
+It receives what to open, and then commands: the methods of `NodeCommands` and `HubCommands`. Each answer has a result
+or an error, and the lines that were logged since the last answer. All values on the pipe are plain.
+"""
+
+import asyncio
+import inspect
+import logging
+import sys
+import traceback
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from datetime import timedelta
+from decimal import Decimal
+from multiprocessing.connection import Connection
+from typing import Annotated, Any
+
+import calliope
+import crdts
+import replication
+from calliope.domain import Change, Decider, Repository
+from calliope.personal import Personal
+from replication import Node, Settings
+from replication.spaces import Hub, Reader
+
+SECONDS = 60.0
+"""A timeout that only serves to end a hanging test."""
+
+QUICK = {"gossip_interval_seconds": 0.1}
+
+
+@calliope.event("mixed.registered")
+@dataclass(frozen=True)
+class Registered:
+    person: str
+    email: Annotated[str, Personal("person")]
+
+
+@calliope.event("mixed.reserved")
+@dataclass(frozen=True)
+class Reserved:
+    seat: str
+    guest: str
+
+
+def if_free(hall: dict[str, str], change: Change[Reserved]) -> list[Reserved]:
+    return [event for event in change.events if event.seat not in hall]
+
+
+HALL = Decider({}, lambda command, _: command, lambda hall, event: {**hall, event.seat: event.guest})
+
+
+def changes_of(word: str, number: int) -> dict[str, Any]:
+    """Return a change of each type. `ledger.py` has their sum. Stored samples contain them, so do not alter them."""
+
+    def add_and_remove(elements):
+        elements.update([word, f"not {word}"])
+        elements.remove(f"not {word}")
+
+    def insert_and_delete(text):
+        text.insert(0, f"!{word} ")
+        text.delete(0)
+
+    return {
+        "GCounter": lambda counter: counter.increment(),
+        "PNCounter": lambda counter: counter.decrement(),
+        "BoundedCounter": lambda counter: (counter.increment(3), counter.decrement()),
+        "GSet": lambda elements: elements.add(word),
+        "TwoPhaseSet": add_and_remove,
+        "ORSet": add_and_remove,
+        "RWSet": add_and_remove,
+        "EWFlag": lambda flag: flag.enable(),
+        "DWFlag": lambda flag: flag.enable(),
+        "LWWRegister": lambda register: register.assign(word, timestamp=number),
+        "MVRegister": lambda register: register.assign(word),
+        "LWWMap": lambda prices: prices.assign(word, Decimal(number) / 4),
+        "ORMap": lambda counters: counters.update(word, crdts.GCounter, lambda counter: counter.increment(number)),
+        "RGA": lambda items: items.append(word),
+        "ORList": lambda items: items.append(crdts.LWWRegister, lambda register: register.assign(word)),
+        "Text": insert_and_delete,
+    }
+
+
+def plain(value: Any) -> Any:
+    """Return a value without classes of Calliope. Sets become sorted lists."""
+    if isinstance(value, Mapping):
+        return {key: plain(each) for key, each in value.items()}
+    if isinstance(value, set | frozenset):
+        return sorted(map(plain, value))
+    return [plain(each) for each in value] if isinstance(value, list | tuple) else value
+
+
+class NodeCommands:
+    """What a test can tell a node. `quorum` stands for `replicas=` and `timeout=`."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._keys = node.replicator
+
+    async def write(self, word: str, number: int) -> None:
+        """Change a key of each type, register a person, and reserve a seat."""
+        for name, change in changes_of(word, number).items():
+            await self._keys.update(name, getattr(crdts, name), change)
+        await self._people().persist(Registered(word, f"{word}@example.org"))
+        await self.reserve(word, word)
+
+    async def reserve(self, seat: str, guest: str) -> None:
+        await self._halls().execute("hall", Reserved(seat, guest))
+
+    async def update(self, key: str, type_name: str, method: str, *arguments: Any, **quorum: Any) -> str:
+        """Call a method of a key's value, and return the log that has the change."""
+        token = await self._keys.update(
+            key,
+            getattr(crdts, type_name),
+            lambda value: getattr(value, method)(*arguments),
+            **{"timeout": SECONDS} | quorum,
+        )
+        return token.log_id
+
+    async def get(self, key: str, type_name: str, **quorum: Any) -> Any:
+        return plain((await self._keys.get(key, getattr(crdts, type_name), **{"timeout": SECONDS} | quorum)).value)
+
+    async def delete(self, key: str) -> None:
+        await self._keys.delete(key)
+
+    async def expire(self, key: str, seconds: float | None) -> None:
+        await self._keys.expire(key, None if seconds is None else timedelta(seconds=seconds))
+
+    async def forget(self, person: str) -> None:
+        await self._node.journal.forget(person)
+
+    async def wait_until_forgotten(self, person: str) -> None:
+        await self._node.wait_until_forgotten(person, timeout=SECONDS)
+
+    async def wait_until_held(self, replicas: int | str) -> None:
+        await self._node.wait_until_held(replicas, SECONDS)
+
+    async def compact(self) -> bool:
+        """Write a checkpoint, and return whether the log lacks entries, so that a newcomer needs a snapshot."""
+        await self._keys.checkpoint()
+        return bool(self._node.journal.store.floor)
+
+    async def remove(self, replica_id: str) -> None:
+        await self._node.remove(replica_id)
+
+    async def leave(self) -> None:
+        await self._node.leave(SECONDS)
+
+    async def members(self) -> dict[str, str]:
+        return {member.replica_id: member.state for member in await self._node.members()}
+
+    async def why_not_ready(self) -> str:
+        return await self._node.why_not_ready()
+
+    async def keys(self) -> dict[str, Any]:
+        found = {key: await self._keys.find(key) for key in await self._keys.keys().run_collect()}
+        return {key: plain(value.value) for key, value in found.items() if value is not None}
+
+    async def contents(self) -> dict[str, Any]:
+        """Return all keys, the events about people, and the state of the aggregate."""
+        people = sorted((event.person, event.email) for event in await self._people().query().run_collect())
+        return {"keys": await self.keys(), "people": people, "hall": (await self._halls().load("hall")).state}
+
+    def _people(self):
+        return self._node.journal.replicated_event_stream("people", Registered, replica_id=self._node.replica_id)
+
+    def _halls(self):
+        node = self._node
+        return Repository(node.journal, HALL, Reserved, replica_id=node.replica_id, conflict_policy=if_free)
+
+
+class HubCommands:
+    """What a test can tell a hub. Any command for a node goes to the hub's replica of its space."""
+
+    def __init__(self, hub: Hub, space: str) -> None:
+        self._hub = hub
+        self._space = space
+
+    async def add_space(self) -> None:
+        await self._hub.registry.add_space(self._space)
+
+    async def add_device(self, name: str, *, reader: bool = False) -> str:
+        return await self._hub.registry.add_device(self._space, name, reader=reader)
+
+    async def revoke(self, name: str) -> None:
+        await self._hub.registry.revoke(self._space, name)
+
+    async def devices(self) -> dict[str, str]:
+        return {device.name: device.state for device in await self._hub.registry.devices(self._space)}
+
+    def __getattr__(self, command: str):
+        async def in_space(*arguments: Any, **options: Any) -> Any:
+            async with self._hub.space(self._space) as space:
+                return await getattr(NodeCommands(space.node), command)(*arguments, **options)
+
+        return in_space
+
+
+@asynccontextmanager
+async def opened(kind: str, place: str, options: dict[str, Any]) -> AsyncIterator[NodeCommands | HubCommands]:
+    options["settings"] = Settings(**QUICK | options.get("settings", {}))
+    if kind == "hub":
+        space = options.pop("cluster")
+        async with Hub.open(place, **options) as hub:
+            yield HubCommands(hub, space)
+    else:
+        async with {"node": Node, "reader": Reader}[kind].open(place, **options) as node:
+            yield NodeCommands(node)
+
+
+class Answers(logging.Handler):
+    """Sends answers, each with the lines that were logged before it."""
+
+    def __init__(self, pipe: Connection) -> None:
+        super().__init__()
+        self._pipe = pipe
+        self._lines: list[tuple[int, str]] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._lines.append((record.levelno, self.format(record)))
+
+    def send(self, result: Any = None, error: Sequence[str] = ()) -> None:
+        with self.lock:
+            lines, self._lines = self._lines, []
+        self._pipe.send((result, error, lines))
+
+
+async def serve(pipe: Connection) -> None:
+    answers = Answers(pipe)
+    logging.basicConfig(level=logging.INFO, handlers=[answers], format="%(message)s")
+    async with opened(*pipe.recv()) as commands:
+        answers.send([inspect.getfile(package) for package in (calliope, crdts, replication)])
+        while (told := await asyncio.to_thread(pipe.recv)) is not None:
+            command, arguments, options = told
+            try:
+                answers.send(await getattr(commands, command)(*arguments, **options))
+            except Exception as error:  # the test decides whether it is a fault
+                answers.send(error=(type(error).__name__, traceback.format_exc()))
+    answers.send()
+
+
+if __name__ == "__main__":
+    asyncio.run(serve(Connection(int(sys.argv[1]))))

@@ -1,0 +1,80 @@
+"""A hub serves devices of 0.3.0 and of this release, whichever of the two it runs itself."""
+
+import pytest
+
+from tests.integration.releases.driver import Replica, eventually
+
+pytestmark = pytest.mark.soak
+
+
+def has_keys_of(reader: Replica, hub: Replica) -> None:
+    def check():
+        assert reader.do("keys") == hub.do("keys")
+
+    eventually(check)
+
+
+def test_a_hub_serves_devices_of_both_releases(releases, site, ledger):
+    one, other = releases
+    hub = site.hub().start(one)
+    hub.do("add_space")
+    ledger.write(hub)
+    ledger.fill_log(hub)
+    assert hub.do("compact")
+    till, van = site.device("till", hub).start(other), site.device("van", hub).start(one)
+    screen = site.device("screen", hub, reader=True).start(other)
+    person = ledger.write(van, till)
+    ledger.add(till, "cart", "milk", replicas=2)
+    assert hub.do("get", "cart", "ORSet") == van.do("get", "cart", "ORSet", replicas=2) == ["milk"]
+    ledger.settle(hub, till, van)
+    assert till.has_logged("snapshot")
+
+    till.go_offline(other)
+    ledger.delete(van, "cart")
+    ledger.forget(hub, person)
+    ledger.write(till, van, hub)
+    ledger.contest("window", till, van)
+    van.do("wait_until_held", 2)
+    van.stop()  # the devices visit the hub one at a time
+    till.restart(other)
+    ledger.settle(hub, till)
+    van.start(one)
+    ledger.settle(hub, till, van)
+    hub.do("wait_until_forgotten", person)
+
+    site.expected_warnings += ["revoked", "removed"]
+    ledger.write(till)
+    till.do("leave")
+    till.stop()
+    hub.do("revoke", "van")
+    ledger.write(hub)
+    ledger.settle(hub)
+    members = hub.do("members")
+    assert (members["till"], members["van"]) == ("removed", "removed")
+    has_keys_of(screen, hub)
+
+
+def test_a_hub_is_upgraded_before_a_device_that_was_offline(old, new, site, ledger):
+    hub = site.hub().start(old)
+    hub.do("add_space")
+    till, van = site.device("till", hub).start(old), site.device("van", hub).start(old)
+    ledger.write(hub, till, van)
+    ledger.settle(hub, till, van)
+    van.go_offline(old)
+    hub.stop()
+    ledger.write(till, van)
+    hub.start(new)
+    ledger.write(hub)
+    van.restart(new)
+    ledger.settle(hub, till, van)
+
+    site.expected_warnings += ["revoked", "removed"]
+    hub.do("revoke", "till")
+    ledger.add(van, "cart", "milk", replicas="all")
+    ledger.settle(hub, van)
+
+    def is_told():
+        till.do("members")
+        assert till.has_logged("revoked")
+
+    eventually(is_told)

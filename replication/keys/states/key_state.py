@@ -26,7 +26,7 @@ from calliope.stores.versioned import Versioned
 from crdts import CausalityError, CrdtError, Dot, MalformedOperationError, Operation, VersionVector
 from replication.errors import KeyTypeError, MalformedStateError, UnreadableKeyError
 from replication.keys.states import endings as forgetting
-from replication.keys.states.endings import FORGETS, Endings
+from replication.keys.states.endings import ANEW, FORGETS, RESUMES, Endings
 from replication.keys.states.key_writers import KeyWriters, known_type
 from replication.keys.states.old_order import as_old
 from replication.keys.states.opaque import COPY_MARK, named_apart, newest, version_of, without_copy_mark
@@ -388,8 +388,11 @@ class KeyState(KeyWriters):
         return new
 
     def _set_aside(self, change: Versioned, index: int) -> None:
-        rest = msgspec.structs.replace(change, counter=change.counter + index, items=change.items[index:])
-        self.unread.add(rest)
+        if index:  # these notes would say that the operations before the rest, which were just applied, are forgotten
+            metadata = {name: note for name, note in change.metadata.items() if name not in (ANEW, RESUMES)}
+            counter, items = change.counter + index, change.items[index:]
+            change = msgspec.structs.replace(change, counter=counter, items=items, metadata=metadata)
+        self.unread.add(change)
 
     def _read_again(self) -> None:
         """Try again to apply changes that were set aside: an operation that they build on may have arrived."""

@@ -8,9 +8,12 @@ from typing import Any, NamedTuple
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
+from calliope.stores.versioned import log_entry
 from crdts import Crdt, GCounter, ORList, ORMap, ORSet, VersionVector
 from replication import EndOfPresent, KeyTypeError, UnreadableKey, UnreadableKeyError
+from replication.keys.states.endings import ANEW
 from replication.keys.states.skipped import SKIPPED
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 from tests.unit.replication.keys.replicators import EVERYTHING, names, new_store, running, send, value_of, written
@@ -151,6 +154,18 @@ async def test_a_value_from_before_the_unreadable_change_cannot_be_submitted():
             await reader.store.receive([written("lot", source.withdraw(90), number=2)])
             with pytest.raises(KeyTypeError, match="withdraw"):
                 await reader.replicator.update("lot", lot)
+
+
+async def test_the_readable_beginning_of_a_change_stays_if_its_writer_has_forgotten_keys():
+    source = BIDS[2]("w~01")
+    source.clear()
+    [change] = written("lot", source.bid(7), source.withdraw(90)).changes
+    with release(1):
+        async with running() as reader:
+            await reader.store.receive([log_entry("w~01", 1, "operations", [replace(change, metadata={ANEW: True})])])
+            await reader.replicator.checkpoint()
+    async with running(reader.store) as upgraded:
+        assert await value_of(upgraded, "lot", BIDS[3]) == {7}
 
 
 async def test_a_check_that_fails_with_any_error_sets_the_change_aside(monkeypatch):

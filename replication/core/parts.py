@@ -44,6 +44,7 @@ class Start:
     settings: Settings
     address: str
     expected: int
+    checksum_ring: tuple[int, int] | None = None
 
 
 class Parts:
@@ -59,12 +60,12 @@ class Parts:
         self.holdings = holdings = Holdings(start.vector, start.floor, start.head)
         self.members = members = Members(me, settings)
         self.neighbours = links = Neighbours()
-        self.own_log = log = OwnLog(start.log_id, start.fresh_log_id, holdings)
+        self.own_log = log = OwnLog(start.log_id, start.fresh_log_id, holdings, facts, start.random)
         self.incarnation = said = Incarnation(me, int(facts.get("incarnation", b"0")), start.address, members)
-        self.scrutiny = scrutiny = Scrutiny(log, holdings)
+        self.scrutiny = scrutiny = Scrutiny(log, holdings, members)
         self.farewells = farewells = Farewells(said, log, holdings, members)
-        self.checksums = checksums = Checksums(facts, start.head)
-        self.forks = forks = Forks(checksums, holdings, members, links, farewells)
+        self.checksums = checksums = Checksums(facts, start.head, start.checksum_ring)
+        self.forks = forks = Forks(checksums, holdings, log, members, links, farewells, settings)
         self.tally = tally = Tally(me, holdings, members, start.expected, forks.uncounted)
         self.stability = Stability(holdings, members, tally, facts.get(HELD))
         self.membership = Membership(said, holdings, scrutiny, members, links, farewells, tally, settings)

@@ -52,7 +52,7 @@ from replication.core.inputs.reception import Reception
 from replication.core.inputs.rounds import Rounds
 from replication.core.members.member import MemberState
 from replication.core.membership import MemberReport as MemberReport
-from replication.core.messages import NEWEST_VERSION, Fork, Message, Piece, SnapshotChunk
+from replication.core.messages import NEWEST_VERSION, Digest, Fork, Message, Piece, SnapshotChunk
 from replication.core.parts import Parts, Start
 from replication.core.quorums.quorum import required
 from replication.core.settings import Settings
@@ -75,6 +75,7 @@ class ReplicaCore:
         settings: times and limits.
         address: where we listen; sent to other replicas.
         expected: the minimum number of replicas, ourselves included, whether they are known or not.
+        checksum_ring: a smaller ring for `Checksums`, with which a simulation reaches its end.
     """
 
     def __init__(
@@ -92,11 +93,13 @@ class ReplicaCore:
         settings: Settings | None = None,
         address: str = "",
         expected: int = 1,
+        checksum_ring: tuple[int, int] | None = None,
     ) -> None:
         self.replica_id = replica_id
         settings = settings or Settings()
+        stored = vector, floor, head, facts
         start = Start(
-            replica_id, log_id, fresh_log_id, vector, floor, head, facts, random, now, settings, address, expected
+            replica_id, log_id, fresh_log_id, *stored, random, now, settings, address, expected, checksum_ring
         )
         self._parts = Parts(start)
         self._rounds = Rounds(self._parts, random, now)
@@ -261,13 +264,15 @@ class ReplicaCore:
         if self._parts.membership.is_removed(peer):
             self._parts.farewells.tell(peer, effects)
             return effects  # without a link, so that everything the peer sends is ignored
-        if not self._parts.forks.admits(peer, effects):
-            return effects
+        if self._parts.forks.admits(peer, address, is_guest=is_guest):
+            self._link(now, peer, address, effects, is_guest=is_guest)
+        return effects
+
+    def _link(self, now: float, peer: str, address: str, effects: Effects, *, is_guest: bool) -> None:
         link = self._parts.neighbours.connect(peer, address, is_guest=is_guest)
         self._parts.membership.meet(link, now, effects)
         self._parts.gossip.tell(link, now, effects, asks=True)
         self._parts.questions.greet(peer, effects)
-        return effects
 
     def disconnected(self, now: float, peer: str) -> Effects:
         """Handle the end of the connection to a peer."""
@@ -275,6 +280,7 @@ class ReplicaCore:
         self._parts.stability.compare(self._parts.membership.told)  # a visit can be shorter than a gossip round
         self._parts.neighbours.disconnect(peer)
         self._parts.farewells.disconnected(peer)
+        self._parts.forks.disconnected(peer)
         self._parts.source.forget(peer)
         self._parts.target.disconnected(peer)
         self._parts.anti_entropy.feed_all(effects)
@@ -284,6 +290,9 @@ class ReplicaCore:
         """Handle a message from a connected peer."""
         effects = Effects()
         link = self._parts.neighbours.get(peer)
+        if link is None and type(message) is Digest and (visit := self._parts.forks.readmit(peer)) is not None:
+            self._link(now, peer, visit.address, effects, is_guest=visit.is_guest)
+            link = self._parts.neighbours.get(peer)
         if link is not None:
             self._reception.take(now, link, message, effects)
         return effects

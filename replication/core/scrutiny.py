@@ -6,6 +6,7 @@ from replication.core.effects import Effects, Refuse
 from replication.core.holdings import Holdings
 from replication.core.identity.own_log import OwnLog
 from replication.core.links.link import Link
+from replication.core.members.members import Members
 
 
 class Scrutiny:
@@ -14,9 +15,11 @@ class Scrutiny:
     Args:
         own_log: the log that we write.
         holdings: what this journal holds.
+        members: what the other replicas are known to hold.
     """
 
-    def __init__(self, own_log: OwnLog, holdings: Holdings) -> None:
+    def __init__(self, own_log: OwnLog, holdings: Holdings, members: Members) -> None:
+        self._members = members
         self._own_log = own_log
         self._holdings = holdings
 
@@ -24,13 +27,25 @@ class Scrutiny:
         """Return whether any replica may hold a vector: no replica can hold what we have not written yet."""
         return self._own_log.was_written(vector)
 
-    def believes(self, link: Link, vector: VersionVector, effects: Effects) -> bool:
-        """Return whether a peer's claim may be true; refuse the peer if it claims an entry that we never wrote."""
-        if self._own_log.was_written(vector) or self._own_log.leave(effects):
-            return True  # the peer may know more of our log than we do if our mark was rolled back
+    def believes(self, link: Link, vector: VersionVector, effects: Effects, *, is_firm: bool = False) -> bool:
+        """Return whether a peer's claim may be true; refuse the peer if it claims an entry that we never wrote.
+
+        The peer may know more of our log than we do, if our mark was rolled back. For a log that this run has begun,
+        only a claim that `is_firm` counts: one with checksums. A refused peer that is right sends one when it returns.
+        """
+        if self._own_log.was_written(vector):
+            return True
+        if self._own_log.leave(link.peer, vector, self._confirmed_by(link.peer), effects, is_firm=is_firm):
+            return True
         reason = f"claims that {self._own_log.log_id} has a number that was never written"
         effects.refuse.append(Refuse(link.peer, reason))
         return False
+
+    def _confirmed_by(self, peer: str) -> int:
+        """Return how much of our log a peer has reported to hold, in this run or an earlier one."""
+        members, log_id = self._members, self._own_log.log_id
+        earlier = members.counted().get(peer)
+        return max(members.get(peer).vector[log_id] if peer in members else 0, earlier.vector[log_id] if earlier else 0)
 
     def problem(self, entry: LogEntry) -> str:
         """Return what is wrong with an entry, alone or compared with what we know; empty if nothing is."""

@@ -9,8 +9,8 @@ def fork_report(forked: Forked) -> str:
     """Return which log has forked, what holds now, and what the operator can do."""
     peer, log_id, writer = map(printable, (forked.peer, forked.log_id, replica_of(forked.log_id)))
     return (
-        f"log {log_id} has forked: replica {peer} holds another entry {forked.number} than this replica. Probably the "
-        f"journal of {writer} was copied or restored together with its mark. This replica exchanges nothing with "
-        f"{peer} and counts it for no quorum. Choose the replicas of one side, save what you need of their data, "
-        "remove them from the cluster, and start them with an empty journal and a new replica_id"
+        f"log {log_id} has forked: replica {peer} and this replica do not agree on its entry {forked.number}. "
+        f"Probably {writer} was copied or restored together with its mark. This replica exchanges nothing with {peer} "
+        "and counts it for no quorum. Each side may have the only copy of some writes, so keep all journals, and "
+        'follow "If a log has forked" in docs/production/restarts.md'
     )

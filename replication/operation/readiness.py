@@ -2,7 +2,7 @@
 
 A node is ready if it hears another member, and holds what its peers have reported. So is the last member of a
 cluster. A node that has never met another one must decide whether it is the first. It is, if it has no peer addresses,
-or if one of them leads to itself.
+or if one of them leads to itself. A node that reports a fork is never ready.
 """
 
 from collections.abc import Callable
@@ -52,6 +52,8 @@ class Readiness:
 
     async def obstacle(self) -> str:
         """Return why the node is not ready; empty if it is ready."""
+        if forks := self._engine.fork_reports():
+            return forks[0]
         if self._core.snapshot_progress is not None:
             return str(self._core.snapshot_progress)
         known = self._engine.members()[1:]

@@ -60,6 +60,8 @@ class AntiEntropy:
         room = settings.window_bytes - delivery.byte_count
         if not link.holdings.is_known or link.holdings.is_behind_floor or room <= 0:
             return  # a peer behind our floor asks for a snapshot instead
+        if link.is_doubted(holdings.vector):
+            return  # our entries may build on a branch that the peer cannot compare
         if self._members.are_we_removed or not holdings.is_whole:
             return  # while a snapshot is applied, new entries may depend on operations that only states contain
         if delivery.byte_count and not settings.ordered:  # if it is lost, the peer must not take the next

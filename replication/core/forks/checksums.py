@@ -1,7 +1,7 @@
 """`Checksums`: the checksums of the newest entries, and of the last entry of each log. Compaction does not drop them.
 
 The hash chain shows a fork only while the entry after the shorter branch exists. These checksums show it afterwards
-too. They take 4 bytes for each entry, and a snapshot passes them on.
+too. They take 4 bytes for each entry, and a snapshot passes them on. `Seams` keeps a few for longer.
 
 They are stored as a ring of facts, the *segments*. A start reads the ring, and then the log after the newest segment.
 A checksum that is missing is `UNKNOWN`, and is never compared. So a lost segment cannot cause a false report.
@@ -17,6 +17,8 @@ from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import Effects, Remember
+from replication.core.forks.seams import Seams
+from replication.core.message_fields import LOGS_MAX
 from replication.core.messages import ChecksumRun
 
 FACT_PREFIX = "checksums/"
@@ -74,13 +76,16 @@ class Checksums:
     Args:
         facts: the facts that the journal remembers.
         head: the last log position.
+        ring: the entries of a segment and the number of segments, in place of the usual ones.
 
     Attributes:
         recalled_through: the entries after this log position must be passed to `know` before anything else happens.
         stored_through: the entries after this log position must stay in the log: their checksums are not durable.
     """
 
-    def __init__(self, facts: Mapping[str, bytes], head: int) -> None:
+    def __init__(self, facts: Mapping[str, bytes], head: int, ring: tuple[int, int] | None = None) -> None:
+        self._segment_entries, self._segments_max = ring or (SEGMENT_ENTRIES, SEGMENTS_MAX)
+        self._seams = Seams(facts)
         self._runs: dict[str, _Run] = {}
         self._segments: deque[_Segment] = deque()
         self._first_unsaved: int | None = None  # the number of a segment
@@ -98,30 +103,45 @@ class Checksums:
 
     def of(self, log_id: str, number: int) -> int:
         """Return the checksum of an entry, or `UNKNOWN`."""
-        return int.from_bytes(self._bytes_of(log_id, number), "big")
+        return int.from_bytes(self._bytes_of(log_id, number), "big") or self._seams.of(log_id, number)
 
     def of_last(self, vector: VersionVector) -> bytes:
         """Return the checksums of the entries that a vector names, in the order of their log ids."""
         return b"".join([self._bytes_of(log_id, number) for log_id, number in sorted(vector.items())])
 
     def through(self, vector: VersionVector, since: VersionVector = NOTHING_SEEN) -> tuple[ChecksumRun, ...]:
-        """Return the known checksums up to a vector, beginning with those of the entries that `since` names."""
+        """Return the known checksums up to a vector, beginning with those of the entries that `since` names.
+
+        The first run of a log has its newest checksums. Any further run is a seam.
+        """
         spans = [(log_id, (since[log_id], min(run.last, vector[log_id]))) for log_id, run in self._runs.items()]
-        return tuple(self._runs_of(spans))
+        newest = {run.log_id: run for run in self._runs_of(spans)}
+        seams = [
+            run for run in self._seams if run.log_id in newest and since[run.log_id] <= run.first < vector[run.log_id]
+        ]
+        return (*newest.values(), *seams[: max(0, LOGS_MAX - len(newest))])
 
     def know(self, entries: Iterable[LogEntry]) -> None:
         """Remember the checksums of entries that are durable here."""
         for entry in entries:
             self._add(entry.log_id, entry.number, entry.checksum.to_bytes(CHECKSUM_BYTES, "big"))
+            if entry.is_seam:
+                self._seams.know(entry)
 
     def learn(self, runs: Sequence[ChecksumRun]) -> None:
         """Remember the checksums that came with a snapshot."""
+        logs: set[str] = set()
         for run in runs:
+            if run.log_id in logs:
+                self._seams.learn(run)
+                continue
+            logs.add(run.log_id)
             for number, checksum in enumerate(each_checksum(run.checksums), run.first):
                 self._add(run.log_id, number, checksum.to_bytes(CHECKSUM_BYTES, "big"))
 
     def save(self, head: int, effects: Effects) -> None:
         """Have new checksums stored. They include the entries up to a log position."""
+        effects.persist += self._seams.take_unsaved()
         if self._first_unsaved is None:
             return
         *closed, newest = [segment for segment in self._segments if segment.number >= self._first_unsaved]
@@ -140,6 +160,9 @@ class Checksums:
         if remember.name.startswith(FACT_PREFIX) and remember.fact is not None:
             self._underway.clear()
             self._note_unsaved(_decode(remember.fact).number)
+        elif self._seams.failed(remember):
+            self._underway.clear()
+            self._note_unsaved(self._segments[-1].number)
 
     def _note_unsaved(self, number: int) -> None:
         if self._first_unsaved is None or number < self._first_unsaved:
@@ -153,13 +176,15 @@ class Checksums:
         if self._extend(log_id, number, checksum):
             self._segments[-1].add(log_id, number, number)
             self._note_unsaved(self._segments[-1].number)
-            while self._segments[-1].count >= SEGMENT_ENTRIES:
+            for _ in range(self._segments_max):  # one turn at most: a small ring can be full of last entries
+                if self._segments[-1].count < self._segment_entries:
+                    break
                 self._begin_segment()
 
     def _extend(self, log_id: str, first: int, checksums: bytes) -> bool:
         """Append checksums to those of a log; return False if later ones are known. A long gap drops earlier ones."""
         run = self._runs.get(log_id)
-        if run is None or first - run.last > SEGMENT_ENTRIES:
+        if run is None or first - run.last > self._segment_entries:
             run = self._runs[log_id] = _Run(first - 1, bytearray())
         if first <= run.last:
             return False
@@ -171,7 +196,7 @@ class Checksums:
         """Begin a segment in place of the oldest one. It takes over the checksums that are the last of their logs."""
         segment = _Segment(self._segments[-1].number + 1)
         self._segments.append(segment)
-        while self._segments[0].number <= segment.number - SEGMENTS_MAX:
+        while self._segments[0].number <= segment.number - self._segments_max:
             for log_id, (_, last) in self._segments.popleft().spans.items():
                 run = self._runs[log_id]
                 if run.last == last:
@@ -180,7 +205,7 @@ class Checksums:
 
     def _fact_of(self, segment: _Segment, position: int) -> Remember:
         stored = _Stored(segment.number, position, list(self._runs_of(segment.spans.items())))
-        return Remember(f"{FACT_PREFIX}{segment.number % SEGMENTS_MAX}", msgspec.msgpack.encode(stored))
+        return Remember(f"{FACT_PREFIX}{segment.number % self._segments_max}", msgspec.msgpack.encode(stored))
 
     def _runs_of(self, spans: Iterable[tuple[str, tuple[int, int]]]) -> Iterator[ChecksumRun]:
         for log_id, (first, last) in spans:

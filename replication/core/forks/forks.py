@@ -6,24 +6,39 @@ this, but checksums do: an entry of a node's log contains the checksum of the en
 * Each digest and acknowledgement has the checksum of the last entry of each log that it names. The replica with the
   longer branch compares it with its own checksum for that number, and tells the peer of a difference.
 * A receiver compares each entry, and the checksum that the entry contains, with what it has.
-* The receiver of a snapshot compares the sender's checksums with its own.
+* The receiver of a snapshot compares the sender's checksums with its own. That finds the fork of an old disk image,
+  because both know its seam. Until then it sends that peer no entries, and counts it for no quorum.
 
-So the two branches never mix, and a third replica holds one of them or their common part. Only two checksums that
-writers have computed for the same entry cause a report.
+So the two branches never mix, and a third replica holds one of them or their common part. A report needs two checksums
+that writers have computed for the same entry, or a mark that is known to be rolled back (`OwnLog.doubted`).
 
-A peer stays cut off until it is removed or this replica restarts. After a restart the fork is found again.
+Only a restart gives a replica another branch, and a restart ends its reports. So a replica with a report says nothing
+to that peer until the peer sends a digest. Then both compare again, and the report ends if the other branch is gone.
 """
 
-from calliope.stores.versioned import LogEntry
+from dataclasses import dataclass
+
+from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry
 from crdts import VersionVector
-from replication.core.effects import Effects, Forked
+from replication.core.effects import Effects, Forked, Refuse
 from replication.core.forks.checksums import Checksums, differ, each_checksum
 from replication.core.holdings import Holdings
-from replication.core.identity.farewells import Farewells
+from replication.core.identity.farewells import ROUNDS, Farewells
+from replication.core.identity.own_log import OwnLog
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members
-from replication.core.messages import Fork, SnapshotChunk
+from replication.core.messages import Cursor, Digest, Fork, SnapshotChunk
+from replication.core.settings import Settings
+
+
+@dataclass(slots=True)
+class Visit:
+    """The connection of a reported peer that has sent no digest yet. It is closed after some gossip rounds."""
+
+    address: str
+    is_guest: bool
+    rounds_left: int = ROUNDS
 
 
 class Forks:
@@ -32,37 +47,91 @@ class Forks:
     Args:
         checksums: those of the entries that this journal holds or has held.
         holdings: what this journal holds.
-        members: the removed replicas.
+        own_log: knows the logs whose marks were rolled back.
+        members: the other replicas.
         neighbours: the links.
         farewells: tells a peer why its connection is closed.
+        settings: times and limits.
     """
 
     def __init__(
-        self, checksums: Checksums, holdings: Holdings, members: Members, neighbours: Neighbours, farewells: Farewells
+        self,
+        checksums: Checksums,
+        holdings: Holdings,
+        own_log: OwnLog,
+        members: Members,
+        neighbours: Neighbours,
+        farewells: Farewells,
+        settings: Settings,
     ) -> None:
         self._checksums = checksums
         self._holdings = holdings
+        self._own_log = own_log
         self._members = members
         self._neighbours = neighbours
         self._farewells = farewells
+        self._settings = settings
         self._found: dict[str, Fork] = {}
+        self._visits: dict[str, Visit] = {}
+        self._alive_since: dict[str, float] = {}
 
     @property
     def found(self) -> dict[str, Fork]:
-        """The members that hold another branch of a log."""
-        return {peer: fork for peer, fork in self._found.items() if peer not in self._members.fences}
+        """The members that hold another branch of a log. A removed replica has no members to disagree with."""
+        members = self._members
+        return {peer: fork for peer, fork in self._found.items() if peer in members and not members.are_we_removed}
 
     def uncounted(self) -> list[str]:
-        """Return the members that count for no quorum: the forked ones, and peers that still compare checksums."""
-        return [*self._found, *[link.peer for link in self._neighbours.links if link.is_comparing]]
+        """Return the members that count for no quorum: the forked ones, and peers that are not compared yet."""
+        held, links = self._holdings.vector, self._neighbours.links
+        return [*self._found, *[link.peer for link in links if link.is_comparing or link.is_doubted(held)]]
 
-    def admits(self, peer: str, effects: Effects) -> bool:
-        """Return whether a peer that connects may get a link; if not, tell it of the fork."""
-        fork = self._found.get(peer)
-        if fork is not None:
-            reason = f"holds another branch of the forked log {fork.log_id}"
-            self._farewells.part(peer, fork, reason, effects)
-        return fork is None
+    # Peers that are reported ---------------------------------------------------------------------------------------
+
+    def admits(self, peer: str, address: str, *, is_guest: bool) -> bool:
+        """Return whether a peer that connects gets a link at once; if not, `readmit` waits for its digest."""
+        if peer in self._found:
+            self._visits[peer] = Visit(address, is_guest)
+        return peer not in self._found
+
+    def readmit(self, peer: str) -> Visit | None:
+        """Return the connection of a reported peer if its digest is the first on it: it gets a link now."""
+        return None if peer in self._members.fences else self._visits.pop(peer, None)
+
+    def disconnected(self, peer: str) -> None:
+        """Forget a connection that is closed."""
+        self._visits.pop(peer, None)
+
+    def tick(self, now: float, effects: Effects) -> None:
+        """Refuse reported peers that say nothing, and end the reports of those that our side exchanges entries with."""
+        for peer, fork in list(self._found.items()):
+            if (visit := self._visits.get(peer)) is not None:
+                visit.rounds_left -= 1
+                if visit.rounds_left <= 0:
+                    del self._visits[peer]
+                    effects.refuse.append(Refuse(peer, _reason(fork)))
+            elif not self._members.is_alive(peer):
+                self._alive_since.pop(peer, None)
+            elif now - self._alive_since.setdefault(peer, now) > self._mended_after_seconds:
+                self._end(peer)  # a repaired replica may never connect to this one again
+
+    @property
+    def _mended_after_seconds(self) -> float:
+        """For how long a peer must be heard. One with another branch is heard only until each replica has compared."""
+        return self._settings.suspect_after_seconds + self._settings.dead_after_seconds
+
+    # Comparing -----------------------------------------------------------------------------------------------------
+
+    def accepts_digest(self, link: Link, digest: Digest, effects: Effects) -> bool:
+        """Compare the last entries of all logs of a peer."""
+        vector, held = digest.own.vector, self._holdings.vector
+        if not self.accepts_vector(link, vector, digest.checksums, effects):
+            return False
+        if (fork := self._found.get(link.peer)) is not None and vector[fork.log_id] < fork.number:
+            self._end(link.peer)
+        if not link.holdings.is_known:
+            link.doubt(is_open=any(held[log_id] for log_id in digest.floor.beyond(held)))
+        return True
 
     def accepts_vector(self, link: Link, vector: VersionVector, checksums: bytes, effects: Effects) -> bool:
         """Compare the last entries of a peer's logs."""
@@ -75,7 +144,20 @@ class Forks:
             for number, checksum in enumerate(each_checksum(run.checksums), run.first):
                 if not self._accepts(link, run.log_id, number, checksum, effects):
                     return False
+        for log_id in self._own_log.doubted if chunk.cursor == Cursor() else ():
+            number = self._holdings.vector[log_id]
+            if number < chunk.cut[log_id] and not _has_checksum(chunk, log_id, number):
+                self._cut_off(link.peer, Fork(log_id, number, self._ours(log_id, number)), effects)
+                return False
         return all(self.accepts_entry(link, entry, effects) for entry in chunk.entries if entry.is_whole)
+
+    def end_doubts(self, sender: Link, chunk: SnapshotChunk) -> bool:
+        """Trust the peers whose compacted entries an accepted chunk stands for; return whether any was doubted."""
+        held = self._holdings.vector
+        doubted = [link for link in self._neighbours.links if link.is_doubted(held)]
+        for link in doubted:
+            link.doubt(is_open=link is not sender and not chunk.cut.descends(link.holdings.floor))
+        return bool(doubted)
 
     def accepts_entry(self, link: Link, entry: LogEntry, effects: Effects) -> bool:
         """Compare an entry that matches its checksum, and the entry before it."""
@@ -95,13 +177,32 @@ class Forks:
         if differ(ours, theirs):
             self._cut_off(link.peer, Fork(log_id, number, ours), effects)
             return False
+        if self._found and ours == theirs != UNKNOWN:
+            fork = self._found.get(link.peer)
+            if fork is not None and fork.log_id == log_id and fork.number <= number:
+                self._end(link.peer)
         return True
 
     def _ours(self, log_id: str, number: int) -> int:
         return self._checksums.of(log_id, number) or self._holdings.waiting_checksum(log_id, number)
 
     def _cut_off(self, peer: str, fork: Fork, effects: Effects) -> None:
+        if peer not in self._found:
+            effects.announce.append(Forked(peer, fork.log_id, fork.number))
         self._found[peer] = fork
+        self._alive_since.pop(peer, None)
         self._neighbours.disconnect(peer)
-        self.admits(peer, effects)
-        effects.announce.append(Forked(peer, fork.log_id, fork.number))
+        self._farewells.part(peer, fork, _reason(fork), effects)
+
+    def _end(self, peer: str) -> None:
+        del self._found[peer]
+        self._alive_since.pop(peer, None)
+
+
+def _reason(fork: Fork) -> str:
+    return f"holds another branch of the forked log {fork.log_id}"
+
+
+def _has_checksum(chunk: SnapshotChunk, log_id: str, number: int) -> bool:
+    starts = [(run, (number - run.first) * CHECKSUM_BYTES) for run in chunk.checksums if run.log_id == log_id]
+    return any(start >= 0 and any(run.checksums[start : start + CHECKSUM_BYTES]) for run, start in starts)

@@ -2,11 +2,32 @@
 
 A mark that was rolled back lets a log continue although peers hold more of it. The replica leaves that log as soon as a
 peer says so. If it has not written yet, no harm is done. Otherwise the log has forked, and the replicas report that.
+
+The id of the next log is drawn only then: a spare one would be part of a memory snapshot, and be used twice.
 """
 
+from collections.abc import Mapping
+from random import Random
+
+import msgspec
+
+from calliope.stores.versioned import replica_of
 from crdts import VersionVector
-from replication.core.effects import Effects, UseLog
+from replication.core.effects import Effects, Remember, UseLog
 from replication.core.holdings import Holdings
+
+LEFT = "left_logs"
+"""The name of the fact with the logs that this replica has left, and whose later entries it still lacks."""
+
+UNPROVEN_MAX = 2
+"""How many logs one run leaves on the word of one peer, while the entries that it has claimed do not arrive."""
+
+
+class _Left(msgspec.Struct, frozen=True, array_like=True):
+    """How much of a log a peer has claimed to hold, and how much of our branch it had confirmed before."""
+
+    claimed: int
+    confirmed: int
 
 
 class OwnLog:
@@ -16,28 +37,53 @@ class OwnLog:
         log_id: the log that a mark lets continue; empty if there is none.
         fresh_log_id: a log id that was never used.
         holdings: what this journal holds.
+        facts: the facts that the journal remembers.
+        random: the source of randomness.
 
     Attributes:
         log_id: the log that numbers what is written here.
     """
 
-    def __init__(self, log_id: str, fresh_log_id: str, holdings: Holdings) -> None:
+    def __init__(
+        self, log_id: str, fresh_log_id: str, holdings: Holdings, facts: Mapping[str, bytes], random: Random
+    ) -> None:
         self.log_id = log_id or fresh_log_id
-        self._fresh_log_id = fresh_log_id
+        self._is_continued = self.log_id != fresh_log_id
         self._holdings = holdings
+        self._random = random
+        self._left = msgspec.msgpack.decode(facts.get(LEFT, b"\x80"), type=dict[str, _Left])
+        self._claimants: dict[str, str] = {}  # by log, in this run
+
+    @property
+    def doubted(self) -> list[str]:
+        """The logs that we have left, and of which only a checksum can show that our last entry is on their branch."""
+        held = self._holdings.vector
+        return [log_id for log_id, left in self._left.items() if left.confirmed < held[log_id] < left.claimed]
 
     def start(self, effects: Effects) -> None:
         """Store which log is written."""
         effects.persist.append(UseLog(self.log_id))
 
-    def leave(self, effects: Effects) -> bool:
-        """Switch to the fresh log because a peer knows more of the old one; return whether that was possible.
+    def leave(self, peer: str, vector: VersionVector, confirmed: int, effects: Effects, *, is_firm: bool) -> bool:
+        """Begin a new log because a peer knows more of this one; return False if the peer is not believed.
 
-        If the fresh log is in use already, the peer is wrong.
+        Args:
+            peer: the peer.
+            vector: what it claims.
+            confirmed: how much of our log it was known to hold before.
+            effects: gets what to store.
+            is_firm: as for `Scrutiny.believes`.
         """
-        if self.log_id == self._fresh_log_id:
+        held = self._holdings.vector
+        self._left = {log_id: left for log_id, left in self._left.items() if held[log_id] < left.claimed}
+        self._claimants = {log_id: name for log_id, name in self._claimants.items() if log_id in self._left}
+        if not (is_firm or self._is_continued) or [*self._claimants.values()].count(peer) >= UNPROVEN_MAX:
             return False
-        self.log_id = self._fresh_log_id
+        self._left[self.log_id], self._claimants[self.log_id] = _Left(vector[self.log_id], confirmed), peer
+        while self.log_id in self._left or vector[self.log_id] or held[self.log_id]:
+            self.log_id = f"{replica_of(self.log_id)}~{self._random.getrandbits(32):08x}"  # as `new_node_log_id`
+        self._is_continued = False
+        effects.persist.append(Remember(LEFT, msgspec.msgpack.encode(self._left)))
         self.start(effects)
         return True
 

@@ -66,14 +66,23 @@ class Reception:
                 parts.questions.hear(link, message, effects)
             case SnapshotRequest():
                 parts.source.asked(link, message, effects)
-            case SnapshotChunk() if parts.forks.accepts_chunk(link, message, effects):
+            case SnapshotChunk() if self._accepts_chunk(link, message, effects):
                 parts.target.take(now, link, message, effects)
-            case LargeChunk() if parts.forks.accepts_chunk(link, message.chunk, effects):
+            case LargeChunk() if self._accepts_chunk(link, message.chunk, effects):
                 parts.target.take_large(now, link, message, effects)
             case PieceRequest():
                 parts.source.pieces.asked(link, message, effects)
             case Piece():
                 parts.target.take_piece(now, link, message, effects)
+
+    def _accepts_chunk(self, link: Link, chunk: SnapshotChunk, effects: Effects) -> bool:
+        parts = self._parts
+        if not parts.forks.accepts_chunk(link, chunk, effects):
+            return False
+        if parts.forks.end_doubts(link, chunk):
+            parts.anti_entropy.feed_all(effects)
+            parts.tally.announce_all(effects)
+        return True
 
     def _take_digest(self, now: float, link: Link, digest: Digest, effects: Effects) -> None:
         parts, row = self._parts, digest.own
@@ -83,9 +92,11 @@ class Reception:
         if not row.vector.descends(digest.floor):
             effects.refuse.append(Refuse(link.peer, "has dropped operations that it never held"))
             return
-        if not parts.forks.accepts_vector(link, row.vector, digest.checksums, effects):
+        if not parts.forks.accepts_digest(link, digest, effects):
             return
-        if not parts.scrutiny.believes(link, row.vector.merge(digest.staged), effects):
+        # The digest that tells us of our removal has no checksums, so that a fork cannot hide it.
+        is_firm = bool(digest.checksums) or any(one.replica_id == parts.incarnation.replica_id for one in digest.fences)
+        if not parts.scrutiny.believes(link, row.vector.merge(digest.staged), effects, is_firm=is_firm):
             return
         # Only the peer can compare the logs in which it is ahead. It answers our digest with a digest or with a `Fork`.
         link.compare(is_open=digest.is_first and not parts.holdings.vector.descends(row.vector))
@@ -120,7 +131,7 @@ class Reception:
         parts = self._parts
         if not parts.forks.accepts_vector(link, said.vector, said.checksums, effects):
             return
-        if parts.scrutiny.believes(link, said.vector, effects):
+        if parts.scrutiny.believes(link, said.vector, effects, is_firm=bool(said.checksums)):
             link.compare(is_open=False)
             parts.members.acknowledge(link.peer, link.holdings.incarnation, said.vector)
             link.hold(now, link.holdings.vector.merge(said.vector), parts.holdings.floor)

@@ -39,6 +39,7 @@ class Rounds:
         parts.membership.remember_again(effects)
         parts.membership.judge(now, effects)
         parts.farewells.tick(effects)
+        parts.forks.tick(now, effects)
         parts.dialling.tick(now, effects)
         parts.checksums.save(parts.holdings.head, effects)
         parts.stability.advance(effects)

@@ -27,6 +27,7 @@ class Link:
         wanted: how often we did not take something that the peer sent. Entries of an earlier beginning are ignored.
         has_to_ask: whether we must still ask the peer to begin again.
         is_comparing: the peer is ahead of us, and has not shown yet that it holds the same entries as we do.
+        is_ahead_in_states: it has compacted the next entry of a log that we hold, and has sent no snapshot yet.
     """
 
     peer: str
@@ -40,6 +41,7 @@ class Link:
     wanted: int = 0
     has_to_ask: bool = False
     is_comparing: bool = False
+    is_ahead_in_states: bool = False
 
     def begin(self, epoch: int) -> None:
         """Begin delivery again from what the peer reports to hold. Results of earlier reads are ignored."""
@@ -66,6 +68,14 @@ class Link:
     def compare(self, *, is_open: bool) -> None:
         """Note whether the peer has still to compare its longer logs with ours."""
         self.is_comparing = is_open
+
+    def doubt(self, *, is_open: bool) -> None:
+        """Note whether only the checksums of a snapshot can show that the peer holds our branches."""
+        self.is_ahead_in_states = is_open
+
+    def is_doubted(self, held: VersionVector) -> bool:
+        """Return whether a replica that holds this vector still waits for those checksums."""
+        return self.is_ahead_in_states and not held.descends(self.holdings.floor)
 
     def miss(self) -> None:
         """Note that we did not take something. Nothing more is taken until the peer has begun again."""

@@ -42,6 +42,7 @@ async def metrics(node: Node, traffic: Traffic, feeds: Feeds) -> str:
             "calliope_refusals", "counter", "Peers refused or disconnected because of their mistakes.", node.refusals
         ),
         _family("calliope_duplicate_ids", "gauge", "Replica ids that two running nodes have.", len(node.duplicate_ids)),
+        _family("calliope_forks", "gauge", "Members that hold another branch of a log.", len(node.forks)),
         _family("calliope_cached_keys", "gauge", "Keys in memory.", replicator.cached_keys),
         _family(
             "calliope_quarantined_changes",

@@ -80,7 +80,10 @@ def test_a_forked_peer_stays_cut_off_until_it_is_removed(anna):
     anna.do(anna.core.disconnected(anna.now, "carla"))
     anna.sent.clear()
     anna.do(anna.core.connected(anna.now, "carla"))
-    assert [type(message) for _, message in anna.sent] == [Fork]
+    assert anna.sent == []
+    anna.hear("carla", digest_of(branch(5, forks_at=3)))
+    assert type(anna.sent[-1][1]) is Fork
+    assert len([each for each in anna.announced if isinstance(each, Forked)]) == 1
     anna.do(anna.core.remove(anna.now, "carla"))
     assert anna.core.forks == {}
 

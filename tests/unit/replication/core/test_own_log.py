@@ -33,16 +33,17 @@ def test_a_marked_log_continues():
     assert anna.held == vector(anna=3)
 
 
-def test_a_log_whose_mark_was_rolled_back_is_left_once_if_a_member_knows_more_of_it():
+def test_a_log_whose_mark_was_rolled_back_is_left_if_a_member_knows_more_of_it():
     """The whole machine was restored from a backup, including the mark that would show a loss."""
     anna = Replica().meet("ben").write(2)
     anna.start(log_id="anna~1")
     anna.meet("ben", vector(anna=5))
-    assert (anna.core.log_id, anna.log.state.log_id, anna.refused) == ("anna~2", "anna~2", [])
+    assert (anna.log.state.log_id, anna.refused) == (anna.core.log_id, [])
+    assert anna.core.log_id != "anna~1"
     anna.hear("ben", Entries((log_entry("anna~1", 3, "operations", [change(9)]),)))
     assert anna.held == vector(anna=3)
     anna.do(anna.core.connected(anna.now, "carla"))
-    anna.hear("carla", digest("carla", VersionVector({"anna~2": 1})))
+    anna.hear("carla", digest("carla", VersionVector({anna.core.log_id: 1})))
     assert [peer for peer, _ in anna.refused] == ["carla"]
 
 

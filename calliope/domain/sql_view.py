@@ -45,6 +45,7 @@ from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.stores.lanes.forks import fork_count
 from calliope.stores.opening import POSTGRES_SCHEMES
 from calliope.stores.shown_url import without_password
+from calliope.stores.sqlite.files.open_file import OpenFile
 
 _open_views: "dict[SqlView, tuple[int, str | None]]" = {}
 """For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
@@ -87,6 +88,7 @@ class SqlView:
         self._is_defined = False
         self._writing: AsyncEngine | None = None
         self._reading: AsyncEngine | None = None
+        self._open_file: OpenFile | None = None
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
@@ -101,8 +103,11 @@ class SqlView:
             self._writing = sqlite_engine(self.path, begin="IMMEDIATE")
             self._reading = sqlite_engine(self.path, begin="DEFERRED")
         try:
-            async with transaction(_opened(self._writing)) as connection:
+            async with transaction(self._usable(self._writing)) as connection:
                 self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
+            if self.path is not None:
+                self._open_file = OpenFile(self.path)
+                self._open_file.forget_log()  # connections come and go, and each one checks the log that it uses
         except BaseException:
             await self._dispose()
             raise
@@ -120,7 +125,7 @@ class SqlView:
 
     def reading(self) -> AbstractAsyncContextManager[AsyncConnection]:
         """Return a context manager with a connection for queries, which all see the view at the same moment."""
-        return transaction(_opened(self._reading))
+        return transaction(self._usable(self._reading))
 
     async def fetch(self, query: str | Executable, /, **values: Any) -> Sequence[Row[Any]]:
         """Return the rows of a query: SQL with `:names`, or a SQLAlchemy statement."""
@@ -151,7 +156,7 @@ class SqlView:
         view_id = (await self._entry(name)).view_id
         if view_id or not create:
             return view_id
-        async with transaction(_opened(self._writing)) as connection:
+        async with transaction(self._usable(self._writing)) as connection:
             return await identify(connection, name)
 
     def place(self) -> str:
@@ -166,7 +171,7 @@ class SqlView:
         """
         claim = self._claim(name)
         if not self._is_defined or not claim.is_recorded_in(await self._entry(name)):
-            async with transaction(_opened(self._writing)) as connection:
+            async with transaction(self._usable(self._writing)) as connection:
                 if not self._is_defined:  # the tables were those of another version when the view was opened
                     await define(connection, self._definitions, may_differ=False)
                 await claim.record(connection)
@@ -175,7 +180,7 @@ class SqlView:
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
         """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
-        async with transaction(_opened(self._writing)) as connection:
+        async with transaction(self._usable(self._writing)) as connection:
             entry = await entry_of(connection, name, locked=True)
             if entry.position != offset:
                 raise OffsetMovedError(name, offset, entry.position)
@@ -237,6 +242,7 @@ class SqlView:
             return await switch_schema(_opened(self._writing), rebuilt.schema_beside, prepare)
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
+        self._usable(self._writing)
         return await switch_tables(self.path, rebuilt.path, prepare)
 
     async def erase_deleted(self) -> None:
@@ -273,9 +279,15 @@ class SqlView:
                 )
         _open_views[self] = fork_count(), file
 
+    def _usable(self, engine: AsyncEngine | None) -> AsyncEngine:
+        """Return an open engine, unless its next connection would create an empty file or open a replacement."""
+        if self._open_file is not None:
+            self._open_file.check()
+        return _opened(engine)
+
     def _file(self) -> Path | None:
         """Return the SQLite file, even if the view was given an engine."""
-        return _file_of(_opened(self._writing))
+        return _file_of(self._usable(self._writing))
 
     def _claim(self, name: str) -> Claim:
         return Claim(name, self._tables, self._shape)
@@ -300,6 +312,7 @@ class SqlView:
             yield view
 
     async def _dispose(self) -> None:
+        self._open_file = None
         engines, self._writing, self._reading = (self._writing, self._reading), None, None
         with anyio.CancelScope(shield=True):
             for engine in engines:

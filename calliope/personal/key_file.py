@@ -24,7 +24,9 @@ import apsw
 from calliope.errors import JournalBusyError, KeyStoreError
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key, forked_error
 from calliope.stores.lanes.forks import fork_count
+from calliope.stores.sqlite.connection import leave_log_alone
 from calliope.stores.sqlite.files.inherited import new_connection
+from calliope.stores.sqlite.files.open_file import OpenFile
 
 APPLICATION_ID = 0x43616C4B  # "CalK"
 
@@ -65,12 +67,15 @@ class KeyFile:
 
     Raises:
         KeyStoreError: the file cannot be used, or is something else.
+        StorageError: in any later call, if the file was deleted or replaced.
     """
 
     def __init__(self, path: str | PathLike[str], *, create: bool = True) -> None:
         self._shown = os.fspath(path)
         self._lock = threading.Lock()
         self._forks = fork_count()
+        self._file: OpenFile | None = None
+        self._key_count = 0
         if self._shown != ":memory:" and not Path(path).exists():
             if not create:
                 raise KeyStoreError(f"there is no store of keys {self._shown}")
@@ -80,13 +85,16 @@ class KeyFile:
             self._connection.set_busy_timeout(int(BUSY_SECONDS * 1000))
             try:
                 self._open()
+                if self._connection.filename:
+                    self._file = OpenFile(path, self._has_all_keys)
+                    self._file.check()
             except BaseException:
                 self._connection.close()
                 raise
 
     def keys_of(self, subjects: Collection[str]) -> Mapping[str, Key]:
         """Return the key of each subject; see `KeyStore.keys_of`."""
-        with self._translated(), self._lock:
+        with self._used():
             known = self._known(subjects)
             missing = [subject for subject in subjects if subject not in known]
             if missing:
@@ -98,27 +106,27 @@ class KeyFile:
 
     def ids_of(self, subjects: Collection[str]) -> Collection[bytes]:
         """Return the ids of the keys that subjects have; see `KeyStore.ids_of`."""
-        with self._translated(), self._lock:
+        with self._used():
             return [key.id for key in self._known(subjects).values()]
 
     def subjects(self) -> Mapping[str, bytes]:
         """Return every subject with the id of its key."""
-        with self._translated(), self._lock:
+        with self._used():
             return dict(self._connection.execute("SELECT subject, id FROM key WHERE subject IS NOT NULL"))
 
     def add(self, keys: Collection[Key]) -> None:
         """Store keys without a subject; see `KeyStore.add`."""
-        with self._translated(), self._lock, self._transaction():
+        with self._used(), self._transaction():
             self._connection.executemany("INSERT INTO key VALUES (?, NULL, ?) ON CONFLICT (id) DO NOTHING", keys)
 
     def find(self, key_ids: Collection[bytes]) -> Mapping[bytes, bytes | None]:
         """Return the secrets of keys; see `KeyStore.find`."""
-        with self._translated(), self._lock:
+        with self._used():
             return dict(self._rows("SELECT id, secret FROM key WHERE id", key_ids))
 
     def destroy(self, key_ids: Collection[bytes]) -> None:
         """Erase keys; see `KeyStore.destroy`."""
-        with self._translated(), self._lock:
+        with self._used():
             with self._transaction():
                 self._connection.executemany(_ERASE, [(key_id,) for key_id in key_ids])
                 self._connection.execute("INSERT INTO erasing VALUES (1)")
@@ -126,7 +134,7 @@ class KeyFile:
 
     def overwrite_destroyed(self) -> None:
         """Remove destroyed keys from the file and its log, if an interrupted `destroy` left them there."""
-        with self._translated(), self._lock:
+        with self._used():
             if self._connection.execute("SELECT 1 FROM erasing").get:
                 self._write_again()
             else:
@@ -134,19 +142,22 @@ class KeyFile:
 
     def destroyed_count(self) -> int:
         """Return how many keys were destroyed."""
-        with self._translated(), self._lock:
+        with self._used():
             count: int = self._connection.execute("SELECT count(*) FROM key WHERE secret IS NULL").get
             return count
 
     def destroyed_ids(self) -> Collection[bytes]:
         """Return the ids of all destroyed keys."""
-        with self._translated(), self._lock:
+        with self._used():
             return [key_id for (key_id,) in self._connection.execute("SELECT id FROM key WHERE secret IS NULL")]
 
     def close(self) -> None:
         """Close the file. Closing twice does nothing."""
         if self._forks == fork_count():  # a child leaves the connection to its parent
             with self._lock:
+                file, self._file = self._file, None
+                if file is not None and file.loss_of_database():
+                    leave_log_alone(self._connection)
                 self._connection.close()
 
     def __enter__(self) -> Self:
@@ -195,6 +206,16 @@ class KeyFile:
                 self._connection.execute("ROLLBACK")
             raise
 
+    def _has_all_keys(self) -> bool:
+        """Return whether the file has as many keys as at the last call. A destroyed key keeps its row."""
+        self._connection.release_memory()  # the cached pages may be those of the old content
+        try:
+            count: int = self._connection.execute("SELECT count(*) FROM key").get
+        except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError):
+            return False
+        self._key_count = max(self._key_count, count)
+        return count == self._key_count
+
     def _known(self, subjects: Collection[str]) -> dict[str, Key]:
         found = self._rows("SELECT subject, id, secret FROM key WHERE subject", subjects)
         return {subject: Key(key_id, secret) for subject, key_id, secret in found}
@@ -230,6 +251,17 @@ class KeyFile:
         while self._shown != ":memory:" and self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").get[0]:
             if time.monotonic() > deadline:
                 raise JournalBusyError(f"a reader kept {self._shown} in use for too long; deleted keys are in its log")
+
+    @contextmanager
+    def _used(self) -> Iterator[None]:
+        """Take the connection for one call. Reads are checked too: an event must not get a key that is lost."""
+        with self._translated(), self._lock:
+            if self._file is not None:
+                self._file.check()
+            changes = self._connection.total_changes()
+            yield
+            if self._file is not None and self._connection.total_changes() != changes:
+                self._file.check_commit()
 
     @contextmanager
     def _translated(self) -> Iterator[None]:

@@ -15,6 +15,7 @@ import anyio
 import anyio.to_thread
 
 from calliope.errors import JournalFormatError, StorageError
+from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 from crdts import VersionVector
 
 T = TypeVar("T")
@@ -117,6 +118,7 @@ class Tables:
     def __init__(self, file: Path) -> None:
         self._file = file
         self._connection: sqlite3.Connection
+        self._open_file: OpenFile
         self._turn = anyio.CapacityLimiter(1)
 
     async def open(self) -> None:
@@ -134,7 +136,7 @@ class Tables:
 
     async def rows(self, query: str, *values: object) -> list[Any]:
         """Run one statement, and return its rows. A change is durable then."""
-        return await self._run(lambda: self._connection.execute(query, values).fetchall())
+        return await self._run(lambda: self._checked(lambda: self._connection.execute(query, values).fetchall()))
 
     async def transaction(self, change: Callable[[sqlite3.Connection], T]) -> T:
         """Call a function in a transaction, and return its result when the transaction is durable."""
@@ -144,7 +146,11 @@ class Tables:
                 connection.execute("BEGIN IMMEDIATE")
                 return change(connection)
 
-        return await self._run(run)
+        return await self._run(lambda: self._checked(run))
+
+    def file_loss(self) -> str:
+        """Return how the file was deleted or replaced, and the remedy; empty if it is in place."""
+        return self._open_file.loss()
 
     async def space(self, name: str) -> SpaceRow | None:
         """Return a space, unless it is unknown or deleted."""
@@ -163,6 +169,13 @@ class Tables:
         except sqlite3.Error as error:
             raise StorageError(f"the registry {self._file} cannot be used: {error}") from error
 
+    def _checked(self, call: Callable[[], T]) -> T:
+        """Reads are checked too: the file that replaced this one may have revoked a device."""
+        self._open_file.check()
+        result = call()
+        self._open_file.check_commit()
+        return result
+
     def _open(self) -> None:
         connection = sqlite3.connect(self._file, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False)
         try:
@@ -173,6 +186,8 @@ class Tables:
                         connection.execute(statement)
             for setting in ("journal_mode = WAL", "synchronous = FULL", "fullfsync = ON", "secure_delete = ON"):
                 connection.execute(f"PRAGMA {setting}")
+            connection.execute(MAIN_FILE).fetchall()
+            self._open_file = OpenFile(self._file)
         except BaseException:
             connection.close()
             raise

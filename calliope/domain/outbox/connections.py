@@ -4,6 +4,7 @@ Connections are recognised by the names of their classes, so none of these libra
 """
 
 import os
+import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -121,17 +122,20 @@ def run(connection: Any, statements: Statements) -> None:
             dialect, at_once = connection.dialect, _commits_at_once(connection.connection.driver_connection)
             if dialect.driver == "asyncpg":  # its connections have no such setting, but SQLAlchemy's adapter has
                 at_once = connection.connection.dbapi_connection.autocommit
+            _check_not_deleted(connection.connection.driver_connection)
             _check_files(statements, dialect.name, connection.exec_driver_sql)
             for text in statements.prepared(dialect.name, dialect.paramstyle, commits_at_once=at_once):
                 connection.exec_driver_sql(text, statements.values)
         case "django":
             at_once = connection.get_autocommit() and not connection.in_atomic_block
             with connection.cursor() as cursor:
+                _check_not_deleted(connection.connection)
                 _check_files(statements, connection.vendor, cursor.execute)
                 for text in statements.prepared(connection.vendor, "format", commits_at_once=at_once):
                     cursor.execute(text, statements.values)
         case kind:
             driver = ("sqlite", "qmark") if kind == "sqlite3" else ("postgresql", "format")
+            _check_not_deleted(connection)
             _check_files(statements, driver[0], connection.execute)
             for text in statements.prepared(*driver, commits_at_once=_commits_at_once(connection)):
                 connection.execute(text, statements.values)
@@ -155,6 +159,18 @@ def _check_files(statements: Statements, dialect: str, execute: Callable[[str], 
             file = row["file"] if isinstance(row, Mapping) else row[2]  # the application chooses the form of rows
             if file:
                 check_file(Path(os.fsdecode(file)))
+
+
+def _check_not_deleted(driver: object) -> None:
+    """Refuse a connection whose file is gone: in WAL mode it would commit rows that no relay can find."""
+    if isinstance(driver, sqlite3.Connection):
+        cursor = sqlite3.Cursor(driver)  # without the application's form of rows
+        file = cursor.execute("PRAGMA database_list").fetchall()[0][2]
+        if file and not os.path.exists(file):
+            raise OutboxError(
+                f"{os.fsdecode(file)} was deleted or moved while this connection had it open; nothing was added. The"
+                " connection may hold the only copy: move the file back, or save it with the connection's `backup`"
+            )
 
 
 def _commits_at_once(driver: Any) -> bool:

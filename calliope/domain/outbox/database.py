@@ -18,6 +18,7 @@ from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.connections import check_file, checked_dialect, kind_of
 from calliope.personal.keyring import with_extra
 from calliope.stores.shown_url import without_password
+from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 
 BUSY_SECONDS = 5.0
 """How long a statement waits for the application's transactions on SQLite. Then it counts as an outage."""
@@ -29,11 +30,16 @@ Connect = Callable[[], Any]
 
 
 class Database:
-    """Runs one statement at a time in a worker thread. It connects when needed, and again after an error."""
+    """Runs one statement at a time in a worker thread. It connects when needed, and again after an error.
+
+    If a SQLite file was deleted or replaced, a statement raises `StorageError`. The next one uses the new file, once
+    there is one and the old file's write-ahead log, which would damage it, is gone.
+    """
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
         self._connection: Any = None
+        self._file: OpenFile | None = None
         self._lock = threading.Lock()
         self._is_closed = False
 
@@ -54,18 +60,36 @@ class Database:
         try:
             with self._lock:
                 try:
-                    connection = self._connection = self._connection or self._connect()
-                    is_sqlite = isinstance(connection, sqlite3.Connection)
-                    cursor = connection.execute(statement if is_sqlite else statement.replace("?", "%s"), values)
-                    return list(cursor.fetchall()) if cursor.description else []
+                    return self._rows(statement, values)
                 except Exception:
-                    self._disconnect()
+                    if not self._must_stay_connected():
+                        self._disconnect()
                     raise
         finally:
             if self._is_closed:
                 self.close()
 
+    def _rows(self, statement: str, values: tuple[object, ...]) -> list[Any]:
+        if self._connection is None:
+            self._connection = self._connect()
+            if isinstance(self._connection, _Sqlite):
+                self._connection.execute(MAIN_FILE).fetchall()
+                self._file = OpenFile(self._connection.path)
+        if self._file is None:
+            cursor = self._connection.execute(statement.replace("?", "%s"), values)
+            return list(cursor.fetchall()) if cursor.description else []
+        self._file.check()
+        rows: list[Any] = self._connection.execute(statement, values).fetchall()
+        self._file.check_commit()
+        return rows
+
+    def _must_stay_connected(self) -> bool:
+        """Return whether the file is lost, and no other one can take its place yet."""
+        file = self._file
+        return file is not None and bool(file.loss_of_database()) and (file.has_own_log or not Path(file.path).exists())
+
     def _disconnect(self) -> None:
+        self._file = None
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()
@@ -94,12 +118,21 @@ def connector(database: Any) -> Connect:
     return partial(_sqlite, Path(path).absolute())
 
 
+class _Sqlite(sqlite3.Connection):
+    path: Path
+    """The file as it was given; SQLite itself resolves symbolic links."""
+
+
 def _sqlite(path: Path) -> sqlite3.Connection:
     """Connect with sqlite3, like the application: two copies of SQLite in a process release each other's locks."""
     if not path.is_file():
         raise OutboxError(f"there is no database {path}")
     check_file(path)
-    return sqlite3.connect(path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False)
+    connection = sqlite3.connect(
+        path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False, factory=_Sqlite
+    )
+    connection.path = path
+    return connection
 
 
 def _postgres(url: str, settings: dict[str, Any]) -> Any:

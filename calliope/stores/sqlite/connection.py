@@ -21,6 +21,7 @@ from calliope.errors import CorruptJournalError
 from calliope.stores.files import open_to_read, read_at
 from calliope.stores.sqlite.files.high_water_mark import NO_SALTS
 from calliope.stores.sqlite.files.inherited import new_connection
+from calliope.stores.sqlite.files.open_file import OpenFile
 from calliope.stores.sqlite.files.page import PAGE_BYTES
 from calliope.stores.sqlite.files.page_checksums import SEAL
 from calliope.stores.sqlite.schema import transaction
@@ -87,9 +88,20 @@ class WritingConnection:
         connection: the first connection.
         connect: opens further connections.
         mend: adopts a file that another program changed; returns whether that was the case and the file is undamaged.
+        file: notices if the files of the connection are lost; None if nothing is written.
+
+    Attributes:
+        file: as given.
     """
 
-    def __init__(self, connection: apsw.Connection, connect: Connect, mend: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self,
+        connection: apsw.Connection,
+        connect: Connect,
+        mend: Callable[[], bool] = lambda: False,
+        file: OpenFile | None = None,
+    ) -> None:
+        self.file = file
         self._connect = connect
         self._mend = mend
         self._mended = ""
@@ -112,7 +124,9 @@ class WritingConnection:
 
         Raises:
             apsw.Error: the file cannot be used yet; nothing was added.
+            StorageError: the file was deleted or replaced.
         """
+        self.check_file()
         connection = self.readable()
         if not self._settled:
             _settle(connection)
@@ -120,6 +134,15 @@ class WritingConnection:
         elif self._log_pages >= CHECKPOINT_PAGES:
             self._checkpoint(connection)
         return connection
+
+    def check_file(self) -> None:
+        """Raise `StorageError` if the file was deleted or replaced."""
+        if self.file is not None:
+            self.file.check()
+
+    def loss(self) -> str:
+        """Return what happened to the file, and the remedy; empty if it is in place."""
+        return "" if self.file is None else self.file.loss()
 
     def checkpoint_now(self) -> None:
         """Move the log into the database, as far as readers and the disk allow it."""
@@ -146,7 +169,7 @@ class WritingConnection:
 
         The same damage is repaired only once.
         """
-        if str(damage) == self._mended:
+        if str(damage) == self._mended or self.loss():
             return False
         self._mended = str(damage)
         self.give_up()
@@ -154,7 +177,10 @@ class WritingConnection:
 
     def close(self) -> None:
         """Close the connection. If no other process uses the journal, SQLite moves the log into the database."""
-        if self._connection is not None and not self._settled:
+        if self.file is not None and self.file.loss():
+            # The log must not be moved into a replacement. But if only the log is lost, that move saves its commits.
+            self._settled = not self.file.loss_of_database()
+        elif self._connection is not None and not self._settled:
             with suppress(Exception):  # the log then stays as it is
                 self.writable()
         self.give_up()
@@ -167,6 +193,8 @@ class WritingConnection:
         if self._connection is not None:
             if not self._settled:
                 leave_log_alone(self._connection)
+            if self.file is not None:
+                self.file.forget_log()
             close_quietly(self._connection)
             self._connection = None
 
@@ -175,6 +203,8 @@ class WritingConnection:
         self._connection = connection
         self._settled = not has_log(connection.filename)
         self._log_pages = 0
+        if self.file is not None:
+            self.file.note_log()
         return connection
 
     def _checkpoint(self, connection: apsw.Connection) -> None:

@@ -6,10 +6,11 @@ of the log. The files next to the journal must belong to it.
 """
 
 import os
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 from urllib.parse import quote
 
 import apsw
@@ -17,12 +18,23 @@ import apsw
 from calliope.errors import CorruptJournalError, JournalFormatError, StorageError
 from calliope.stores.files import may
 from calliope.stores.sqlite.adopting import adopt, is_surely_a_copy, mended, opened_as_what_it_is
-from calliope.stores.sqlite.connection import WritingConnection, close_quietly, connected, leave_log_alone, log_salts
+from calliope.stores.sqlite.connection import (
+    Connect,
+    WritingConnection,
+    close_quietly,
+    connected,
+    leave_log_alone,
+    log_salts,
+)
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.high_water_mark import NO_SALTS, HighWaterMark, Marked, shortfall
+from calliope.stores.sqlite.files.open_file import OpenFile
 from calliope.stores.sqlite.files.write_ahead_log import HEADER_BYTES
-from calliope.stores.sqlite.reader import SqliteReader
+from calliope.stores.sqlite.reader import SqliteReader, held_by
+from calliope.stores.sqlite.removal.gaps import was_removed
 from calliope.stores.sqlite.schema import create_or_check, identify, transaction
+
+T = TypeVar("T")
 
 
 class OpenedJournal(NamedTuple):
@@ -33,6 +45,7 @@ class OpenedJournal(NamedTuple):
         storage: the connection that writes.
         mark: stores how much was acknowledged.
         held: what the journal contains now.
+        connect: opens a further connection, unless the file was deleted or replaced.
         is_new_copy: whether another program made the file as a copy, and this is its first opening.
     """
 
@@ -40,6 +53,7 @@ class OpenedJournal(NamedTuple):
     storage: WritingConnection
     mark: HighWaterMark
     held: Marked
+    connect: Connect
     is_new_copy: bool = False
 
 
@@ -59,12 +73,13 @@ def opened(path: Path, vfs: str, *, durable: bool) -> OpenedJournal:
 
 def _opened(path: Path, vfs: str, *, durable: bool) -> OpenedJournal:
     identify(path)
+    given = path.absolute()
     path = Path(os.path.realpath(path))  # the files next to a journal have the name of the real file, not of a link
     _check_own_name(path)
     mark = HighWaterMark(Path(f"{path}-mark"))
 
     def open_own() -> OpenedJournal:
-        return _ready(path, vfs, mark, durable=durable)
+        return _ready(path, given, vfs, mark, durable=durable)
 
     def open_copy() -> OpenedJournal:
         is_new_copy = is_surely_a_copy(path, mark)  # otherwise another program has only changed the original
@@ -74,7 +89,7 @@ def _opened(path: Path, vfs: str, *, durable: bool) -> OpenedJournal:
     return opened_as_what_it_is(path, mark, open_own, open_copy)
 
 
-def _ready(path: Path, vfs: str, mark: HighWaterMark, *, durable: bool) -> OpenedJournal:
+def _ready(path: Path, given: Path, vfs: str, mark: HighWaterMark, *, durable: bool) -> OpenedJournal:
     """Open a journal file, after checking that it contains at least what its mark says."""
     marked = mark.read()  # before the file, because another process may be writing to both
     _check_writable(path)
@@ -84,14 +99,59 @@ def _ready(path: Path, vfs: str, mark: HighWaterMark, *, durable: bool) -> Opene
         held = _held(connection, create_or_check(connection, path))
         if marked is not None and marked.journal_id == held.journal_id:
             _check_acknowledged(path, marked, held)
+        file = OpenFile(given, _Progress(path, vfs, mark, held).is_kept)
+        file.check()
     except BaseException:
         leave_log_alone(connection)  # the log may be needed to find out what happened
         close_quietly(connection)
         raise
-    storage = WritingConnection(
-        connection, partial(connected, path, vfs, durable=durable), partial(mended, path, vfs, mark)
-    )
-    return OpenedJournal(path, storage, mark, held)
+
+    def connect() -> apsw.Connection:
+        file.check()
+        return connected(path, vfs, durable=durable)
+
+    storage = WritingConnection(connection, connect, partial(mended, path, vfs, mark), file)
+    return OpenedJournal(path, storage, mark, held, connect)
+
+
+class _Progress:
+    """How much the database file contains without its log. Checkpoints add to that; `cp` may take it back."""
+
+    def __init__(self, path: Path, vfs: str, mark: HighWaterMark, held: Marked) -> None:
+        self._path = path
+        self._vfs = vfs
+        self._mark = mark
+        self._at_opening = held.position
+        self._last: tuple[bytes, int, int] = b"", 0, 0
+
+    def is_kept(self) -> bool:
+        """Return False if the file has less than at the last call, or is another journal."""
+        journal_id, head, other_writes = self._last
+        if not self._path.stat().st_size:
+            return False
+        held = _read_without_log(self._path, self._vfs, held_by)
+        if held is None:  # as after a checkpoint that readers have held back
+            return True
+        if (head and held[0] != journal_id) or held[2] < other_writes:  # an empty journal may take another id
+            return False
+        if held[1] < head and not self._goes_on_after(held[1]):
+            return False
+        self._last = held
+        return True
+
+    def _goes_on_after(self, position: int) -> bool:
+        """Look with the log too: during a checkpoint, the database file alone can show any position."""
+        marked = self._mark.read()
+        with closing(connected(self._path, self._vfs)) as connection:
+            leave_log_alone(connection)
+            try:
+                with transaction(connection, "DEFERRED"):
+                    _, head, _ = held_by(connection)
+                    if head > position and not was_removed(connection, position + 1, position + 1):
+                        SqliteReader(connection).log(position, 1)
+                return head >= max(self._at_opening, marked.position if marked else 0)
+            except (apsw.CorruptError, CorruptJournalError):
+                return False
 
 
 def _check_own_name(path: Path) -> None:
@@ -150,11 +210,15 @@ def _has_frames(log: Path) -> bool:
 
 def _journal_id_without_log(path: Path, vfs: str) -> bytes | None:
     """Return the journal id in the database file, ignoring the log; None if the file does not contain it."""
+    return _read_without_log(path, vfs, lambda database: bytes(database.execute("SELECT journal_id FROM meta").get))
+
+
+def _read_without_log(path: Path, vfs: str, read: Callable[[apsw.Connection], T]) -> T | None:
     name = f"file:{quote(str(path))}?immutable=1"
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     try:
         with closing(apsw.Connection(name, flags=flags, vfs=vfs)) as database:
-            return bytes(database.execute("SELECT journal_id FROM meta").get)
+            return read(database)
     except (apsw.Error, CorruptJournalError):
         return None
 

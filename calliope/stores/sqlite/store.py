@@ -37,7 +37,6 @@ from calliope.stores.rows.removal import Progress, Removal, removed_in_steps
 from calliope.stores.rows.restoring import Restore
 from calliope.stores.rows.snapshot_rows import snapshot_row
 from calliope.stores.searching import BackwardPage
-from calliope.stores.sqlite.connection import connected
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.sqlite.log_reader import SqliteLogReader
@@ -114,13 +113,17 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             writer = SqliteWriter(ReadingConnection(file.connect(), file.connect), None, file.held)
             return cls(file.path, writer, SqliteReaders(file.connect, Summaries()))  # these stay in memory
         durable = durability == "full"
-        path, storage, mark, held, is_new_copy = await anyio.to_thread.run_sync(
+        path, storage, mark, held, connect, is_new_copy = await anyio.to_thread.run_sync(
             partial(opened, path, vfs, durable=durable)
         )
         writer = SqliteWriter(storage, mark if durable else None, held)
-        store = cls(path, writer, SqliteReaders(partial(connected, path, vfs), writer.summaries))
+        store = cls(path, writer, SqliteReaders(connect, writer.summaries))
         store.is_new_copy = is_new_copy
         return store
+
+    def file_loss(self) -> str:
+        """Return how the journal's file was deleted or replaced, and the remedy; empty if it is in place."""
+        return self._writer.storage.loss()
 
     def append(self, request: AppendRequest) -> Coroutine[Any, Any, list[StoredRecord]]:
         """Write a request durably; see `EventStore.append`."""

@@ -109,6 +109,7 @@ class SqliteWriter:
         held: what the journal contains now.
 
     Attributes:
+        storage: as given.
         journal_id: the journal's id.
         head: the highest position.
         log: the committed state of the log.
@@ -122,7 +123,7 @@ class SqliteWriter:
         mark: HighWaterMark | None,
         held: Marked,
     ) -> None:
-        self._storage = storage
+        self.storage = storage
         self.journal_id = held.journal_id.hex()
         self._mark = mark
         self.authorship = Authorship()
@@ -147,7 +148,7 @@ class SqliteWriter:
         """
         visible, summaries = self.head, self.summaries.take_unsaved()
         try:
-            self._use(self._storage.writable())
+            self._use(self.storage.writable())
             with transaction(self._connection):
                 self._forget_oldest()
                 advance, other_writes = self._catch_up()
@@ -163,10 +164,12 @@ class SqliteWriter:
                 self._fold_index(len(staged.rows))
                 if summaries:
                     save_summaries(self._connection, summaries)
-                log_salts = self._storage.log_salts()
+                log_salts = self.storage.log_salts()
+            if self.storage.file is not None:
+                self.storage.file.check_commit()
         except Exception as error:
             self._fail(batch, error, visible)
-            if isinstance(error, CorruptJournalError) and self._storage.is_mended(error):
+            if isinstance(error, CorruptJournalError) and self.storage.is_mended(error):
                 for pending in batch:
                     pending.error = None
                 return self.commit(batch)
@@ -178,14 +181,14 @@ class SqliteWriter:
         self.log = advance.log or self.log
         if staged.journal_id:
             self.journal_id = staged.journal_id
-            self._storage.checkpoint_now()
+            self.storage.checkpoint_now()
         elif staged.records or staged.other_writes or summaries:
             self._remember_acknowledged(log_salts)
         if staged.rows:
             self._open_block.note(self._connection, staged.rows, staged.records)
         if form > self._format:  # a release that only reads looks for the format in the database file, not in the log
             self._format = form
-            self._storage.checkpoint_now()
+            self.storage.checkpoint_now()
         advance.records += staged.records
         return advance
 
@@ -193,12 +196,13 @@ class SqliteWriter:
         """Return what other processes wrote since the last poll.
 
         Raises:
-            apsw.Error, OSError, CorruptJournalError: it cannot be read; the next poll starts at the same place.
+            apsw.Error, OSError, JournalError: it cannot be read; the next poll starts at the same place.
         """
-        self._use(self._storage.readable())
+        self._use(self.storage.readable())
         version = self._connection.pragma("data_version")
         if version == self._data_version:
             return Advance([])
+        self.storage.check_file()  # a node would tell its peers that it holds what is read here
         visible = self.head
         try:
             with transaction(self._connection, "DEFERRED"):
@@ -214,10 +218,11 @@ class SqliteWriter:
         """Close the connection and the mark. The mark stores whether the log is gone."""
         if self.summaries.has_unsaved:
             self.commit([])
-        self._storage.close()
+        is_lost = bool(self.storage.loss())
+        self.storage.close()
         self.authorship.close()
         if self._mark is not None:
-            if not has_log(self._path):
+            if not is_lost and not has_log(self._path):
                 with suppress(OSError, CorruptJournalError):
                     self._mark.fold()
             self._mark.close()
@@ -232,7 +237,7 @@ class SqliteWriter:
         """Write the mark. That also wakes the readers of other processes; see `lookout.py`."""
         may_be_watched = self._mark is not None and self._mark.is_open
         if self._mark is not None:
-            log = self._storage.log_after_commit(log_salts)
+            log = self.storage.log_after_commit(log_salts)
             with suppress(OSError):  # the data is durable; with an older mark only less damage is noticed
                 self._mark.write(bytes.fromhex(self.journal_id), self.head, self._other_writes, *log)
         if not may_be_watched:
@@ -302,10 +307,12 @@ class SqliteWriter:
         """Set the error for the whole batch, also for rejected requests: others in it may have been the reason."""
         self._forget()
         self.head = visible
+        self._data_version = None  # so that the next poll finds a commit that was made, but not acknowledged
         for pending in batch:
             pending.error = translated(error, self._path)
-        if not isinstance(error, (apsw.FullError, apsw.BusyError)):
-            self._storage.give_up()
+        # The connection to a lost file may hold its only copy.
+        if not isinstance(error, (apsw.FullError, apsw.BusyError)) and not self.storage.loss():
+            self.storage.give_up()
 
     def _stage(
         self, pending: Pending[Request, object], staged: Staged, joint: JointStaging[VersionedStream, Staged]

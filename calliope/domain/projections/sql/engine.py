@@ -3,22 +3,24 @@
 import sqlite3
 import time
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
 import anyio
-from sqlalchemy import URL, CursorResult, event
+from sqlalchemy import URL, Connection, CursorResult, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
 from calliope.domain.projections.sql.sqlite_driver import connect
+from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 
 BUSY_SECONDS = 10
 """How long a transaction waits for the write lock while another process writes to the file."""
 
 _CHECKED = "calliope_checked_for_pooler"
+_FILE = "calliope_open_file"
 
 
 def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = MappingProxyType({})) -> AsyncEngine:
@@ -74,6 +76,9 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
 
     Cancellation inside the block rolls back; once the block has ended, the commit is completed. In both cases the
     connection is released before this returns. With `autocommit`, PostgreSQL commits each statement on its own.
+
+    Raises:
+        StorageError: the connection's SQLite file was deleted or replaced.
     """
     with anyio.CancelScope(shield=True):
         connection = await engine.connect()
@@ -83,14 +88,34 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
             # reject the second of two processes that run the same projection, but it should only wait.
             await connection.execution_options(isolation_level="AUTOCOMMIT" if autocommit else "READ COMMITTED")
             await _prepare_nothing_behind_pooler(connection)
+        file = await _file_of(connection) if engine.dialect.name == "sqlite" else None
+        if file is not None:
+            file.check()
         await connection.begin()
         yield connection
         with anyio.CancelScope(shield=True):
             await connection.commit()
+        if file is not None:
+            file.check_commit()
     finally:
         with anyio.CancelScope(shield=True):
             # Unlike `close`, this is also safe from `asyncio.timeout` and `Task.cancel`, which ignore anyio's shield.
             await connection.__aexit__(None, None, None)
+
+
+async def _file_of(connection: AsyncConnection) -> OpenFile | None:
+    """Return the files that a connection to SQLite had at its first use; None if it is in memory."""
+    if _FILE not in connection.info:
+        connection.info[_FILE] = await connection.run_sync(_opened_file)
+    file: OpenFile | None = connection.info[_FILE]
+    return file
+
+
+def _opened_file(connection: Connection) -> OpenFile | None:
+    with closing(connection.connection.cursor()) as cursor:  # the driver's own cursor begins no transaction
+        cursor.execute(MAIN_FILE)
+        ((path,),) = cursor.fetchall()
+    return OpenFile(path) if path else None
 
 
 async def _prepare_nothing_behind_pooler(connection: AsyncConnection) -> None:

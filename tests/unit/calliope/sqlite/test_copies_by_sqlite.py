@@ -37,9 +37,9 @@ def vacuum_into(source: Path, target: Path) -> None:
 
 def litestream(source: Path, target: Path) -> None:
     """Add Litestream's tables, make a checkpoint like Litestream, and copy the pages that exist then."""
-    with closing(sqlite3.connect(source)) as connection:
-        connection.executescript(LITESTREAM)
-        connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+    with other_program(source) as connection:
+        connection.execute(LITESTREAM)
+        connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     shutil.copyfile(source, target)
 
 

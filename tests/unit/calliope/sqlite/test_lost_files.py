@@ -1,0 +1,200 @@
+"""No write is acknowledged into a journal or a store of keys whose file was deleted or replaced while it was open."""
+
+import os
+import shutil
+import sys
+from collections.abc import Callable
+from contextlib import chdir
+from pathlib import Path
+
+import pytest
+
+from calliope import Journal, StorageError, UntypedEvent
+from calliope.personal.key_file import KeyFile
+from calliope.stores.sqlite import SqliteStore
+
+pytestmark = [
+    pytest.mark.anyio,
+    pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open"),
+]
+
+EVENT = UntypedEvent("t", "x" * 500)
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    (tmp_path / "data").mkdir()
+    return tmp_path / "data" / "a.db"
+
+
+async def persist(journal: Journal, count: int = 1) -> None:
+    await journal.event_stream("s", UntypedEvent).persist([EVENT] * count)
+
+
+async def count_of(path: Path, *, after_adding: int = 0) -> int:
+    async with Journal.open(path) as journal:
+        if after_adding:
+            await persist(journal, after_adding)
+        return len(await journal.event_stream("s", UntypedEvent).query().run_collect())
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def open_files() -> dict[str, Path]:
+    return {os.path.realpath(link): link for link in Path("/proc/self/fd").iterdir()}
+
+
+def delete_all(path: Path) -> None:
+    for file in path.parent.iterdir():
+        file.unlink()
+
+
+def replace_all(path: Path) -> None:
+    for file in list(path.parent.iterdir()):
+        file.unlink()
+        file.write_text("another file")
+
+
+def replace_database(path: Path) -> None:
+    path.with_name("new").write_text("another file")
+    path.with_name("new").replace(path)
+
+
+LOSSES: list[Callable[[Path], object]] = [
+    Path.unlink,
+    delete_all,
+    replace_all,
+    replace_database,
+    lambda path: path.parent.rename(path.parent.with_name("moved")),
+    lambda path: shutil.rmtree(path.parent),
+    lambda path: os.truncate(path, 0),
+]
+
+
+@pytest.mark.parametrize("lose", LOSSES)
+async def test_a_lost_journal_refuses_every_write_and_changes_no_file(path, tmp_path, lose):
+    async with Journal.open(path) as journal:
+        await persist(journal)
+        lose(path)
+        left = contents(tmp_path)
+        for _ in range(2):
+            with pytest.raises(StorageError, match=r"a\.db was .*; nothing was written"):
+                await persist(journal)
+        with pytest.raises(StorageError):
+            await journal.store.remember("fact", b"1")
+    assert contents(tmp_path) == left
+
+
+async def test_a_write_during_which_the_file_is_deleted_is_not_acknowledged(path):
+    store = await SqliteStore.open(path)
+    with pytest.raises(StorageError, match="the last write does not count as stored"):
+        await store._write(lambda _: path.unlink())
+    await store.aclose()
+
+
+async def test_a_journal_that_is_moved_back_goes_on(path):
+    async with Journal.open(path) as journal:
+        await persist(journal)
+        moved = path.parent.rename(path.parent.with_name("moved"))
+        with pytest.raises(StorageError, match="move it back"):
+            await persist(journal)
+        moved.rename(path.parent)
+        await persist(journal)
+    assert await count_of(path) == 2
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has these links")
+async def test_a_deleted_journal_can_be_saved_from_its_process(path, tmp_path):
+    async with Journal.open(path) as journal:
+        await persist(journal, 3)
+        delete_all(path)
+        with pytest.raises(StorageError, match=f"/proc/{os.getpid()}/fd"):
+            await persist(journal)
+        links = open_files()
+        for end in ("", "-wal"):
+            shutil.copyfile(links[f"{path}{end} (deleted)"], tmp_path / f"saved.db{end}")
+    assert await count_of(tmp_path / "saved.db") == 3
+
+
+@pytest.mark.parametrize("end", ["-wal", "-shm"])
+async def test_closing_saves_the_events_of_a_deleted_log(path, end):
+    async with Journal.open(path) as journal:
+        await persist(journal, 3)
+        path.with_name(path.name + end).unlink()
+        with pytest.raises(StorageError, match=f"{end} was deleted or replaced"):
+            await persist(journal)
+    assert await count_of(path) == 3
+
+
+@pytest.mark.parametrize(("later", "in_log"), [(1, 0), (1, 1), (100, 0), (100, 1)])
+async def test_a_journal_that_a_backup_overwrites_refuses_writes_and_leaves_the_backup(path, tmp_path, later, in_log):
+    await count_of(path, after_adding=2)
+    backup = path.read_bytes()
+    await count_of(path, after_adding=later)
+    async with Journal.open(path) as journal:
+        if in_log:
+            await journal.store.remember("fact", b"1")
+        path.write_bytes(backup)
+        with pytest.raises(StorageError, match="was overwritten"):
+            await persist(journal)
+    for end in ("-wal", "-shm", "-mark"):
+        path.with_name(path.name + end).rename(tmp_path / end)
+    assert await count_of(path) == 2
+
+
+async def test_a_new_time_a_hard_link_and_another_working_folder_change_nothing(path, tmp_path):
+    with chdir(path.parent):
+        async with Journal.open(path.name) as journal:
+            with KeyFile("keys.db") as keys, chdir(tmp_path):
+                for file in (path, path.with_name("keys.db")):
+                    os.utime(file, (0, 0))
+                    os.link(file, tmp_path / f"link to {file.name}")
+                await persist(journal)
+                keys.keys_of(["ann"])
+    assert await count_of(path) == 1
+
+
+async def test_a_link_may_go_but_not_lead_to_another_journal(path, tmp_path):
+    link, other = tmp_path / "current.db", tmp_path / "other.db"
+    link.symlink_to(path)
+    await count_of(path)
+    await count_of(other)
+    async with Journal.open(link) as journal:
+        link.unlink()
+        await persist(journal)
+        link.symlink_to(other)
+        with pytest.raises(StorageError, match=r"current\.db was pointed to another file"):
+            await persist(journal)
+    assert await count_of(path) == 1
+
+
+@pytest.mark.parametrize("lose", LOSSES)
+def test_a_lost_store_of_keys_hands_out_no_key_and_confirms_no_erasure(path, tmp_path, lose):
+    KeyFile(path).close()
+    with KeyFile(path) as keys:
+        key = keys.keys_of(["ann"])["ann"]
+        lose(path)
+        left = contents(tmp_path)
+        for call in (lambda: keys.keys_of(["ann"]), lambda: keys.keys_of(["bob"]), lambda: keys.destroy([key.id])):
+            with pytest.raises(StorageError, match=r"a\.db was"):
+                call()
+    assert contents(tmp_path) == left
+
+
+def test_a_store_of_keys_that_a_backup_overwrites_is_refused(path):
+    KeyFile(path).close()
+    backup = path.read_bytes()
+    with KeyFile(path) as keys:
+        keys.keys_of(["ann"])
+    with KeyFile(path) as keys:
+        path.write_bytes(backup)
+        with pytest.raises(StorageError, match="was overwritten"):
+            keys.keys_of(["bob"])
+    assert path.read_bytes() == backup

@@ -11,6 +11,7 @@ from time import monotonic
 import anyio
 
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.sqlite.store import file_loss
 from replication.connections.links import Links
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.engine import Engine
@@ -52,6 +53,8 @@ class Readiness:
 
     async def obstacle(self) -> str:
         """Return why the node is not ready; empty if it is ready."""
+        if loss := file_loss(self._store):
+            return loss
         if forks := self._engine.fork_reports():
             return forks[0]
         if self._core.snapshot_progress is not None:

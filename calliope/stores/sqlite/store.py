@@ -282,3 +282,8 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             raise JournalClosedError(
                 f"the journal {self.path} was opened by process {self._process}; a fork cannot use it"
             )
+
+
+def file_loss(store: object) -> str:
+    """Return `SqliteStore.file_loss`; empty for any other store."""
+    return store.file_loss() if isinstance(store, SqliteStore) else ""

@@ -169,9 +169,9 @@ class Site:
         """Return a hub with stores of keys. Its commands are for the space `CLUSTER`."""
         return self._added("hub", "hub", str(self._folder / "hub"), {"listen": self._address(), "keys": True})
 
-    def device(self, name: str, hub: Replica, *, reader: bool = False) -> Replica:
-        """Admit a device at a running hub, and return it."""
-        secret = hub.do("add_device", name, reader=reader)
+    def device(self, name: str, hub: Replica, *, reader: bool = False, secret: str = "") -> Replica:
+        """Return a device of a hub. Without a secret, the hub must run, and admits the device first."""
+        secret = secret or hub.do("add_device", name, reader=reader)
         if reader:
             return self._member(name, "reader", "", [hub], {"secret": secret})
         return self.node(name, peers=[hub], listen=None, secret=secret)

@@ -1,7 +1,7 @@
 """Write a sample of each format with the code of a release: `python -m tests.data.stored.write_release 0.3.0`.
 
 Run it once, into a folder named after the release's commit. The release's own writers make most samples; one that has
-the same bytes as an earlier sample is left out. `cluster/` and `hub.tar.gz` come from replicas that ran with the release.
+the same bytes as an earlier sample is left out. `cluster/` and `hub.tar.gz` come from replicas of the release.
 """
 
 import gzip

@@ -15,6 +15,7 @@ from calliope.testing.everything import everything
 from calliope.testing.removal_contract import LEFT
 from calliope.verification import verify_journal
 from tests.integration.backups.shop import NOTED, buy, check_continues, contents, fill
+from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 
@@ -282,12 +283,15 @@ async def test_damage_is_neither_saved_nor_restored(tmp_path):
     assert files_in(tmp_path) == before
 
 
-async def test_the_stored_sample_is_restored(tmp_path):
-    with tarfile.open(Path(__file__).parents[2] / "data/stored/backup-1.tar.gz") as sample:
-        sample.extractall(tmp_path, filter="data")
+@for_each_sample("backup-1.tar.gz")
+async def test_the_stored_sample_is_restored(sample, tmp_path):
+    with tarfile.open(sample) as packed:
+        packed.extractall(tmp_path, filter="data")
     await restore(tmp_path / "backup", tmp_path / "j.db", archive=tmp_path / "old.db")
     async with Journal.open(tmp_path / "j.db", archive=tmp_path / "old.db") as journal:
         records = await journal.records(types="Counted", event_type=UntypedEvent).run_collect()
     assert [(record.position, record.stream_id) for record in records] == list(enumerate("ababacc", 1))
     async with Journal.open(tmp_path / "j.db") as journal:
         assert [await is_closed(journal.reader, stream_id) for stream_id in "bd"] == [True, False]
+        reply = await journal.event_stream("a", UntypedEvent).persist(UntypedEvent("Counted", {"n": 7}))
+        assert reply.sequence_number == 4

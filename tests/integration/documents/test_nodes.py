@@ -3,7 +3,6 @@
 import gzip
 import sys
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import aiohttp
 import pytest
@@ -15,6 +14,7 @@ from replication.http_api.keys.documents import KeyShelf, NodeDocuments
 from replication.http_api.server import Access, Rights, Token, serving
 from replication.transports.memory import MemoryNetwork
 from tests.integration.documents.editors import append, eventually, remote_editor, text_of
+from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 
@@ -176,8 +176,8 @@ async def test_the_last_changes_of_an_editor_that_leaves_are_stored():
         await eventually(is_stored)
 
 
-async def test_the_stored_sample_opens(tmp_path):
-    sample = Path(__file__).parents[2] / "data/stored/node-documents-1.db.gz"
+@for_each_sample("node-documents-1.db.gz")
+async def test_the_stored_sample_opens(sample, tmp_path):
     (tmp_path / "j.db").write_bytes(gzip.decompress(sample.read_bytes()))
     async with Node.open(tmp_path / "j.db", replica_id="a") as node:
         documents = NodeDocuments(node)

@@ -20,6 +20,7 @@ from calliope.event_log import export_json_lines
 from calliope.web.documents import DocumentDeletedError, DocumentError, Documents, document, updates
 from calliope.web.documents.restoring import way_back
 from tests.integration.documents.editors import append, text_of
+from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 
@@ -236,9 +237,10 @@ async def test_a_projection_continues_after_the_event_at_its_place_was_compacted
     assert handled == [1, 2, 3]
 
 
-async def test_the_stored_sample_opens_and_a_program_without_the_extra_reads_its_records(tmp_path):
+@for_each_sample("documents-1.db.gz")
+async def test_the_stored_sample_opens_and_a_program_without_the_extra_reads_its_records(sample, tmp_path):
     path = tmp_path / "j.db"
-    path.write_bytes(gzip.decompress((ROOT / "tests/data/stored/documents-1.db.gz").read_bytes()))
+    path.write_bytes(gzip.decompress(sample.read_bytes()))
     program = f"""
 import sys, anyio
 sys.modules["pycrdt"] = None

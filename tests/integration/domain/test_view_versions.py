@@ -227,8 +227,9 @@ async def test_projections_of_a_release_that_share_tables_continue_and_lose_no_r
                 assert await one.fetch(f"SELECT * FROM {table}") == [(300,), (120,), (5,)]
 
 
-async def test_a_stored_version_is_read(tmp_path):
-    async with unpacked("views-2", tmp_path) as journal, SqlView(tmp_path / "shared.db", SALES) as view:
+@pytest.mark.parametrize("sample", ["views-2", "6b1ff1f/views-2"])
+async def test_a_stored_version_is_read(sample, tmp_path):
+    async with unpacked(sample, tmp_path) as journal, SqlView(tmp_path / "shared.db", SALES) as view:
         with closing(sqlite3.connect(tmp_path / "shared.db", isolation_level=None)) as connection:
             connection.execute("INSERT INTO sales VALUES (1)")  # a rebuild would remove this row
         with pytest.raises(ProjectionOutdatedError):
@@ -237,7 +238,7 @@ async def test_a_stored_version_is_read(tmp_path):
         assert await view.fetch("SELECT * FROM sales") == [(300,), (120,), (1,)]
 
 
-@pytest.mark.parametrize(("sample", "expected"), [("views-0.2.4", {"b": ""}), ("views-2", {})])
+@pytest.mark.parametrize(("sample", "expected"), [("views-0.2.4", {"b": ""}), ("views-2", {}), ("6b1ff1f/views-2", {})])
 async def test_a_stored_view_continues_with_the_erasure_that_it_lacks(sample, expected, tmp_path):
     async with unpacked(sample, tmp_path) as journal:
         club = Club(tmp_path, journal, tmp_path / "members.db")

@@ -13,6 +13,7 @@ from replication.core.settings import Settings
 from replication.keys.states.old_forgetting import NOTICES
 from replication.transports.memory import MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
+from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 
@@ -105,9 +106,13 @@ async def test_a_stored_journal_with_retired_logs_is_continued(network, tmp_path
         assert len((await anna.replicator.get("note", Text)).version) == 2
 
 
-async def test_a_stored_journal_with_short_contexts_is_continued(network, tmp_path: Path):
-    with tarfile.open(Path(__file__).parents[2] / "data/stored/short-contexts-2.tar.gz") as sample:
-        sample.extractall(tmp_path, filter="data")
+@for_each_sample("short-contexts-2.tar.gz")
+async def test_a_stored_journal_with_short_contexts_is_continued(sample, network, tmp_path: Path):
+    with tarfile.open(sample) as packed:
+        packed.extractall(tmp_path, filter="data")
     async with node_on(network, tmp_path / "anna", "anna") as anna, node_on(network, "memory://", "ben", "anna") as ben:
         await same([anna, ben])
         assert await values_of(anna) == await values_of(ben) == {"cart": {2, 3}}
+        await anna.replicator.update("cart", ORSet, lambda cart: cart.remove(2))
+        await same([anna, ben])
+        assert await values_of(ben) == {"cart": {3}}

@@ -1,7 +1,6 @@
 """Personal data that earlier versions stored can be read, and forgotten, with the keys of that time."""
 
 import tarfile
-from pathlib import Path
 
 import pytest
 
@@ -9,13 +8,12 @@ from calliope.inspection import remains_of
 from calliope.personal.snapshots import DROPPED
 from calliope.shared_keys.events import PeopleForgotten
 from tests.data.stored.write_erasure_records import WRITTEN_AT
+from tests.samples import STORED, for_each_sample
 from tests.unit.personal.people import GRACE, Happened, MessageSent, Registered, opened
-
-STORED = sorted((Path(__file__).parents[2] / "data" / "stored").glob("personal-*.tar.gz"))
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("sample", STORED, ids=lambda sample: sample.name)
+@for_each_sample("personal-*.tar.gz")
 async def test_stored_personal_data_are_read_and_forgotten(sample, tmp_path):
     with tarfile.open(sample) as archive:
         archive.extractall(tmp_path, filter="data")
@@ -35,13 +33,9 @@ async def test_stored_personal_data_are_read_and_forgotten(sample, tmp_path):
         assert (await people.query().run_collect())[-1] == MessageSent("grace", "alan", "")
 
 
-def test_there_are_samples():
-    assert STORED
-
-
 @pytest.mark.anyio
 async def test_stored_envelopes_and_notices_are_understood(tmp_path):
-    with tarfile.open(STORED[0].with_name("shared-keys-1.tar.gz")) as archive:
+    with tarfile.open(STORED / "shared-keys-1.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     async with opened(tmp_path) as journal:
         people = journal.replicated_event_stream("people", Happened, replica_id="b")
@@ -52,7 +46,7 @@ async def test_stored_envelopes_and_notices_are_understood(tmp_path):
 
 @pytest.mark.anyio
 async def test_stored_confirmations_dropped_snapshots_and_reports_of_workers_are_understood(tmp_path):
-    with tarfile.open(STORED[0].with_name("erasure-records-1.tar.gz")) as archive:
+    with tarfile.open(STORED / "erasure-records-1.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     async with opened(tmp_path, clock=lambda: WRITTEN_AT) as journal:
         assert not await remains_of(journal, "ada")

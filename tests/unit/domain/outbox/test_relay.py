@@ -2,7 +2,6 @@ import shutil
 import sqlite3
 from contextlib import closing
 from functools import partial
-from pathlib import Path
 
 import anyio
 import pytest
@@ -15,11 +14,10 @@ from calliope.domain.reacting import leader_election
 from calliope.errors import StorageError
 from calliope.streams.event_stream import system_clock
 from tests.outboxes import Placed, Registered, Shop, numbers, until
+from tests.samples import for_each_sample
 from tests.unit.domain.away import AwayStore, journal_on
 
 pytestmark = pytest.mark.anyio
-
-SAMPLE = Path(__file__).parents[3] / "data" / "stored" / "outbox-1.sql"
 
 
 async def interrupted(shop, journal, *, is_stored):
@@ -312,15 +310,19 @@ async def test_a_wrong_database_is_refused(shop, memory_journal, tmp_path):
         await shop.outbox.relay(memory_journal, tmp_path / "missing.db").run()
 
 
-async def test_the_stored_sample_is_moved(tmp_path, memory_journal):
+@for_each_sample("outbox-1.sql")
+async def test_the_stored_sample_is_moved(sample, tmp_path, memory_journal):
     with closing(sqlite3.connect(tmp_path / "shop.db")) as connection:
-        connection.executescript(SAMPLE.read_text())
-    await Shop(tmp_path / "shop.db").relay(memory_journal).catch_up()
+        connection.executescript(sample.read_text())
+    shop = Shop(tmp_path / "shop.db")
+    shop.add("order-1", 4)
+    await shop.relay(memory_journal).catch_up()
 
     records = await memory_journal.records(event_type=Placed | Registered).run_collect()
     assert [(each.stream_id, each.data, list(each.tags), dict(each.metadata)) for each in records] == [
         ("order-1", Placed(1), ["shop"], {"till": 3}),
         ("order-1", Placed(2), ["shop"], {"till": 3}),
         ("order-1", Placed(3), [], {}),
+        ("order-1", Placed(4), [], {}),
     ]
     assert (records[0].id, records[2].id) == ("first", "second")

@@ -60,8 +60,9 @@ class InsufficientRightsError(CrdtError):
 
     def __init__(self, replica_id: str, required: int, available: int, withheld: int = 0) -> None:
         earlier = (
-            f"{withheld} more belong to its earlier logs, and return once all members have answered "
-            "(without other members, call take_over); "
+            f"{withheld} more belong to its earlier logs, and return once all members have answered, for which each "
+            "must be connected at the same time as this replica. If they never are, or there are none, read from every "
+            "peer that this replica has had, and then call take_over with its own replica id; "
         )
         super().__init__(
             f"replica {replica_id!r} needs rights to {required} and has {available}; {earlier if withheld else ''}"

@@ -5,6 +5,9 @@ rights that the replica has spent since. It therefore inherits them only after i
 run. It asks the members when such rights are first needed.
 
 A replica that knows no other member never inherits: its backup may be older than its first contact.
+
+What members are known to hold cannot replace their answers. A report may be older than the spending that a backup lacks.
+One that contains an entry of this run is new enough, but a hub passes on no report once it has closed the space.
 """
 
 from collections.abc import Callable
@@ -24,7 +27,7 @@ from replication.errors import QuorumTimeoutError
 from replication.keys.key_space import KeySpace
 
 ASKING_SECONDS = 24 * 3600.0
-"""How long answers are collected. Members need not be connected at the same time."""
+"""How long answers are collected. Each member must be connected together with this replica, but not all at once."""
 
 PAUSE_SECONDS = 1.0
 """The pause before the members are asked again."""

@@ -214,3 +214,27 @@ async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tm
     reports = [record.getMessage() for record in caplog.records if "below zero" in record.getMessage()]
     assert len(reports) == (precaution == "none")
     assert all(re.match("key 'stock': log 'till~.*' took over rights to 10 ", report) for report in reports)
+
+
+async def test_a_device_whose_members_are_away_takes_its_rights_over_after_it_has_caught_up(
+    network, till, office, tmp_path
+):
+    transport = network.transport("away", address="away")
+    async with Node.open("memory://", replica_id="away", transport=transport, peers=["office"]) as away:
+        await do(away, "increment", 1)
+    async with till() as node:
+        await do(node, "increment", 10)
+    copied(tmp_path, "till", "backup")
+    async with till() as node:
+        await do(node, "take_over", "till")
+        await do(node, "decrement", 7)
+    copied(tmp_path, "backup", "till")
+    async with till() as node:
+        await node.replicator.get("stock", BoundedCounter, 2, LONG)
+        with pytest.raises(InsufficientRightsError, match=r"3 more .* at the same time.* take_over"):
+            await do(node, "decrement", 3, timeout=0.01)
+        await do(node, "take_over", "till")
+        with pytest.raises(InsufficientRightsError):
+            await do(node, "decrement", 4)
+        await do(node, "decrement", 3)
+    assert (await stock_of(office)).value == 1

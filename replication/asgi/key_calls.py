@@ -24,10 +24,11 @@ from crdts import Crdt, Operation
 from replication.asgi.channel import Channel
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, CutOffError
 from replication.core.agreement import Replicas
-from replication.errors import StaleValueError
+from replication.errors import StaleValueError, UnreadableKeyError
 from replication.http_api.server import ENDING_SECONDS
 from replication.keys.replicator import Replicator
 from replication.keys.states.key_state import known_type
+from replication.keys.states.unreadable import described
 from replication.keys.updates import EndOfPresent, UnreadableKey
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.inheriting import Logs
@@ -203,9 +204,16 @@ def _plain(value: Crdt) -> tuple[str, bytes, str]:
     return value.type_name, value.to_bytes(), value.replica_id
 
 
-def value_from(type_name: str, state: bytes, log_id: str) -> Any:
-    """Return the value that the node has sent."""
-    return known_type(type_name).from_bytes(state, log_id)
+def value_from(key: str, type_name: str, state: bytes, log_id: str) -> Any:
+    """Return the value of a key that the node has sent.
+
+    Raises:
+        UnreadableKeyError: this worker has another version of the type than the node's worker, or none.
+    """
+    try:
+        return known_type(type_name).from_bytes(state, log_id)
+    except Exception as error:  # an application's `_load` can fail in any way at a state of another shape
+        raise UnreadableKeyError(key, "", type_name, described(error)) from error
 
 
 def _request_id(request: PlainRequestId) -> RequestId | None:

@@ -54,13 +54,13 @@ class SharedReplicator:
     async def get(self, key: str, crdt_type: type[C], replicas: Replicas = 1, timeout: float = 5.0) -> C:
         """Return a copy of the value of a key, as `Replicator.get` does. Changes to the copy cannot be submitted."""
         (plain,) = await self._ask("get", checked_key(key), checked_type_name(crdt_type), *_quorum(replicas, timeout))
-        value: C = value_from(*plain)
+        value: C = value_from(key, *plain)
         return value
 
     async def find(self, key: str, replicas: Replicas = 1, timeout: float = 5.0) -> Crdt | None:
         """Return a copy of the value of a key of any type, or None, as `Replicator.find` does."""
         (plain,) = await self._ask("get", checked_key(key), "", *_quorum(replicas, timeout))
-        return None if plain is None else value_from(*plain)
+        return None if plain is None else value_from(key, *plain)
 
     async def update(
         self,
@@ -85,7 +85,7 @@ class SharedReplicator:
         lacking: list[Exception] = []
 
         def operations_on(plain: Any, now: float | None, logs: dict[str, str], is_caught_up: bool) -> list[Operation]:  # noqa: FBT001 - a message
-            value = value_from(*plain)
+            value = value_from(key, *plain)
             changes = LocalChanges(key, value.replica_id)  # the node may give them new numbers
             value.use_time(lambda: now)
             value.use_owners(Logs(lambda: logs, lambda: None, is_caught_up))

@@ -53,22 +53,36 @@ class SharedUpdatesInlet:
                 continue
             if not message:
                 self._is_in_present = False
-            elif len(message) == 3:
-                key, type_name, reason = message
-                self._unconfirmed.discard(key)
-                self._existing.pop(key, None)
-                if marks := self._yielded.unreadable(UnreadableKeyError(key, "", type_name, reason)):
-                    return marks
-            elif self._note(*message):
-                key, plain, origin, is_deleted = message
-                self._exists = not is_deleted
-                return (replace(self._yielded.update(key, value_from(*plain), None), origin=origin),)
+            elif elements := self._elements(message):
+                return elements
 
     async def aclose(self) -> None:
         """Stop following."""
         channel, self._channel = self._channel, None
         if channel is not None:
             await channel.aclose()
+
+    def _elements(self, message: Any) -> Sequence[Any]:
+        """Return what to yield for a message about a key."""
+        if len(message) == 3:
+            key, type_name, reason = message
+            return self._unreadable(UnreadableKeyError(key, "", type_name, reason))
+        if not self._note(*message):
+            return ()
+        key, plain, origin, is_deleted = message
+        try:
+            value = value_from(key, *plain)
+        except UnreadableKeyError as error:
+            return self._unreadable(error)
+        self._exists = not is_deleted
+        return (replace(self._yielded.update(key, value, None), origin=origin),)
+
+    def _unreadable(self, error: UnreadableKeyError) -> Sequence[Any]:
+        if self._followed[1] is None:
+            raise error
+        self._unconfirmed.discard(error.key)
+        self._existing.pop(error.key, None)
+        return self._yielded.unreadable(error)
 
     async def _next(self) -> Any:
         if self._channel is None:

@@ -68,7 +68,10 @@ class Update(Generic[C_co]):
 
 @dataclass(frozen=True, slots=True)
 class EndOfPresent:
-    """Marks that a stream has yielded every key that existed on this replica from the stream's start until now."""
+    """Marks that a stream has yielded every key that existed on this replica from the stream's start until now.
+
+    Keys that this program cannot read are among them only with `unreadable=True`.
+    """
 
 
 @dataclass(frozen=True, slots=True)

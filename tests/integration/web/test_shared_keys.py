@@ -27,11 +27,13 @@ from replication import (
     RequestId,
     RequestIdError,
     StaleValueError,
+    UnreadableKeyError,
 )
 from replication.asgi import SharedNode, election, key_calls
 from replication.asgi.channel import Channel
 from replication.asgi.connecting import CutOffError
 from replication.http_api.server import Access, Rights
+from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 
 pytestmark = pytest.mark.anyio
 
@@ -269,3 +271,22 @@ async def test_changes_that_may_get_new_numbers_have_no_history_and_no_cursor(wo
     await keys.update("note", Text, lambda text: text.insert(0, "ab"))
     await keys.update("note", Text, lambda text: (cursors.append(text.cursor(1)), text.insert(0, "xyz")))
     assert (await keys.get("note", Text)).index_of(*cursors) == 4
+
+
+@pytest.mark.parametrize("is_read_by_node", [False, True])
+async def test_a_worker_reports_a_key_that_it_or_the_node_cannot_read(tmp_path, monkeypatch, is_read_by_node):
+    use_releases(monkeypatch)
+    async with Node.open(tmp_path / "shop.db", replica_id="web") as node:
+        await node.replicator.update("lot", BIDS[3], lambda lot: lot.bid(5))
+        await node.replicator.update("visits", GCounter, GCounter.increment)
+    shared = SharedNode(tmp_path / "shop.db", replica_id="web")
+    with release(3 if is_read_by_node else 0):
+        async with shared.running():
+            with release(0):
+                keys = shared.replicator
+                for call in (keys.find("lot"), keys.updates("lot").take(1).run_collect()):
+                    with pytest.raises(UnreadableKeyError, match=NAME):
+                        await call
+                mark, update = await keys.updates(prefix="", unreadable=True).take(2).run_collect()
+                assert (mark.key, mark.error.actual, update.key) == ("lot", NAME, "visits")
+                assert await keys.updates(prefix="").take(1).run_collect() == [update]

@@ -9,10 +9,12 @@ import pytest
 from aiohttp import ClientError
 
 from calliope import CorruptRecordError, UntypedEvent
+from crdts import ORSet
 from replication.http_api import feeds
 from replication.http_api.feeds import FEEDS
 from replication.http_api.server import serving
 from tests.unit.replication.http_api.http_nodes import api
+from tests.unit.replication.keys.replicators import written
 
 pytestmark = pytest.mark.anyio
 
@@ -250,3 +252,24 @@ async def test_feeds_whose_clients_have_gone_leave_nothing_behind():
         with anyio.fail_after(PATIENCE_SECONDS):
             while len(asyncio.all_tasks()) > before:
                 await anyio.lowlevel.checkpoint()
+
+
+async def test_a_key_that_the_node_cannot_read_is_refused_and_reported():
+    operation = ORSet("x~01").add("milk")
+    operation.type_name = "NoSuchType"
+    async with api() as berlin:
+        await berlin.node.journal.store.receive([written("cart", operation)])
+        await berlin.do("visits", "GCounter", "increment")
+        for refusal in (
+            await berlin.get("/keys/cart", 409),
+            await berlin.get("/keys/cart", 409, type="ORSet"),
+            await berlin.do("cart", "ORSet", "add", "tea", status=409, request_id="once"),
+            await berlin.delete("/keys/cart", 409),
+        ):
+            assert refusal["actual"] == "NoSuchType"
+        assert (await berlin.get("/keys"))["keys"] == ["cart", "visits"]
+        async with feed(berlin, "/keys/cart/feed") as response:
+            assert "NoSuchType" in (await next_element(response))["error"]
+        async with feed(berlin, "/updates?unreadable=true") as response:
+            assert "NoSuchType" in (await next_element(response))["unreadable"]
+            assert (await next_element(response))["value"] == 1

@@ -50,6 +50,7 @@ from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
 from replication.restarts.choice import begin_log
 from replication.restarts.mark import Mark, opened_mark
+from replication.restarts.restores import begin_recovery
 from replication.transports.choosing import checked_address, checked_transport, is_websocket, websocket_transport
 from replication.transports.protocol import DEFAULT_CLUSTER, Connection, Secret, Transport
 
@@ -249,6 +250,7 @@ class Node:
         store = cast(ReplicaStore, self.journal.store)
         facts = await self._cluster.enter(store)
         await end_old_preview(store, facts, self.replica_id)
+        await begin_recovery(self.journal.store, facts)
         fresh_log_id = new_node_log_id(self.replica_id)
         log_id = await begin_log(store, mark, fresh_log_id)
         self._core = core = ReplicaCore(

@@ -19,6 +19,7 @@ from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members
 from replication.core.membership import Membership
 from replication.core.quorums.questions import Questions
+from replication.core.quorums.recovery import Recovery
 from replication.core.quorums.tally import Tally
 from replication.core.scrutiny import Scrutiny
 from replication.core.settings import Settings
@@ -75,6 +76,7 @@ class Parts:
         self.questions = Questions(
             me, holdings, scrutiny, members, links, self.anti_entropy, tally, settings, start.fresh_log_id
         )
+        self.recovery = Recovery(said, holdings, tally, self.questions, facts)
         self.source = SnapshotSource(holdings, checksums, settings)
         self.takeover = takeover = Takeover(holdings)
         progress = facts.get("bootstrap")

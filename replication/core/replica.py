@@ -16,6 +16,7 @@ missing entries. The head of each module explains its part:
   of members as bits, `matrix` has what each member holds, `silence` when each was heard.
 * `leaving`: hands over our entries before a member removes us.
 * `tally`, `quorum`, `questions`: wait until enough replicas hold an entry, or ask replicas what they hold.
+* `recovery`: a replica that has lost entries catches up before it counts for a read at a majority.
 * `rounds`: everything that is done as time passes; `reception` handles messages, `outcomes` the results of store calls.
 * `source`, `target`, `bootstrap`, `takeover` (in `snapshots/`): send states to replicas that need entries which logs no
   longer have.
@@ -178,6 +179,21 @@ class ReplicaCore:
         return self._parts.members.are_we_removed
 
     @property
+    def is_recovering(self) -> bool:
+        """Whether this replica has lost entries, and counts for no read at a majority until it has caught up."""
+        return self._parts.tally.is_recovering
+
+    @property
+    def meetings(self) -> Hashable:
+        """A value that changes when a member joins, restarts, is removed, or connects to this replica."""
+        return self._parts.neighbours.connections, self._parts.members.incarnations
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a member is known to hold entries that this journal lacks."""
+        return not all(self.vector.descends(held) for held, _ in self._parts.members.held())
+
+    @property
     def has_left(self) -> bool:
         """Whether this replica was removed after it had handed over its entries in this run."""
         return self._parts.leaving.has_left
@@ -269,7 +285,7 @@ class ReplicaCore:
         return effects
 
     def _link(self, now: float, peer: str, address: str, effects: Effects, *, is_guest: bool) -> None:
-        link = self._parts.neighbours.connect(peer, address, is_guest=is_guest)
+        link = self._parts.neighbours.connect(peer, address, is_guest=is_guest, was_member=peer in self._parts.members)
         self._parts.membership.meet(link, now, effects)
         self._parts.gossip.tell(link, now, effects, asks=True)
         self._parts.questions.greet(peer, effects)

@@ -81,7 +81,8 @@ class CoreAgreement:
         finally:
             answered |= self._core.give_up(token)
         if not agreed:
-            raise self._error(replicas, answered)
+            is_counted = replicas != "majority" or not self._core.is_recovering
+            raise self._error(replicas, answered if is_counted else answered - {self._core.replica_id})
 
     def agreed(self, token: Hashable) -> None:
         """Wake the caller whose wait the core has announced as fulfilled."""

@@ -9,6 +9,8 @@ from replication.errors import PeerRefusedError
 Unanswered = Mapping[str, Exception | None]
 """Addresses at which no replica answers, each with the error of the last attempt to connect if one has ended."""
 
+_RECOVERING = "lost its disk or was restored, and counts for a majority only after it has caught up with one"
+
 
 def reasons_for(
     core: ReplicaCore,
@@ -29,10 +31,12 @@ def reasons_for(
         unanswered: the addresses at which no replica answers.
     """
     others = [member for member in core.members(now)[1:] if member.state != "removed"]
-    if len(answered) >= required or core.replica_id not in answered:
+    if len(answered) >= required or not (core.replica_id in answered or core.is_recovering):
         return [_own_reason(core)]
     missing = [member for member in others if member.replica_id not in answered]
     reasons = [f"{each.replica_id} {_reason(core, each, refusals, unanswered.get(each.address))}" for each in missing]
+    if core.replica_id not in answered:
+        reasons.insert(0, f"this replica has {_RECOVERING}")
     is_short = required > len(others) + 1
     if is_short:
         members = {member.replica_id for member in others}
@@ -69,8 +73,9 @@ def _reason(core: ReplicaCore, member: MemberReport, refusals: Mapping[str, str]
         return f"is connected, but has been silent for {member.age_seconds:.0f} seconds"
     if not member.vector.descends(core.floor):
         return "is catching up: it needs a snapshot"
-    lag = f", and has not confirmed {member.lag:,} of the entries here" if member.lag else ""
-    return f"is slow: it is connected{lag}"
+    if member.lag:
+        return f"is slow: it is connected, and has not confirmed {member.lag:,} of the entries here"
+    return f"is slow: it is connected. Or it has {_RECOVERING}"
 
 
 def _failure(error: Exception | None) -> str:

@@ -193,6 +193,8 @@ class Gossip:
         """Return the introductions that a peer was not sent yet, up to the limit, and note them as sent."""
         members, told = self._members, link.told
         introduced: list[Introduction] = []
+        if link.was_member and not link.holdings.is_known and link.peer in members:
+            introduced.append(members.introduction(link.peer))  # see `quorums/recovery.py`
         if told.introductions != members.introductions and not link.is_guest:
             if link.knowledge.incarnations != members.incarnations or told.introductions < members.addressed:
                 for number, teller, introduction in members.introduced_since(told.introductions):

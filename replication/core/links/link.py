@@ -28,6 +28,7 @@ class Link:
         has_to_ask: whether we must still ask the peer to begin again.
         is_comparing: the peer is ahead of us, and has not shown yet that it holds the same entries as we do.
         is_ahead_in_states: it has compacted the next entry of a log that we hold, and has sent no snapshot yet.
+        was_member: the peer was a member before this connection. It is told so, because it may have lost its disk.
     """
 
     peer: str
@@ -42,6 +43,7 @@ class Link:
     has_to_ask: bool = False
     is_comparing: bool = False
     is_ahead_in_states: bool = False
+    was_member: bool = False
 
     def begin(self, epoch: int) -> None:
         """Begin delivery again from what the peer reports to hold. Results of earlier reads are ignored."""

@@ -11,11 +11,12 @@ class Neighbours:
     Attributes:
         ids: the connected peers except guests, in order.
         links: all links, from the oldest connection to the newest.
+        connections: counts the connections with peers, except guests.
     """
 
     def __init__(self) -> None:
         self._links: dict[str, Link] = {}
-        self._epochs = 0
+        self._epochs = self.connections = 0
         self.ids: tuple[str, ...] = ()
         self.links = self._links.values()
 
@@ -32,11 +33,12 @@ class Neighbours:
         """Return the link to a peer, or None."""
         return self._links.get(peer)
 
-    def connect(self, peer: str, address: str = "", *, is_guest: bool = False) -> Link:
+    def connect(self, peer: str, address: str = "", *, is_guest: bool = False, was_member: bool = False) -> Link:
         """Create the link to a peer that can be reached at an address. It replaces an earlier link."""
         self._epochs += 1
+        self.connections += not is_guest
         self._links.pop(peer, None)
-        self._links[peer] = link = Link(peer, self._epochs, address, is_guest)
+        self._links[peer] = link = Link(peer, self._epochs, address, is_guest, was_member=was_member)
         self._list_ids()
         return link
 

@@ -21,7 +21,7 @@ from replication.core.links.neighbours import Neighbours
 from replication.core.links.round_trips import DOUBLINGS_MAX, SHORTEST_SECONDS, RoundTrips
 from replication.core.members.members import Members
 from replication.core.messages import Answer, Question
-from replication.core.quorums.quorum import Inquiry
+from replication.core.quorums.quorum import RECOVERY, Inquiry
 from replication.core.quorums.tally import Tally
 from replication.core.scrutiny import Scrutiny
 from replication.core.settings import Settings
@@ -31,6 +31,13 @@ ROUTES_MAX = 1024
 
 NUMBERS_A_START = 2**24
 """The least distance between the first questions of two starts."""
+
+OF_A_MAJORITY = 1 << 62
+"""This bit of a question's number says that the asker waits for a majority. A replica that recovers passes such a
+question on without an answer. Messages cannot gain a field within a version of the protocol."""
+
+RECOVERY_DOUBLINGS_MAX = 5
+"""How often the pause between the questions of a replica that recovers doubles. Members may be away for weeks."""
 
 EARLY_MAX = 4
 """How many questions are repeated at once before two gossip rounds have passed. If many answers are late, they probably
@@ -115,8 +122,10 @@ class Questions:
         if question.asker == self._replica_id or not (is_direct or is_new):
             return
         self._routes[route] = link.peer
-        answer = Answer(question.asker, question.number, self._replica_id, self._holdings.vector)
-        effects.send.append(Send(link.peer, answer))
+        # A majority of two replicas is both of them, and no read can do better than that.
+        if not (self._tally.is_recovering and question.number & OF_A_MAJORITY and self._tally.member_count > 2):
+            answer = Answer(question.asker, question.number, self._replica_id, self._holdings.vector)
+            effects.send.append(Send(link.peer, answer))
         if is_direct and link.holdings.is_known:
             link.hold(now, link.holdings.vector.merge(question.vector), self._holdings.floor)
             link.delivery.look_again()  # the asker waits for all that we hold, also for what was left to other peers
@@ -148,16 +157,19 @@ class Questions:
 
     def _lost_at(self, inquiry: Inquiry) -> float:
         seconds = self._longest_seconds
-        if not self._settings.ordered:
+        if inquiry.token == RECOVERY:
+            seconds *= 2 ** min(inquiry.repetitions, RECOVERY_DOUBLINGS_MAX)
+        elif not self._settings.ordered:
             seconds = min(seconds, self._round_trips.timeout(seconds) * 2 ** min(inquiry.repetitions, DOUBLINGS_MAX))
         return inquiry.asked_at + seconds
 
     def _pose(self, now: float, inquiry: Inquiry, effects: Effects) -> None:
         self._asked += 1
-        inquiry.asked_at, inquiry.number = now, self._asked
+        number = self._asked | OF_A_MAJORITY if inquiry.replicas == "majority" else self._asked
+        inquiry.asked_at, inquiry.number = now, number
         self.next_loss_at = min(self.next_loss_at, self._lost_at(inquiry))
-        self._tally.inquire(self._asked, inquiry)
-        question = self._question(self._asked)
+        self._tally.inquire(number, inquiry)
+        question = self._question(number)
         effects.send += [Send(link.peer, question) for link in self._neighbours]
 
     def _question(self, number: int) -> Question:

@@ -15,6 +15,9 @@ from replication.core.agreement import Replicas
 QUESTIONS_MAX = 8
 """How many questions of one inquiry are remembered. Answers to older ones no longer count."""
 
+RECOVERY = "recovery"
+"""The token of the inquiries with which a replica catches up after it has lost entries; see `recovery.py`."""
+
 
 def checked_replicas(replicas: object) -> Replicas:
     """Return `replicas` if it is a number of replicas, "majority" or "all".
@@ -74,6 +77,13 @@ class Inquiry:
     number: int = 0
     repetitions: int = 0
 
+    def is_short(self, members: int, *, is_recovering: bool) -> bool:
+        """Return whether too few replicas have answered. An asker that recovers is no part of a majority."""
+        needed = required(self.replicas, members)
+        if is_recovering and self.replicas == "majority":
+            needed = min(needed + 1, members)
+        return len(self.answers) + 1 < needed
+
 
 class Quorums:
     """Everything that callers wait for.
@@ -122,11 +132,11 @@ class Quorums:
                     del self.waits[log_id]
         return tokens
 
-    def answered(self, held: VersionVector, members: int) -> list[Hashable]:
+    def answered(self, held: VersionVector, members: int, *, is_recovering: bool = False) -> list[Hashable]:
         """Return and forget the fulfilled inquiries: enough replicas have answered, and we hold what they held."""
         tokens: dict[Hashable, None] = {}
         for number, inquiry in list(self.inquiries.items()):
-            enough = len(inquiry.answers) + 1 >= required(inquiry.replicas, members)
+            enough = not inquiry.is_short(members, is_recovering=is_recovering)
             if enough and held.descends(inquiry.target) and all(map(held.descends, inquiry.answers.values())):
                 del self.inquiries[number]
                 tokens[inquiry.token] = None

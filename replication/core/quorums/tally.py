@@ -6,7 +6,7 @@ from replication.core.agreement import Replicas
 from replication.core.effects import Agreed, Effects
 from replication.core.holdings import Holdings
 from replication.core.members.members import Members
-from replication.core.quorums.quorum import Inquiry, Quorums, Wait, required
+from replication.core.quorums.quorum import RECOVERY, Inquiry, Quorums, Wait
 
 
 class Tally:
@@ -18,6 +18,10 @@ class Tally:
         members: the other replicas.
         expected: the minimum number of replicas, ourselves included, whether they are known or not.
         uncounted: returns the members whose entries may differ from ours, although the numbers are equal.
+
+    Attributes:
+        is_recovering: whether this replica may lack entries that it has acknowledged; see `recovery.py`.
+        on_recovery: called when an inquiry with the token `RECOVERY` is fulfilled.
     """
 
     def __init__(
@@ -34,6 +38,8 @@ class Tally:
         self._members = members
         self._expected = expected
         self._quorums = Quorums()
+        self.is_recovering = False
+        self.on_recovery: Callable[[Effects], None] = lambda _: None
 
     @property
     def member_count(self) -> int:
@@ -87,7 +93,7 @@ class Tally:
 
     def is_short(self, inquiry: Inquiry) -> bool:
         """Return whether too few replicas have answered an inquiry."""
-        return len(inquiry.answers) + 1 < required(inquiry.replicas, self.member_count)
+        return inquiry.is_short(self.member_count, is_recovering=self.is_recovering)
 
     def give_up(self, token: Hashable) -> set[str]:
         """Forget a caller's wait; return the replicas that had answered its inquiry, ourselves included."""
@@ -119,4 +125,8 @@ class Tally:
     def announce_answered(self, effects: Effects) -> None:
         """Announce the fulfilled inquiries."""
         if self._quorums.inquiries:
-            effects.announce += map(Agreed, self._quorums.answered(self._holdings.vector, self.member_count))
+            tokens = self._quorums.answered(self._holdings.vector, self.member_count, is_recovering=self.is_recovering)
+            effects.announce += [Agreed(token) for token in tokens if token != RECOVERY]
+            if RECOVERY in tokens:
+                self.on_recovery(effects)
+                self.announce_answered(effects)  # this replica counts again

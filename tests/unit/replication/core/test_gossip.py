@@ -328,7 +328,7 @@ def test_a_peer_that_introduced_a_member_and_reconnects_gets_an_introduction_aga
     anna.do(anna.core.disconnected(anna.now, "ben"))
     anna.take_sent()
     anna.do(anna.core.connected(anna.now, "ben"))
-    assert introduced(anna) == ["carla"]
+    assert introduced(anna) == ["ben", "carla"], "ben also learns that he was known"
 
 
 def test_only_current_reports_of_a_peer_are_kept_in_memory():

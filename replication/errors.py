@@ -10,7 +10,7 @@
     ├── StaleValueError               changes to this value can no longer be submitted: get the key again
     ├── RequestIdError                a change with this request id could count twice, or is another change
     ├── TooManyRequestsError          this replica cannot remember another request id now
-    ├── UnconfirmedExpiryError        the key has expired, but only by this replica's clock; nothing was written
+    ├── UnconfirmedExpiryError        the key has expired, but other replicas do not confirm that; nothing was written
     ├── VersionNotKeptError           an earlier value of a key can no longer be read
     ├── MalformedStateError           a state of a key is invalid; nothing was changed
     ├── WrongClusterError             the journal belongs to another cluster; nothing was sent
@@ -176,24 +176,29 @@ class TooManyRequestsError(ReplicationError):
 
 
 class UnconfirmedExpiryError(ReplicationError):
-    """A key has expired by the clock of this replica, and no other clock confirms that. Nothing was written.
+    """A key has expired on this replica, and the other replicas have not confirmed that. Nothing was written.
 
-    An update would begin by deleting the old value on all replicas, and one wrong clock must not do that.
+    An update would begin by deleting the old value on all replicas. An old time or one wrong clock must not do that.
 
     Attributes:
         key: the key.
         setter: the id of the replica that set the time.
         overdue_seconds: how long ago the time passed, by the clock of this replica.
+        doubt: why another replica may have set a new time; empty if only the clocks disagree.
     """
 
-    def __init__(self, key: str, setter: str, overdue_seconds: float) -> None:
+    def __init__(self, key: str, setter: str, overdue_seconds: float, doubt: str = "") -> None:
         self.key = key
         self.setter = setter
         self.overdue_seconds = overdue_seconds
+        self.doubt = doubt
+        but, remedy = f"no other clock agrees with it (replica {shortened(setter)} set the time)", "Check the clocks"
+        if doubt:
+            but, remedy = f"another replica may have set a new time ({doubt})", "Try again later"
         super().__init__(
-            f"key {shortened(key)} expired {overdue_seconds:,.0f} seconds ago by the clock of this replica, but no "
-            f"other clock agrees with it (replica {shortened(setter)} set the time); nothing was written. "
-            "Check the clocks. If this one is right, delete the key and write it again"
+            f"key {shortened(key)} expired {overdue_seconds:,.0f} seconds ago by the clock of this replica, but {but}; "
+            f"nothing was written. {remedy}. Or keep the old value with `expire`. If no replica needs the old value, "
+            "delete the key and write it again"
         )
 
 

@@ -276,6 +276,8 @@ class Node:
             tidied=lambda: core.tidied if self._writes else NOTHING_SEEN,
             garbage_bytes=self._settings.garbage_bytes,
             cluster=core if self._writes else None,  # with it, a node deletes what has expired elsewhere
+            members=core,
+            is_sought=self._listens or self._cluster.offline,
             forgetting=core,
             compactable=lambda: core.compactable_through,
             gate=self.journal.gate,

@@ -1,7 +1,8 @@
 """`Expiring`: sets the times at which keys expire, and deletes the keys then.
 
 Readers get no key whose time has passed (`expiry_times.py`), so a deletion is never urgent. It reaches all replicas,
-so it needs more than the clock of this machine. One of these must hold:
+so this replica must know the newest time of the key (`writes/newest_times.py`), and needs more than the clock of this
+machine. One of these must hold:
 
 * This replica is the only member.
 * It set the time in this run, and its monotonic clock shows that the period is over.
@@ -9,18 +10,17 @@ so it needs more than the clock of this machine. One of these must hold:
 * The time passed `GRACE_SECONDS` ago, also for the replica that set it, and the clocks of a majority agree.
   If that replica is alive and its clock is unknown here, the deletion is left to it.
 
-In the last two cases this replica may know only an old time, so it first catches up with as many replicas.
-
 A deletion clears what the deleting replica has seen. A concurrent update keeps the key alive, and a concurrent time
-applies to it. An update of an expired key deletes the key first, and is refused if that rests on one clock alone.
+applies to it. An update of an expired key deletes the key first, if most known clocks agree.
 """
 
 import logging
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from heapq import heapify, heappop, heappush, nsmallest
 from math import inf, nextafter
-from typing import Any
+from typing import Any, TypeVar
 
 import anyio
 
@@ -29,12 +29,12 @@ from calliope.flow.clock import Clock
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, CrdtError, LWWMap
 from replication.clocks import Clocks, agree
-from replication.core.agreement import Agreement
-from replication.errors import KeyTypeError, QuorumTimeoutError, UnconfirmedExpiryError
+from replication.errors import KeyTypeError, QuorumTimeoutError, ReplicationError, UnconfirmedExpiryError
 from replication.keys.expiry_times import EXPIRY, Expiry, ExpiryTimes, as_expiry, expiry_in, register_of
 from replication.keys.following import Following
 from replication.keys.key_space import KeySpace
 from replication.keys.writes.inheriting import Cluster
+from replication.keys.writes.newest_times import CATCHING_UP_SECONDS, NewestTimes
 from replication.keys.writes.requests import Request
 from replication.keys.writes.updating import Submitted, Updating
 
@@ -44,8 +44,14 @@ GRACE_SECONDS = 60.0
 RETRY_SECONDS = 10.0
 """How often to check whether the keys that wait for other replicas can be deleted."""
 
-CATCHING_UP_SECONDS = 5.0
-"""How long to wait for the times that other replicas have set."""
+PREPARING_SECONDS = 1.0
+"""How often to check whether a member has restarted or reconnected, while keys have times."""
+
+ALONE_SECONDS = 600.0
+"""How long the only member waits for forgotten members before it deletes keys whose time an earlier log has set."""
+
+ALONE_FOR_UPDATES_SECONDS = 60.0
+"""The same for an update of such a key, which is refused meanwhile. A member dials again within 10 seconds."""
 
 LOOKING_SECONDS = 60.0
 """How long to wait at most before reading the clock again, because it may be set in the meantime."""
@@ -59,6 +65,8 @@ AT_ONCE_MAX = 256
 REPLACED_MIN = 1024
 """From how many planned deletions on those are dropped whose time was replaced."""
 
+T = TypeVar("T")
+
 _log = logging.getLogger(__name__)
 
 
@@ -71,7 +79,7 @@ class Expiring:
         following: follows the times that replicas set.
         clocks: the clocks of this machine and of its peers.
         clock: measures pauses.
-        agreement: catches up with other replicas.
+        newest: catches up with the times that other replicas have set.
         cluster: knows the members. Without it, this replica deletes only the keys whose time it has set.
     """
 
@@ -82,7 +90,7 @@ class Expiring:
         following: Following,
         clocks: Clocks,
         clock: Clock,
-        agreement: Agreement,
+        newest: NewestTimes,
         cluster: Cluster | None = None,
     ) -> None:
         self._keys = keys
@@ -91,7 +99,7 @@ class Expiring:
         self._clocks = clocks
         self._times = ExpiryTimes(keys, clocks.now)
         self._clock = clock
-        self._agreement = agreement
+        self._newest = newest
         self._cluster = cluster
         self._registers: dict[str, dict[str, Any]] = {}
         self._due: list[tuple[Expiry, str]] = []  # a heap
@@ -100,12 +108,13 @@ class Expiring:
         self._set_here: dict[str, tuple[Expiry, float]] = {}  # with the end of the period on the monotonic clock
         self._deleting: dict[str, anyio.Event] = {}  # the deletions under way, by key
         self._changed = anyio.Event()
+        self._has_times = anyio.Event()
         self._has_overdue = anyio.Event()
 
     async def set(self, key: str, seconds: float | None, request: Request | None = None) -> Submitted:
         """Let a key expire after some seconds, or not at all. An expired key is deleted first, if that is allowed."""
         with suppress(UnconfirmedExpiryError):  # then the caller's new time keeps the key
-            await self.make_way(key, 0.0)
+            await self.make_way(key, CATCHING_UP_SECONDS if self._newest.can_catch_up else 0.0)
         return await self._write(key, seconds, request)
 
     async def forget(self, key: str) -> None:
@@ -118,29 +127,34 @@ class Expiring:
 
         Args:
             key: the key.
-            timeout: how many seconds to wait at most for a first peer, whose clock can confirm the time.
+            timeout: how many seconds to wait at most for other replicas.
 
         Raises:
-            UnconfirmedExpiryError: only the clock of this machine says that the time has passed.
+            UnconfirmedExpiryError: another replica may have set a new time, or only the clock of this machine says that
+                the time has passed.
             JournalError, CrdtError: the key could not be deleted.
         """
+        asked: Expiry | None = None
+        doubt = ""
         await self._keys.reach()
-        expiry = await self._times.passed(key)
-        if expiry is not None and timeout and not self._may_replace(key, expiry) and not self._differences():
-            await self._catch_up(2, timeout)
-            await self._keys.reach()
-            expiry = await self._times.passed(key)
-        if expiry is None:
+        while (expiry := await self._times.passed(key)) is not None:
+            if await self._times.hides(key):
+                if expiry != asked:  # a time that the answers have brought may have passed after them
+                    asked, doubt = expiry, await self._doubt(key, timeout)
+                    await self._keys.reach()
+                    continue
+                if doubt or not self._may_replace(key, expiry):
+                    raise UnconfirmedExpiryError(key, expiry.setter, self._clocks.now() - expiry.time, doubt)
+            await self._delete(key, expiry)
             return
-        if not self._may_replace(key, expiry) and await self._times.hides(key):
-            raise UnconfirmedExpiryError(key, expiry.setter, self._clocks.now() - expiry.time)
-        await self._delete(key, expiry)
 
     async def run(self) -> None:
         """Delete keys that expire, until cancelled."""
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._follow)
             tasks.start_soon(self._retry)
+            if self._cluster is not None:
+                tasks.start_soon(self._prepare)
             while True:
                 self._changed = anyio.Event()
                 while due := self._pop_due():
@@ -165,8 +179,49 @@ class Expiring:
         for name, register in registers.items():
             self._take(name, register)
         for expiry, key in nsmallest(most, self._due):
-            if expiry.time <= self._clocks.now():
+            if expiry.time <= self._clocks.now() and await self._is_trusted(key, ALONE_SECONDS):
                 await self._delete(key, expiry)
+
+    # Whether a time is the newest one.
+
+    async def _doubt(self, key: str, timeout: float) -> str:
+        """Catch up with other replicas; return why one of them may still have another time for a key, or ""."""
+        if await self._is_trusted(key, ALONE_FOR_UPDATES_SECONDS):
+            return ""
+        if self._newest.is_alone:
+            return (
+                "this replica has begun a new log, so it waits for members that its journal may have forgotten, until "
+                f"{ALONE_FOR_UPDATES_SECONDS:g} seconds after its start"
+            )
+        try:
+            await self._newest.catch_up(timeout)
+        except QuorumTimeoutError as error:
+            return "; ".join(error.reasons[:3]) or "too few members answered"
+        return ""
+
+    async def _is_trusted(self, key: str, patience_seconds: float) -> bool:
+        """Return whether this replica is the only member, and can rely on the time that it has for a key."""
+        log_id = await self._times.log_of(key)
+        return self._newest.is_alone and self._newest.is_trusted(log_id, patience_seconds)
+
+    async def _prepare(self) -> None:
+        while True:
+            await self._has_times.wait()
+            if not self._newest.is_alone:
+                await self._tries(self._newest.prepare())
+            await self._clock.sleep(PREPARING_SECONDS)
+            if not (self._due or self._overdue):
+                self._has_times = anyio.Event()
+
+    async def _tries(self, asking: Awaitable[T]) -> T | None:
+        try:
+            return await asking
+        except JournalClosedError:
+            raise
+        except (JournalError, CrdtError, ReplicationError) as error:
+            _log.warning("the members cannot be asked for the times at which keys expire; retrying: %s", error)
+            await self._clock.sleep(LOOKING_SECONDS)
+            return None
 
     # Which clocks say that a time has passed.
 
@@ -174,28 +229,25 @@ class Expiring:
         return expiry.setter == replica_of(self._keys.log_id)
 
     def _is_certain(self, key: str, expiry: Expiry) -> bool:
-        """Return whether this replica can delete an expired key without any other replica."""
+        """Return whether this replica needs no other clock to know that a time has passed."""
         if self._is_own(expiry) if self._cluster is None else self._cluster.member_count == 1:
             return True
         measured, end = self._set_here.get(key, (None, inf))
         return measured == expiry and self._clocks.monotonic() >= end - DRIFT_SECONDS
 
     def _may_replace(self, key: str, expiry: Expiry) -> bool:
-        """Return whether an update may delete an expired key."""
+        """Return whether the clocks allow an update to delete an expired key."""
         differences = self._differences()
         agreeing = sum(map(agree, differences))
-        if self._is_certain(key, expiry) or (agreeing and agreeing + 1 >= len(differences) - agreeing):
-            return True
-        # A device that works offline must be able to use its own keys again, unless its clock is known to be off.
-        return self._is_own(expiry) and not differences and key not in self._set_here
+        return self._is_certain(key, expiry) or (agreeing > 0 and agreeing + 1 >= len(differences) - agreeing)
 
     def _differences(self) -> list[float]:
         """Return how far the known clocks of the other members are from the clock here."""
         members = {} if self._cluster is None else self._cluster.member_logs()
         return [ahead for peer, ahead in self._clocks.differences().items() if peer in members]
 
-    def _replicas_needed(self, key: str, expiry: Expiry) -> float:
-        """Return how many replicas, this one included, must agree on the time before an expired key is deleted."""
+    def _clocks_needed(self, key: str, expiry: Expiry) -> float:
+        """Return how many clocks, this one included, must agree on the time before an expired key is deleted."""
         if self._is_certain(key, expiry):
             return 1
         if self._is_own(expiry):
@@ -235,6 +287,7 @@ class Expiring:
             expiry = as_expiry(current.get(key))
             if expiry is not None:
                 heappush(self._due, (expiry, key))
+                self._has_times.set()
             if key in self._set_here and self._set_here[key][0] == as_expiry(former.get(key)):
                 del self._set_here[key]
         if len(self._due) > max(REPLACED_MIN, 2 * self._kept_count):  # each renewal of a session leaves one behind
@@ -277,7 +330,7 @@ class Expiring:
 
     async def _end(self, expiry: Expiry, key: str) -> None:
         """Delete a key whose time has come, or leave it to `_retry`."""
-        if self._is_certain(key, expiry) and await self._has_deleted(key, expiry):
+        if self._is_certain(key, expiry) and await self._has_deleted(key, expiry, alone=True):
             return
         if self._is_current(expiry, key):  # a new time may have come since `_pop_due`
             self._overdue[key] = expiry
@@ -295,37 +348,34 @@ class Expiring:
 
     async def _delete_overdue(self) -> None:
         agreeing = 1 + sum(map(agree, self._differences()))
-        by_quorum: dict[int, list[tuple[Expiry, str]]] = {}
+        passed: list[tuple[Expiry, str]] = []
         set_back: list[str] = []
         for key, expiry in self._overdue.items():
             if expiry.time > self._clocks.now():
                 set_back.append(key)
-            elif (needed := self._replicas_needed(key, expiry)) <= agreeing:
-                by_quorum.setdefault(int(needed), []).append((expiry, key))
+            elif self._clocks_needed(key, expiry) <= agreeing:
+                passed.append((expiry, key))
         for key in set_back:
             heappush(self._due, (self._overdue.pop(key), key))
             self._changed.set()
         for key in set_back:
             with suppress(JournalError):  # as in `_end`
                 await self._tell_readers(key)
-        for replicas, overdue in by_quorum.items():
-            if replicas == 1 or await self._catch_up(replicas, CATCHING_UP_SECONDS):
-                await _for_all(self._end_overdue, overdue)
+        is_alone = self._newest.is_alone
+        if passed and not is_alone:
+            known = await self._tries(self._newest.known_through(max(passed)[0].time))
+            passed = [each for each in passed if known is not None and each[0].time <= known]
+        await _for_all(partial(self._end_overdue, alone=is_alone), passed)
 
-    async def _end_overdue(self, expiry: Expiry, key: str) -> None:
-        if await self._has_deleted(key, expiry) and self._overdue.get(key) == expiry:
+    async def _end_overdue(self, expiry: Expiry, key: str, *, alone: bool) -> None:
+        if await self._has_deleted(key, expiry, alone=alone) and self._overdue.get(key) == expiry:
             del self._overdue[key]
 
-    async def _catch_up(self, replicas: int, timeout: float) -> bool:
-        """Fetch the times that other replicas have set, and return whether enough of them answered."""
+    async def _has_deleted(self, key: str, expiry: Expiry, *, alone: bool) -> bool:
+        """Try to delete a key. `alone` says that no other replica was asked for its time."""
         try:
-            await self._agreement.caught_up(replicas, timeout)
-        except QuorumTimeoutError:
-            return False
-        return True
-
-    async def _has_deleted(self, key: str, expiry: Expiry) -> bool:
-        try:
+            if alone and not await self._is_trusted(key, ALONE_SECONDS):
+                return False
             await self._delete(key, expiry)
         except JournalClosedError:
             raise

@@ -50,6 +50,12 @@ class ExpiryTimes:
         expiry = None if typed is None else expiry_in(typed.shown, key)
         return expiry if expiry is not None and expiry.time <= self._now() else None
 
+    async def log_of(self, key: str) -> str:
+        """Return the log that has set the time of a key; empty if the key has none."""
+        typed = (await self._keys.state(register_of(key))).current
+        writes = typed.shown.writes(key) if typed is not None and isinstance(typed.shown, LWWMap) else []
+        return writes[0].replica_id if writes else ""
+
     async def hides(self, key: str) -> bool:
         """Return whether a key has expired and is not deleted yet."""
         return await self.passed(key) is not None and (await self._keys.state(key)).is_listed

@@ -37,6 +37,7 @@ from replication.keys.upkeep import Upkeep
 from replication.keys.writes.committing import Committing
 from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.inheriting import Cluster, Inheriting
+from replication.keys.writes.newest_times import Members, NewestTimes
 from replication.keys.writes.requests import Requests
 from replication.keys.writes.tidying import Tidying
 from replication.keys.writes.updating import Updating
@@ -69,6 +70,8 @@ class KeyMachinery:
         garbage_bytes: as in `Settings`.
         thorough: ignored; there is one kind of `Crdt.tidy`.
         cluster: knows the members, which can own rights of bounded counters. By default rights belong to single logs.
+        members: knows when members have restarted or reconnected. By default expiry always asks all members.
+        is_sought: whether replicas that the journal does not know may connect to this one, now or in a later run.
         forgetting: says when deleted keys can be forgotten, and which snapshot is being applied. By default this
             replica never forgets itself.
         retiring: ignored; ended logs stay in the keys that they have changed.
@@ -96,6 +99,8 @@ class KeyMachinery:
         garbage_bytes: int = GARBAGE_BYTES,
         thorough: object = None,
         cluster: Cluster | None = None,
+        members: Members | None = None,
+        is_sought: bool = False,
         forgetting: ForgettingCluster | None = None,
         retiring: object = None,
         cached_keys_max: int = CACHED_KEYS_MAX,
@@ -130,7 +135,8 @@ class KeyMachinery:
             store, self._keys, self._checkpoints, lambda: others.snapshot_cut, self._forgetting.search
         )
         self._following = Following(store, self._keys, self.clocks)
-        self._expiring = Expiring(self._keys, self._updating, self._following, self.clocks, clock, agreement, cluster)
+        newest = NewestTimes(self._keys, self._updating, agreement, clock, cluster, members, is_sought=is_sought)
+        self._expiring = Expiring(self._keys, self._updating, self._following, self.clocks, clock, newest, cluster)
         self._upkeep = Upkeep(self._keys, self._checkpoints, self._tidying, self._forgetting, self._expiring, clock)
 
     @property

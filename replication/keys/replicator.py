@@ -188,7 +188,7 @@ class Replicator(KeyMachinery):
         Raises:
             KeyTypeError: the key holds another type. Nothing was written.
             StaleValueError: this value can no longer be submitted: get the key again. Nothing was written.
-            UnconfirmedExpiryError: the key has expired, but only by this replica's clock. Nothing was written.
+            UnconfirmedExpiryError: the key has expired, but other replicas do not confirm that. Nothing was written.
             QuorumTimeoutError: too few replicas confirmed in time. The update is stored here and still spreads.
                 Or the request has an `age`, and not all members answered whether they know it. Nothing was written.
             RequestIdError, TooManyRequestsError: the change could count twice. Nothing was written.
@@ -237,8 +237,9 @@ class Replicator(KeyMachinery):
         """Let a key be deleted after some time, even if it is updated until then. Another call sets a new time.
 
         No replica returns the key once its own clock has passed that time. A later update begins with an empty value
-        that does not expire. This replica deletes the key, or a majority does if this one is away. An update that is
-        concurrent with the deletion survives.
+        that does not expire. A replica deletes the key only after it has asked the members for a newer time. An update
+        that is concurrent with the deletion survives. If the key has expired and too few members confirm that, this
+        call keeps its value.
 
         Args:
             key: the key, which need not exist yet.

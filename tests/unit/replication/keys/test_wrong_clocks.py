@@ -19,18 +19,22 @@ PERIOD = 300
 
 
 @asynccontextmanager
-async def expiring_cart(members="abc", alive=""):
+async def expiring_cart(members="abc", alive="c"):
     """Yield a, which has stored a cart for a period, b, its wall clock and the peers of b. Only b's time moves."""
     stores = [await new_store(f"{name}~01") for name in "bac"]
     peers, cluster = Peers(*stores), Cluster(members)
-    cluster.alive.update(alive)
-    async with running(stores[1], cluster=cluster) as a, running(stores[0], agreement=peers, cluster=cluster) as b:
+    cluster.alive.update(set(members) - {"b"})
+    async with (
+        running(stores[1], cluster=cluster) as a,
+        running(stores[0], agreement=peers, cluster=cluster, members=cluster) as b,
+    ):
         Wall(a)
         wall = Wall(b)
         await add(a, "cart")
         await a.replicator.expire("cart", PERIOD)
         await exchange(a, b)
         await anyio.wait_all_tasks_blocked()
+        cluster.alive = set(alive)
         yield a, b, wall, peers
 
 
@@ -152,11 +156,10 @@ async def test_an_update_is_refused_if_only_one_clock_says_that_the_key_has_expi
         assert await value_of(b, "cart", GCounter) == 1
 
 
-async def test_the_survivor_of_two_writes_an_expired_key_anew_and_loses_no_concurrent_update():
-    async with expiring_cart("ab") as (a, b, wall, peers):
+async def test_callers_that_write_an_expired_key_anew_lose_no_concurrent_update():
+    async with expiring_cart() as (a, b, wall, _):
         b.replicator.clocks.hear("a", START)
-        peers.silent = peers.stores[1:]
-        await let_pass(wall, PERIOD)
+        await wall.advance(PERIOD)
         value = await b.replicator.get("cart", ORSet)
         value.add(0)
         async with anyio.create_task_group() as tasks:

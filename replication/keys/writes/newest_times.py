@@ -1,0 +1,180 @@
+"""`NewestTimes`: makes sure that this replica knows the newest expiry times before it deletes a key.
+
+Another replica may have renewed or cancelled a time, and a deletion cannot be taken back. So there is one rule: after
+the time has passed, this replica must catch up with all members.
+
+A majority stands for all while no member has joined, restarted or reconnected since this replica last caught up with
+all. Only then has none of them been restored, so one of them holds each time that a majority has stored.
+
+Members need not be connected at the same time. If too few are, this replica writes a *roll call* to its log. Once that
+entry is stable, every member has answered it, and this replica holds what they had written by then.
+
+The only member cannot ask, but its journal may be a backup from before the others joined. So after the start of a new
+log it gives them time to connect.
+"""
+
+import logging
+from collections.abc import Callable, Hashable
+from math import inf
+from typing import Protocol
+
+from calliope.flow.clock import Clock
+from calliope.stores.versioned import replica_of
+from crdts import LWWMap
+from replication.core.agreement import Agreement, Replicas
+from replication.core.quorums.quorum import required
+from replication.errors import QuorumTimeoutError
+from replication.keys.expiry_times import EXPIRY
+from replication.keys.key_space import KeySpace
+from replication.keys.writes.inheriting import Cluster
+from replication.keys.writes.updating import Updating
+
+ROLL_CALLS = f"{EXPIRY}roll-calls"
+"""The key with the last roll call of each replica: a time that had passed when the replica wrote it. The replica ids
+in this map are bytes, so that they are not taken for keys that expire."""
+
+CATCHING_UP_SECONDS = 5.0
+"""How long to wait for the times that other replicas have set, if no caller has given a timeout."""
+
+_log = logging.getLogger("calliope.replication")
+
+
+class Members(Protocol):
+    """What the protocol core knows of the past of the members."""
+
+    @property
+    def meetings(self) -> Hashable:
+        """A value that changes when a member joins, restarts, is removed, or connects to this replica."""
+        ...
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a member is known to hold entries that this journal lacks."""
+        ...
+
+
+class NewestTimes:
+    """Catches up with the replicas that may have set other times.
+
+    Args:
+        keys: the keys of the journal.
+        updating: writes roll calls.
+        agreement: catches up with other replicas, and knows the stable version.
+        clock: measures how long this replica has run.
+        cluster: knows the members. Without it, this replica is the only one.
+        members: knows their past. Without it, a majority never stands for all.
+        is_sought: whether replicas that the journal does not know may connect to this one.
+    """
+
+    def __init__(
+        self,
+        keys: KeySpace,
+        updating: Updating,
+        agreement: Agreement,
+        clock: Clock,
+        cluster: Cluster | None,
+        members: Members | None,
+        *,
+        is_sought: bool,
+    ) -> None:
+        self._keys = keys
+        self._updating = updating
+        self._agreement = agreement
+        self._clock = clock
+        self._cluster = cluster
+        self._members = members
+        self._is_sought = is_sought
+        self._started_at = clock.now()
+        self._complete_at: Hashable = None  # the meetings at which this replica last caught up with all members
+        self._has_warned = self._has_called = False
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether this replica is the only member, as far as it knows."""
+        return self._cluster is None or self._cluster.member_count == 1
+
+    @property
+    def can_catch_up(self) -> bool:
+        """Whether enough members seem to be alive."""
+        cluster = self._cluster
+        if cluster is None:
+            return True
+        alive = 1 + sum(map(cluster.is_alive, cluster.member_logs()))
+        return alive >= required(self._quorum(), cluster.member_count)
+
+    def is_trusted(self, log_id: str, patience_seconds: float) -> bool:
+        """Return whether the only member can rely on a time that a log has set, after some patience with members."""
+        if not self._is_sought or log_id == self._keys.log_id:
+            return True
+        if self._clock.now() - self._started_at < patience_seconds:
+            return False
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "this replica knows no other member, and now deletes expired keys from before its new log. If its "
+                "journal is a backup from before other replicas joined, they may have kept these keys: do not let it "
+                "connect, and restore the backup again with a member in `peers`"
+            )
+        return True
+
+    async def catch_up(self, timeout: float) -> None:
+        """Fetch the times that other replicas have set by now.
+
+        Raises:
+            QuorumTimeoutError: too few members answered in time.
+        """
+        until = self._clock.now() + timeout
+        if self._quorum() == "majority":
+            await self._agreement.caught_up("majority", timeout)
+            if self._quorum() == "majority":  # else one of the answers may be from a restored replica
+                return
+        meetings = None if self._members is None else self._members.meetings
+        await self._agreement.caught_up("all", max(0.0, until - self._clock.now()))
+        self._complete_at = meetings
+
+    async def prepare(self) -> None:
+        """Catch up with all members while they are there, so that a majority is enough when one of them is away."""
+        if not self._has_called and self._keys.store.vector[self._keys.log_id]:
+            # With one more entry, a backup from before the first member cannot continue this log and trust its times.
+            await self._call(lambda calls: None if self._name in calls else calls.assign(self._name, None))
+            self._has_called = True
+        if self._quorum() == "all" and self._members is not None and self.can_catch_up:
+            await self._has_caught_up()
+
+    async def known_through(self, time: float) -> float:
+        """Return up to which time this replica knows every renewal; at most `time`, which must have passed."""
+        if self.can_catch_up and await self._has_caught_up():
+            return time
+        called = await self._answered_call()
+        if called is not None and called < time:
+            await self._call(lambda calls: calls.assign(self._name, time))
+        return -inf if called is None else min(called, time)
+
+    async def _answered_call(self) -> float | None:
+        """Return the time in this replica's last roll call: -inf without one, None while an answer is missing."""
+        await self._keys.reach()
+        state = await self._keys.state(ROLL_CALLS)
+        typed = state.types.get(LWWMap.type_name)
+        for call in typed.shown.writes(self._name) if typed and isinstance(typed.shown, LWWMap) else ():
+            if type(call.value) is float:
+                is_stable = self._agreement.stable[call.replica_id] >= state.entries.get(call.replica_id, 0)
+                is_behind = self._members is not None and self._members.is_behind
+                return call.value if is_stable and not is_behind else None
+        return -inf
+
+    async def _call(self, change: Callable[[LWWMap[bytes, float | None]], object]) -> None:
+        await self._updating.with_function(ROLL_CALLS, LWWMap.type_name, change)
+
+    @property
+    def _name(self) -> bytes:
+        return replica_of(self._keys.log_id).encode()
+
+    def _quorum(self) -> Replicas:
+        return "majority" if self._members is not None and self._members.meetings == self._complete_at else "all"
+
+    async def _has_caught_up(self) -> bool:
+        try:
+            await self.catch_up(CATCHING_UP_SECONDS)
+        except QuorumTimeoutError:
+            return False
+        return True

@@ -1,0 +1,216 @@
+"""A key whose time was renewed or cancelled at a majority is not erased by a replica that knows only the old time."""
+
+import logging
+from contextlib import suppress
+
+import anyio
+import pytest
+
+from calliope.stores.memory import MemoryStore
+from crdts import ORSet
+from replication import UnconfirmedExpiryError
+from replication.keys.expiring import ALONE_FOR_UPDATES_SECONDS, ALONE_SECONDS, RETRY_SECONDS
+from replication.transports.memory import MemoryNetwork
+from tests.simulation.node_stories import NAMES, Machine, Story, copy_of, run
+
+PERIOD = 30
+LONG = 200
+"""Seconds after which a replica has deleted every expired key that it may delete."""
+
+
+class Script(Story):
+    """Runs a function with some machines, of which each dials those before it."""
+
+    def __init__(self, script, size):
+        super().__init__(0, collects_eagerly=False)
+        self._script, self._size = script, size
+
+    async def tell(self):
+        async with MemoryNetwork() as self.network, anyio.create_task_group() as self.tasks:
+            for number, name in enumerate(NAMES[: self._size]):
+                self.machines.append(Machine(name, self, MemoryStore()))
+                self.machines[-1].peers = NAMES[:number]
+            await self._script(self, *self.machines)
+            self.tasks.cancel_scope.cancel()
+
+    async def expiring_cart(self, *running):
+        for machine in running:
+            await machine.start()
+        await anyio.sleep(3)
+        await add(running[0], "milk")
+        await running[0].node.replicator.expire("cart", PERIOD)
+        await anyio.sleep(3)
+
+    async def assert_kept(self):
+        await self.converge()
+        for machine in self.machines:
+            assert "milk" in await cart(machine)
+
+
+def play(size):
+    """Return a decorator that runs a script at once."""
+    return lambda script: run(Script(script, size), 0)
+
+
+async def add(machine, item):
+    await machine.node.replicator.update("cart", ORSet, lambda cart: cart.add(item))
+
+
+async def cart(machine):
+    return (await machine.node.replicator.get("cart", ORSet)).value
+
+
+async def is_stored(machine):
+    keys = machine.node.replicator._keys
+    await keys.reach()
+    return (await keys.look("cart")).is_listed
+
+
+async def keep(machine, seconds=None):
+    await machine.node.replicator.expire("cart", seconds)
+    await machine.node.wait_until_held("majority")
+
+
+async def try_to_add(machine):
+    with suppress(UnconfirmedExpiryError):
+        await add(machine, "bread")
+
+
+@pytest.mark.parametrize("is_setter", [True, False])
+@pytest.mark.parametrize("is_restarted", [True, False])
+@pytest.mark.parametrize("new_time", [None, 86_400])
+def test_a_replica_that_is_cut_off_refuses_the_update(is_setter, is_restarted, new_time):
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(*([carla, anna, ben] if is_setter else [anna, ben, carla]))
+        await story.cut(carla, "")
+        await keep(anna, new_time)
+        if is_restarted:
+            await carla.stop()
+            await carla.start()
+        await anyio.sleep(LONG)
+        with pytest.raises(UnconfirmedExpiryError, match=r"another replica may have set a new time \(anna is not conn"):
+            await add(carla, "bread")
+        await story.assert_kept()
+
+
+def test_an_update_right_after_a_start_fetches_the_new_time():
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(carla, anna, ben)
+        await carla.stop()
+        await keep(anna)
+        await anyio.sleep(LONG)
+        await carla.start()
+        await add(carla, "bread")
+        assert await cart(carla) == {"milk", "bread"}
+
+
+@pytest.mark.parametrize("has_restarted_before", [True, False])
+def test_a_restored_replica_makes_no_majority_with_one_that_was_cut_off(has_restarted_before):
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(carla, anna, ben)
+        await story.back_up(ben, "")
+        if not has_restarted_before:
+            await story.cut(carla, "")
+        await ben.start()
+        await anyio.sleep(12)
+        await story.cut(carla, "")
+        await keep(anna)
+        for machine in (anna, ben):
+            await machine.stop()
+        ben.store = ben.backups[-1]
+        await ben.start()
+        story.network.heal()
+        await anyio.sleep(LONG)
+        for machine in (ben, carla):
+            await try_to_add(machine)
+        await story.assert_kept()
+
+
+def test_a_majority_deletes_and_updates_expired_keys_while_a_member_is_away():
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(anna, ben, carla)
+        await carla.stop()
+        await anyio.sleep(PERIOD - 3)
+        await add(ben, "bread")
+        assert await cart(ben) == {"bread"}
+        await ben.node.replicator.expire("cart", PERIOD)
+        await anyio.sleep(PERIOD + 2 * RETRY_SECONDS)
+        assert not await is_stored(anna)
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_devices_that_visit_in_turn_delete_a_key_once_all_were_there(is_kept):
+    @play(5)
+    async def _(story, hub, *devices):
+        async def visit(device):
+            await device.start()
+            await anyio.sleep(2 * RETRY_SECONDS)
+            await device.stop()
+
+        await story.expiring_cart(hub, *devices)
+        await story.cut(devices[-1], "")
+        if is_kept:
+            await devices[-1].node.replicator.expire("cart", None)
+        for device in devices:
+            await device.stop()
+        story.network.heal()
+        await anyio.sleep(LONG)
+        for device in devices[:-1]:
+            await visit(device)
+            await hub.stop(cleanly=True)
+            await hub.start()
+        assert await is_stored(hub)
+        await visit(devices[-1])
+        assert await is_stored(hub) == is_kept
+
+
+@pytest.mark.parametrize("keeper", [0, 1])
+def test_a_backup_from_before_the_first_member_waits_for_it(keeper):
+    @play(2)
+    async def _(story, server, second):
+        await story.expiring_cart(server)
+        await story.back_up(server, "")
+        for machine in (server, second):
+            await machine.start()
+        await anyio.sleep(3)
+        await keep((server, second)[keeper])
+        await server.stop()  # its mark stays
+        await anyio.sleep(LONG)
+        server.store = copy_of(server.backups[-1])
+        await story.cut(server, "")
+        await server.start()
+        with pytest.raises(UnconfirmedExpiryError, match="waits for members that its journal may have forgotten"):
+            await add(server, "bread")
+        await anyio.sleep(ALONE_SECONDS - 2 * RETRY_SECONDS)
+        await story.assert_kept()
+
+
+@pytest.mark.parametrize("is_updated", [True, False])
+def test_the_only_member_goes_on_after_a_reboot_and_warns_once(is_updated, caplog):
+    @play(1)
+    async def _(story, server):
+        await story.expiring_cart(server)
+        await story.reboot(server, "")
+        await server.start()
+        await anyio.sleep(ALONE_FOR_UPDATES_SECONDS if is_updated else ALONE_SECONDS + 2 * RETRY_SECONDS)
+        assert await is_stored(server) == is_updated
+        await add(server, "bread")
+        assert await cart(server) == {"bread"}
+
+    [warning] = [record.message for record in caplog.records if record.levelno >= logging.WARNING]
+    assert "restore the backup again with a member in `peers`" in warning
+
+
+def test_the_only_member_does_not_wait_if_it_has_kept_its_log():
+    @play(1)
+    async def _(story, server):
+        await story.expiring_cart(server)
+        await server.stop()
+        await anyio.sleep(PERIOD)
+        await server.start()
+        await add(server, "bread")
+        assert await cart(server) == {"bread"}

@@ -1,12 +1,15 @@
 """Keys whose time is set again and again, or that are written anew after they have expired."""
 
+import json
+from pathlib import Path
+
 import anyio
 import pytest
 
-from crdts import ORSet
+from crdts import Operation, ORSet
 from replication.keys import expiring
-from tests.unit.replication.keys.replicators import names, running, value_of
-from tests.unit.replication.keys.test_expiring import START, Wall, add, store_with_an_expiring_cart
+from tests.unit.replication.keys.replicators import Peers, names, new_store, running, value_of, written
+from tests.unit.replication.keys.test_expiring import START, Cluster, Wall, add, store_with_an_expiring_cart, stored
 
 pytestmark = pytest.mark.anyio
 
@@ -42,3 +45,18 @@ async def test_an_expired_key_that_is_written_right_after_a_start_begins_anew(is
         assert await value_of(a, "cart", ORSet) == {"tea"}
         await wall.advance(100)
         assert await names(a) == ([] if is_renewed else ["cart"])
+
+
+@pytest.mark.parametrize(("seconds", "is_deleted"), [(10, True), (11, False)])
+async def test_a_stored_roll_call_confirms_the_times_that_had_passed_before_it(seconds, is_deleted):
+    sample = json.loads((Path(__file__).parents[3] / "data" / "stored" / "roll-calls-1.json").read_text())
+    stores = [await new_store(log_id) for log_id in ("b~02", "a~01")]
+    for store in stores:
+        await store.receive([written(sample["key"], Operation.from_bytes(bytes.fromhex(sample["operation"])))])
+    async with running(stores[0], agreement=Peers(*stores), cluster=Cluster("ab")) as b:
+        wall = Wall(b)
+        await add(b, "cart")
+        await b.replicator.expire("cart", seconds)
+        for pause in (seconds, expiring.RETRY_SECONDS):
+            await wall.advance(pause)
+        assert await stored(b) == ([] if is_deleted else ["cart"])

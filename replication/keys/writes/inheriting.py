@@ -6,7 +6,7 @@ run. It asks the members when such rights are first needed.
 
 A replica that knows no other member never inherits: its backup may be older than its first contact.
 
-What members are known to hold cannot replace their answers. A report may be older than the spending that a backup lacks.
+What members are known to hold cannot replace their answers. A report may be older than a spending.
 One that contains an entry of this run is new enough, but a hub passes on no report once it has closed the space.
 """
 

@@ -21,6 +21,7 @@ _PLACES = {
     "import": "import_log.import_log",
     "export": "export_log.export_log",
     "copy": "copy.copy",
+    "repair": "repair.command.repair",
     "backup": "backup.make_backup",
     "restore": "backup.restore_backup",
     "archive": "archive.archive",
@@ -50,7 +51,7 @@ class _Commands(UserDict[str, Any]):
         command = self.data[name]
         if not isinstance(command, str):
             return command
-        module, _, function = command.partition(".")
+        module, _, function = command.rpartition(".")
         return _summarized(getattr(import_module(f"replication.commands.{module}"), function))
 
 

@@ -31,8 +31,8 @@ from calliope.stores.opening import is_on_server
 from calliope.stores.shown_url import without_password
 from replication.commands.journals import VARIABLE, checked_arguments
 from replication.commands.output import echo, progress
+from replication.commands.output.preview import preview
 from replication.commands.output.progress import STEP
-from replication.commands.preview import preview
 from replication.complaints import printable
 
 FINDINGS_SHOWN_MAX = 20

@@ -41,6 +41,7 @@ USES = {
     "lag": "{}",
     "parked": "{}",
     "rebuild": "{} guests",
+    "repair": "a.db b.db --save lost.jsonl",
     "restore": "monday {}",
     "retry": "{} 1",
     "skip": "{} 1",
@@ -114,6 +115,9 @@ def prepared(tmp_path_factory: pytest.TempPathFactory) -> Path:
             projection = Projection("guests", journal, AtLeastOnce([], JournalOffsets(journal)))
             projection.on(Invited)(lambda record, guests: guests.append(record.data.name))
             await projection.catch_up()
+        for name in "ab":
+            async with Node.open(f"{name}.db", replica_id=name):
+                pass
 
     with chdir(tmp_path_factory.mktemp("prepared")):
         run_program(Path("j.db"), "Ada", "Grace", refused="Ada")

@@ -1,0 +1,326 @@
+"""`Carrier`: makes the new operations that give a value of the kept side the changes of the losing side. Pure.
+
+The lost operations cannot be applied: they name dots that mean something else on the kept side. So they only say which
+parts were changed, and by how much a counter was. The new content of a part comes from the losing side's value.
+
+If both sides changed one part, the type's own rule for concurrent changes decides. A change that loses by this rule is
+reported, and so is one for which the rule would need facts that are gone.
+"""
+# ruff: noqa: SLF001 - the items of an `ORList` are not offered as CRDTs
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+from crdts import (
+    RGA,
+    BoundedCounter,
+    DWFlag,
+    EWFlag,
+    GCounter,
+    GSet,
+    LWWMap,
+    LWWRegister,
+    MVRegister,
+    ORList,
+    ORMap,
+    ORSet,
+    PNCounter,
+    RWSet,
+    Text,
+    TwoPhaseSet,
+)
+from crdts.crdt_type import crdt_type
+from crdts.elements import identify
+from crdts.maps import shown_at
+from crdts.or_list import ITEMS
+from crdts.runs.difference import edits_between
+from replication.commands.repair.findings import as_json
+
+Actions = list[tuple[str, Any]]
+"""The actions of operations with their arguments, in causal order."""
+
+NO_ORIGIN = "both sides changed it, and the log no longer has its earlier value"
+
+_CHANGED = "the kept side has changed it too, or may have"
+_CLEAR = ("clear", None)
+_SHOWN_MAX = 60
+
+
+class Part(NamedTuple):
+    """A value, or a value inside a map or list.
+
+    Attributes:
+        target: the value on the kept side; it is changed.
+        source: the value on the losing side.
+        ours: what only the losing side has done to it; None: anything.
+        theirs: what only the kept side has done to it; None: anything.
+        origin: the plain value before both, or None if that is unknown.
+        path: where it is, for messages.
+    """
+
+    target: Any
+    source: Any
+    ours: Actions | None
+    theirs: Actions | None
+    origin: Any = None
+    path: str = ""
+
+    @property
+    def is_replaced(self) -> bool:
+        """Whether the lost actions do not say which parts have changed."""
+        return self.ours is None or any(action == "clear" for action, _ in self.ours)
+
+
+class _UnchangedError(Exception):
+    """Leaves the function given to `update`, which then makes no operation."""
+
+
+class Carrier:
+    """Changes values.
+
+    Attributes:
+        changes: how many changes it has made.
+        reasons: what it has left out, and why.
+    """
+
+    def __init__(self) -> None:
+        self.changes = 0
+        self.reasons: list[str] = []
+
+    def carry(self, part: Part) -> None:
+        """Change the target of a part."""
+        carry = _CARRIERS.get(part.source.type_name)
+        if carry is None:
+            self._leave(part.path, f"a repair does not know the operations of the type {part.source.type_name}")
+        elif part.is_replaced and part.theirs != []:
+            what = "its operations were compacted" if part.ours is None else "it was cleared"
+            self._leave(part.path, f"{what} on the losing side, and {_CHANGED}")
+        else:
+            carry(self, part)
+
+    def _do(self, change: Callable[..., object], *arguments: Any) -> None:
+        change(*arguments)
+        self.changes += 1
+
+    def _leave(self, path: str, reason: str) -> None:
+        self.reasons.append(f"{path}: {reason}" if path else reason)
+
+    def _counter(self, part: Part) -> None:
+        target, amount = part.target, part.source.value - part.target.value
+        if not part.is_replaced:
+            signs = {"increment": 1, "decrement": -1}
+            counted = [(signs[action], each) for action, each in part.ours or () if action in signs]
+            amount = sum(sign * (each if isinstance(each, int) else each[0]) for sign, each in counted)
+        elif amount < 0 and target.type_name == GCounter.type_name:
+            self._do(target.clear)
+            amount = part.source.value
+        if amount < 0 and isinstance(target, BoundedCounter):
+            self._leave(part.path, f"subtracting {-amount} needs rights; do it on a replica that has them")
+        elif amount:
+            self._do(target.increment if amount > 0 else target.decrement, abs(amount))
+
+    def _growing_set(self, part: Part) -> None:
+        """Repeat the actions: their effect does not depend on what they have seen."""
+        target, source = part.target, part.source
+        if part.ours is None:
+            for element in [each for each in target if each not in source] if isinstance(target, TwoPhaseSet) else ():
+                self._do(target.remove, element)
+            for element in [each for each in source if each not in target]:
+                self._do(target.add, element)
+        for action, element in part.ours or ():
+            self._do(getattr(target, action), *(() if action == "clear" else (element,)))
+        if part.is_replaced and as_json(target.value) != as_json(source.value):
+            self._do(target.clear)
+            self._do(target.update, source.value)
+
+    def _set(self, part: Part) -> None:
+        target, source, rivals = part.target, part.source, _by_cell(part.theirs, lambda element: element)
+        wins = "remove" if isinstance(target, RWSet) else "add"
+        ours = part.ours or []
+        if part.is_replaced:
+            ours = [*[("remove", each) for each in target], *[("add", each) for each in source]]
+        for action, element in ours:
+            is_added = action == "add"
+            if is_added != (element in source) or is_added == (element in target):
+                continue
+            if action == wins or rivals(element) == []:
+                self._do(getattr(target, action), element)
+            else:
+                self._leave(_at(part.path, element), f"not {'added' if is_added else 'removed'}: {_CHANGED}")
+
+    def _flag(self, part: Part) -> None:
+        is_on = part.source.value
+        if is_on == part.target.value:
+            return
+        if part.theirs == [] or is_on == isinstance(part.target, EWFlag):
+            self._do(part.target.enable if is_on else part.target.disable)
+        else:
+            self._leave(part.path, f"not turned {'on' if is_on else 'off'}: {_CHANGED}")
+
+    def _register(self, part: Part) -> None:
+        target = part.target
+        self._cell(part.path, target.writes, part.source.writes, part.theirs, target.assign, target.clear)
+
+    def _fields(self, part: Part) -> None:
+        target, source, rivals = part.target, part.source, _by_cell(part.theirs, lambda argument: argument[0])
+        keys = map(identify, [*target, *source]) if part.is_replaced else [each[0] for _, each in part.ours or ()]
+        for key in dict.fromkeys(keys):
+            changes = partial(target.assign, key), partial(target.remove, key)
+            self._cell(_at(part.path, key), target.writes(key), source.writes(key), rivals(key), *changes)
+
+    def _cell(
+        self,
+        path: str,
+        kept: Sequence[Any],
+        lost: Sequence[Any],
+        theirs: Actions | None,
+        assign: Callable[..., object],
+        remove: Callable[[], object],
+    ) -> None:
+        """Carry the winning write to a register or to a field. It keeps its time, so later writes still beat it."""
+        old, new = ([each.value for each in writes[:1] if not each.is_removal] for writes in (kept, lost))
+        if as_json(old) == as_json(new):
+            return
+        if theirs != [] and kept and not (lost and lost[0].timestamp > kept[0].timestamp):
+            self._leave(path, "the kept side has a later write" if lost else f"not removed: {_CHANGED}")
+        elif new:
+            self._do(assign, new[0], lost[0].timestamp)
+        else:
+            self._do(remove)
+
+    def _multi_value(self, part: Part) -> None:
+        values = part.source.value
+        if as_json(values) == as_json(part.target.value):
+            return
+        if part.theirs != [] or len(values) > 1:
+            self._leave(part.path, "it has concurrent values, and a new write would replace the others")
+        elif values:
+            self._do(part.target.assign, *values)
+        else:
+            self._do(part.target.clear)
+
+    def _map(self, part: Part) -> None:
+        target, source = part.target, part.source
+        ours, theirs = _by_entry(None if part.is_replaced else part.ours), _by_entry(part.theirs)
+        named = [each[0] if action == "update" else each for action, each in part.ours or ()]
+        for key in dict.fromkeys(map(identify, [*target, *source]) if part.is_replaced else named):
+            path, shown = _at(part.path, key), shown_at(source, key) if key in source else None
+            if key in source and len(source.by_type(key)) > 1:
+                self._leave(path, "it has values of several types")
+                continue
+            if key in target and (shown is None or shown.type_name != shown_at(target, key).type_name):
+                if theirs(key) != []:
+                    self._leave(path, f"not {'removed' if shown is None else 'given another type'}: {_CHANGED}")
+                    continue
+                self._do(target.remove, key)
+            if shown is not None:
+                origin = part.origin.get(key, ()) if isinstance(part.origin, dict) else part.origin
+                inner = Part(None, shown, ours(key), theirs(key), origin, path)
+                self._inside(partial(target.update, key), inner, is_new=key not in target)
+
+    def _inside(self, update: Callable[..., object], part: Part, *, is_new: bool) -> None:
+        """Carry a value inside a map or list. Make an operation only if it changes, or is new and not left out."""
+
+        def change(target: Any) -> None:
+            changes, left_out = self.changes, len(self.reasons)
+            self.carry(part._replace(target=target))
+            if changes == self.changes and not (is_new and left_out == len(self.reasons)):
+                raise _UnchangedError
+
+        with suppress(_UnchangedError):
+            self._do(update, crdt_type(part.source.type_name), change)
+
+    def _sequence(self, part: Part) -> None:
+        """Merge the edits of both sides by their places in the earlier value, unless they overlap."""
+        target, source = part.target, part.source
+        origin = target.value if part.theirs == [] else part.origin
+        if not isinstance(origin, str | list | tuple):
+            self._leave(part.path, NO_ORIGIN)
+            return
+        values = origin, source.value, target.value
+        old, lost, kept = ("".join(each) if isinstance(source, Text) else tuple(map(as_json, each)) for each in values)
+        ours: Sequence[Any] = edits_between(old, lost)
+        theirs: Sequence[Any] = edits_between(old, kept)
+        if any(start < end and begin < stop for start, stop, _ in ours for begin, end, _ in theirs):
+            self._leave(part.path, "both sides changed the same passage")
+            return
+        grown = 0
+        for start, stop, new in ours:
+            first = start + grown
+            at = first + sum(len(added) - (end - begin) for begin, end, added in theirs if end <= start)
+            self._splice(part, at, stop - start, range(first, first + len(new)))
+            grown += len(new) - (stop - start)
+
+    def _splice(self, part: Part, at: int, count: int, new: range) -> None:
+        """Replace some items of the target by items of the source."""
+        target, source = part.target, part.source
+        if isinstance(source, Text):
+            if count:
+                self._do(target.delete, at, count)
+            if new:
+                self._do(target.insert, at, source.value[new.start : new.stop])
+            return
+        for index in new:
+            if isinstance(source, RGA):
+                self._do(target.insert, at, source[index])
+            else:  # an item that is changed in place still receives the concurrent updates of other replicas
+                item = Part(None, _item(source, index), None, [], None, _at(part.path, index))
+                is_new = not count or _item(target, at).type_name != item.source.type_name
+                length = len(target)
+                self._inside(partial(target.insert if is_new else target.update, at), item, is_new=is_new)
+                count -= not is_new
+                at -= is_new and len(target) == length
+            at += 1
+        for _ in range(count):
+            self._do(target.delete, at)
+
+
+def _item(items: ORList[Any], index: int) -> Any:
+    return shown_at(items._part(ITEMS), items._names()[index])
+
+
+def _at(path: str, key: Any) -> str:
+    return f"{path}[{as_json(key).decode():.{_SHOWN_MAX}}]"
+
+
+def _by_cell(actions: Actions | None, cell_of: Callable[[Any], Any]) -> Callable[[Any], Actions | None]:
+    """Return a function that returns the actions on one element or field, or None if they are unknown."""
+    if actions is None or any(action == "clear" for action, _ in actions):
+        return lambda _: None
+    cells = defaultdict[Any, Actions](list)
+    for action, argument in actions:
+        cells[cell_of(argument)].append((action, argument))
+    return lambda cell: cells[identify(cell)]
+
+
+def _by_entry(actions: Actions | None) -> Callable[[Any], Actions | None]:
+    """Return a function that returns the actions on the value under one key of an `ORMap`, or None."""
+    if actions is None or any(action == "clear" for action, _ in actions):
+        return lambda _: None
+    entries = defaultdict[Any, Actions](list)
+    for action, argument in actions:
+        if action == "update":
+            entries[argument[0]] += argument[2]
+        else:
+            entries[argument].append(_CLEAR)
+    return entries.__getitem__
+
+
+_CARRIERS: dict[str, Callable[[Carrier, Part], None]] = {
+    each.type_name: carry
+    for types, carry in (
+        ((GCounter, PNCounter, BoundedCounter), Carrier._counter),
+        ((GSet, TwoPhaseSet), Carrier._growing_set),
+        ((ORSet, RWSet), Carrier._set),
+        ((EWFlag, DWFlag), Carrier._flag),
+        ((LWWRegister,), Carrier._register),
+        ((LWWMap,), Carrier._fields),
+        ((MVRegister,), Carrier._multi_value),
+        ((ORMap,), Carrier._map),
+        ((Text, RGA, ORList), Carrier._sequence),
+    )
+    for each in types
+}

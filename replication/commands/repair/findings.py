@@ -1,0 +1,124 @@
+"""`Finding`: one thing that only the losing journal has; and the file of JSON lines that has all of them."""
+
+import os
+from base64 import b64encode
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from math import isfinite
+from pathlib import Path
+from tempfile import mkstemp
+from typing import Any, BinaryIO, Literal
+
+import msgspec
+
+from calliope.stores.record import decode_plain
+from calliope.stores.versioned import Item
+from crdts import EncodedValue
+from replication.errors import ReplicationError
+
+Outcome = Literal[
+    "writable", "written", "partly writable", "partly written", "left out", "unknown", "needless", "local", "lost"
+]
+
+INCOMPLETE: tuple[Outcome, ...] = ("partly writable", "partly written", "left out", "unknown")
+"""The outcomes that a person must look at."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+@dataclass(slots=True)
+class Finding:
+    """One thing that only the losing journal has, or may have.
+
+    Attributes:
+        kind: what it is, such as "events" or "key".
+        name: its stream or key.
+        summary: its content in a few words.
+        outcome: what a repair does with it, or has done.
+        reasons: why it is not written, or why a part of it is not.
+        content: its whole content, for the file.
+    """
+
+    kind: str
+    name: str
+    summary: str
+    outcome: Outcome = "writable"
+    reasons: list[str] = field(default_factory=list)
+    content: dict[str, Any] = field(default_factory=dict)
+
+    def end_as(self, outcome: Outcome, reason: str) -> None:
+        """Set the outcome, and add its reason."""
+        self.outcome = outcome
+        self.reasons.append(reason)
+
+    def line(self) -> bytes:
+        """Return the finding as JSON."""
+        head = {"kind": self.kind, "name": self.name, "summary": self.summary}
+        return as_json(head | {"outcome": self.outcome, "reasons": self.reasons} | self.content)
+
+
+def as_json(value: Any) -> bytes:
+    """Return any value as JSON. Equal values give equal bytes."""
+    return msgspec.json.encode(_plain(value))
+
+
+def _plain(value: Any) -> Any:
+    if value is None or isinstance(value, str | int) or (isinstance(value, float) and isfinite(value)):
+        return value
+    if isinstance(value, bytes | EncodedValue):
+        return {"base64": b64encode(value if isinstance(value, bytes) else value.data).decode()}
+    if isinstance(value, Mapping):
+        if all(type(key) is str for key in value):
+            return {key: _plain(each) for key, each in value.items()}
+        return {"pairs": _plain(list(value.items()))}
+    if isinstance(value, set | frozenset):
+        return sorted(map(_plain, value), key=msgspec.json.encode)
+    return list(map(_plain, value)) if isinstance(value, list | tuple) else str(value)
+
+
+def event_content(item: Item) -> dict[str, Any]:
+    """Return an event for the file: readable, and with its exact bytes. Personal fields stay encrypted."""
+    content: dict[str, Any] = {"type": item.type_name, "schema_version": item.schema_version}
+    with suppress(msgspec.DecodeError):
+        content["data"] = decode_plain(item.payload)
+    return content | {"msgpack": item.payload}
+
+
+def time_in_words(microseconds: float) -> str:
+    """Return a time since 1970 UTC in ISO 8601, or as a number if no calendar has it."""
+    try:
+        return (_EPOCH + timedelta(microseconds=microseconds)).isoformat()
+    except (OverflowError, ValueError):
+        return str(microseconds)
+
+
+@contextmanager
+def saved_file(path: Path, fingerprint: str) -> Iterator[BinaryIO]:
+    """Give a file that only its owner can read. It appears at its path, durably, when the block ends without error.
+
+    Args:
+        path: where to save.
+        fingerprint: names the content of the losing journal. Only a file about the same content is replaced.
+
+    Raises:
+        ReplicationError: another file is there.
+    """
+    head = as_json({"kind": "calliope repair", "format": 1, "losing": fingerprint}) + b"\n"
+    with suppress(FileNotFoundError), path.open("rb") as earlier:
+        if earlier.read(len(head)) != head:
+            raise ReplicationError(
+                f"{path} exists, and was not saved from the losing journal as it is now: choose another name;"
+                " nothing was written"
+            )
+    descriptor, partial = mkstemp(".partial", f"{path.name}.", path.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(head)
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        Path(partial).replace(path)
+    finally:
+        Path(partial).unlink(missing_ok=True)

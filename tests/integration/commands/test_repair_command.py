@@ -1,0 +1,495 @@
+"""`calliope repair` with real forks: the steps of the manual, and what it does when facts are gone."""
+# ruff: noqa: ASYNC110, ASYNC240 - the files are small, and nothing announces these states
+
+import json
+import shutil
+import tarfile
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import anyio
+import pytest
+from click.testing import CliRunner, Result
+
+from calliope import Journal, event
+from calliope.domain import Every, Scheduler, Timers
+from calliope.personal import Personal
+from crdts import LWWMap, ORSet, PNCounter, Text
+from replication import Node
+from replication.commands.application import application
+from replication.commands.repair.lost_keys import LostKeys
+from replication.core.forks import checksums, seams
+from replication.keys.expiry_times import expiry_in, register_of
+from replication.keys.states import key_writers
+from replication.spaces import Hub
+from tests import nats
+from tests.postgres import new_schema, url_of_schema
+
+pytestmark = [pytest.mark.slow, pytest.mark.anyio]
+
+PATIENCE_SECONDS = 60.0
+WRITE = "till/journal.db server.db --save lost.jsonl --write"
+
+Work = Callable[[Node], Awaitable[object]]
+
+
+@event("repair.sold")
+@dataclass
+class Sold:
+    item: str
+
+
+@event("repair.joined")
+@dataclass
+class Joined:
+    member_id: str
+    email: Annotated[str, Personal("member_id")]
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture(autouse=True)
+def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("till").mkdir()
+
+
+async def calliope(line: str) -> Result:
+    return await anyio.to_thread.run_sync(
+        partial(CliRunner().invoke, application, line.split(), catch_exceptions=False)
+    )
+
+
+def saved(kind: str) -> dict[str, dict[str, Any]]:
+    lines = map(json.loads, Path("lost.jsonl").read_text().splitlines())
+    return {line["name"]: line for line in lines if line["kind"] == kind}
+
+
+def till(**options: Any) -> Node:
+    return Node.open("till/journal.db", replica_id="till", mark_file="till/mark", **options)
+
+
+def server(**options: Any) -> Node:
+    return Node.open("server.db", replica_id="server", listen="127.0.0.1:0", **options)
+
+
+async def nothing(node: Node) -> None:
+    pass
+
+
+async def count(node: Node, amount: int, key: str = "cash") -> None:
+    await node.replicator.update(key, PNCounter, lambda cash: cash.increment(amount))
+
+
+async def sell(node: Node, item: str, **options: Any) -> None:
+    await node.journal.replicated_event_stream("sales", Sold, replica_id=node.replica_id).persist(Sold(item), **options)
+
+
+async def sold(node: Node) -> list[str]:
+    sales = node.journal.replicated_event_stream("sales", Sold, replica_id="reader")
+    return [each.item async for each in sales.query()]
+
+
+async def kept_value(key: str) -> Any:
+    async with server() as node:
+        value = await node.replicator.find(key)
+        return None if value is None else value.value
+
+
+async def fork(common: Work, kept: Work, lost: Work, *, removes: bool = True, keys: bool = False) -> None:
+    """Put back an image of the till's disk with its mark. The till writes before the image, after it, and again."""
+    own: dict[str, Any] = {"keys": "till/keys.db"} if keys else {}
+    async with server(keys="server-keys.db" if keys else None) as hub:
+        for work in (common, kept):
+            async with till(peers=[hub.address], **own) as node:
+                await count(node, 1, "starts")
+                await work(node)
+                await node.wait_until_held(2, PATIENCE_SECONDS)
+            if work is common and not Path("image").exists():
+                shutil.copytree("till", "image")
+        shutil.rmtree("till")
+        shutil.copytree("image", "till")
+        async with till(offline=True, **own) as node:
+            await lost(node)
+        if removes:
+            await hub.remove("till")
+
+
+async def compact(path: str, *, keeps_checksums: bool = True) -> None:
+    """Do what a node does once its log is long, and what its ring of checksums does much later."""
+    replica_id = "server" if "server" in path else "till"
+    async with Node.open(path, replica_id=replica_id, offline=True) as node:
+        await node.replicator.checkpoint()
+        store: Any = node.journal.store
+        await store.forget_operations(through=store.checkpoint)
+        assert store.floor
+    async with Journal.open(path) as journal:
+        store = journal.store
+        for name in () if keeps_checksums else await store.remembered():
+            if name.startswith((checksums.FACT_PREFIX, seams.FACT_PREFIX)):
+                await store.remember(name, None)
+
+
+async def test_the_steps_of_the_manual_lose_nothing():
+    async def common(node: Node) -> None:
+        await count(node, 100)
+        await sell(node, "bread")
+        await node.replicator.update("stock", ORSet, lambda stock: stock.update(["tea", "milk"]))
+        await node.replicator.update("note", Text, lambda note: note.set("open at nine\nclose at six\n"))
+        await count(node, 1, "old")
+
+    async def kept(node: Node) -> None:
+        await count(node, 20)
+        await sell(node, "tea")
+        await node.replicator.update("stock", ORSet, lambda stock: stock.add("rice"))
+        await node.replicator.update("note", Text, lambda note: note.set("open at eight\nclose at six\n"))
+
+    async def lost(node: Node) -> None:
+        await count(node, 3)
+        await sell(node, "milk", tags=["cold"], metadata={"clerk": "ada"})
+        await node.replicator.update("stock", ORSet, lambda stock: (stock.remove("milk"), stock.add("salt")))
+        await node.replicator.update("note", Text, lambda note: note.set("open at nine\nclose at ten\n"))
+        await node.replicator.delete("old")
+        await count(node, 1, "offer")
+        await node.replicator.expire("offer", timedelta(days=1))
+        members = node.journal.replicated_event_stream("members", Joined, replica_id="till")
+        await members.persist(Joined("17", "ada@example.org"))
+        await node.journal.event_stream("drawer", Joined).persist(Joined("18", "grace@example.org"))
+        await Timers(node.journal, "reminders").set("tea", after=timedelta(days=1))
+        await Scheduler(node.journal, "office", {"report": nothing}).schedule("daily", "report", Every(timedelta(1)))
+
+    await fork(common, kept, lost, keys=True)
+    before = Path("till/journal.db").read_bytes()
+
+    shown = await calliope("repair till/journal.db server.db --save lost.jsonl")
+    assert (shown.exit_code, await kept_value("cash")) == (0, 120)
+    assert "forked" in shown.stdout
+    for line in ("writable  events  sales  repair.sold", "local  plain stream  drawer", "local  timer", "local  job"):
+        assert line in shown.stdout
+    assert "store of keys" in shown.stdout
+    assert saved("events")["sales"]["events"][0]["data"] == {"item": "milk"}
+    assert "example.org" not in Path("lost.jsonl").read_text()
+    assert Path("lost.jsonl").stat().st_mode & 0o077 == 0
+
+    assert (await calliope("copy till/journal.db new.db --plain-only --renumber")).exit_code == 0
+    async with server(keys="server-keys.db") as hub:
+        new = partial(Node.open, "new.db", replica_id="till-2", keys="till/keys.db")
+        async with new(peers=[hub.address]) as node:
+            with anyio.fail_after(PATIENCE_SECONDS):
+                while await node.why_not_ready():
+                    await anyio.sleep(0.05)
+        for _ in range(2):
+            written = await calliope("repair till/journal.db new.db --save lost.jsonl --write")
+            assert written.exit_code == 0, written.output
+        async with new(peers=[hub.address]) as node:
+            await node.wait_until_held(2, PATIENCE_SECONDS)
+            drawer = await node.journal.event_stream("drawer", Joined).query().run_collect()
+            assert drawer == [Joined("18", "grace@example.org")]
+            members = hub.journal.replicated_event_stream("members", Joined, replica_id="server")
+            assert await members.query().run_collect() == [Joined("17", "ada@example.org")]
+
+        assert await sold(hub) == ["bread", "tea", "milk"]
+        *_, milk = records = (
+            await hub.journal.replicated_event_stream("sales", Sold, replica_id="r").records().run_collect()
+        )
+        assert (set(milk.tags), milk.metadata["clerk"]) == ({"cold"}, "ada")
+        assert len({record.id for record in records}) == 3
+        assert {key: (await hub.replicator.find(key)).value async for key in hub.replicator.keys("")} == {
+            "cash": 123,
+            "note": "open at eight\nclose at ten\n",
+            "offer": 1,
+            "starts": 2,
+            "stock": {"tea", "rice", "salt"},
+        }
+        assert expiry_in(await hub.replicator.get(register_of("offer"), LWWMap), "offer")
+    assert "daily" in (await calliope("jobs new.db")).stdout
+    assert "tea" in (await calliope("jobs new.db --show timers")).stdout
+    assert Path("till/journal.db").read_bytes() == before
+
+
+async def test_a_repair_that_was_interrupted_doubles_nothing(monkeypatch: pytest.MonkeyPatch):
+    async def lost(node: Node) -> None:
+        await sell(node, "milk")
+        await count(node, 3)
+        await count(node, 5, "tips")
+
+    async def write_one_key(self: LostKeys, updating: Any) -> None:
+        del self._plans[1:]
+        await write(self, updating)
+        raise KeyboardInterrupt
+
+    await fork(nothing, partial(count, amount=20), lost)
+    write = LostKeys.write
+    with monkeypatch.context() as patched:
+        patched.setattr(LostKeys, "write", write_one_key)
+        assert (await calliope(f"repair {WRITE}")).exit_code == 130
+    assert (await kept_value("cash"), await kept_value("tips")) == (23, None)
+    await compact("server.db")
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 0
+
+    assert (await kept_value("cash"), await kept_value("tips")) == (23, 5)
+    async with server() as node:
+        assert await sold(node) == ["milk"]
+
+
+@pytest.mark.parametrize("order", [("laptop.db", "till/journal.db"), ("till/journal.db", "laptop.db")])
+async def test_changes_that_several_losing_replicas_hold_count_once(order: tuple[str, str]):
+    await fork(nothing, partial(count, amount=20), partial(count, amount=3))
+    async with Node.open("laptop.db", replica_id="laptop", listen="127.0.0.1:0") as laptop:
+        await count(laptop, 400)
+        await sell(laptop, "pen")
+        async with till(peers=[laptop.address]) as node:
+            await node.replicator.get("cash", PNCounter, replicas=2, timeout=PATIENCE_SECONDS)
+            await node.wait_until_held(2, PATIENCE_SECONDS)
+    async with till(offline=True) as node:
+        await count(node, 5_000)
+
+    for number, losing in enumerate(order):
+        assert (await calliope(f"repair {losing} server.db --save {number}.jsonl --write")).exit_code == 0
+
+    assert await kept_value("cash") == 5_423
+    async with server() as node:
+        assert await sold(node) == ["pen"]
+
+
+async def test_with_a_compacted_kept_log_it_writes_only_what_is_certain():
+    async def common(node: Node) -> None:
+        await count(node, 100)
+        await node.replicator.update("stock", ORSet, lambda stock: stock.add("milk"))
+
+    async def kept(node: Node) -> None:
+        await count(node, 20)
+        await node.replicator.update("stock", ORSet, lambda stock: stock.add("milk"))
+
+    async def lost(node: Node) -> None:
+        await count(node, 3)
+        await node.replicator.update("stock", ORSet, lambda stock: (stock.remove("milk"), stock.add("salt")))
+
+    await fork(common, kept, lost)
+    await compact("server.db")
+
+    for _ in range(2):
+        assert (await calliope(f"repair {WRITE}")).exit_code == 1
+        assert (await kept_value("cash"), await kept_value("stock")) == (123, {"milk", "salt"})
+        assert saved("key")["stock"]["outcome"] == "partly written"
+        assert '["milk"]: not removed' in saved("key")["stock"]["reasons"][0]
+
+
+async def test_with_a_compacted_losing_log_it_writes_the_keys_that_the_kept_side_left_alone():
+    async def both(node: Node) -> None:
+        await count(node, 3)
+        await count(node, 5, "tips")
+
+    await fork(both, partial(count, amount=20), nothing)
+    async with till(offline=True) as node:
+        await both(node)
+        await node.replicator.expire("tips", timedelta(days=1))
+        with anyio.fail_after(PATIENCE_SECONDS):  # a gossip round stores the checksums
+            store: Any = node.journal.store
+            while node._core.compactable_through < store.log_tail.position:
+                await anyio.sleep(0.05)
+    await compact("till/journal.db")
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 1
+
+    assert (await kept_value("cash"), await kept_value("tips")) == (23, 10)
+    assert (saved("key")["cash"]["outcome"], saved("key")["cash"]["value"]) == ("left out", 6)
+    assert saved("expiry")["tips"]["outcome"] == "written"
+
+
+async def test_without_checksums_it_says_what_it_cannot_know_and_still_finds_the_events():
+    async def lost(node: Node) -> None:
+        await count(node, 3)
+        await sell(node, "milk")
+        await count(node, 5, "tips")
+
+    async def kept(node: Node) -> None:
+        for _ in range(4):
+            await count(node, 5)
+
+    await fork(partial(count, amount=100), kept, lost)
+    await compact("server.db", keeps_checksums=False)
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 1
+
+    assert (saved("key")["cash"]["outcome"], saved("key")["cash"]["value"]) == ("unknown", 103)
+    assert (await kept_value("cash"), await kept_value("tips")) == (120, 5)
+    assert saved("events")["sales"]["outcome"] == "written"
+
+
+async def test_it_deletes_no_key_that_the_kept_side_has_changed_or_renewed():
+    async def common(node: Node) -> None:
+        for key in ("changed", "renewed", "timed"):
+            await count(node, 1, key)
+
+    async def kept(node: Node) -> None:
+        await count(node, 1, "changed")
+        await count(node, 1, "timed")
+        await node.replicator.expire("renewed", timedelta(days=9))
+
+    async def lost(node: Node) -> None:
+        await node.replicator.delete("changed")
+        await node.replicator.delete("renewed")
+        await node.replicator.expire("timed", timedelta(days=1))
+
+    await fork(common, kept, lost)
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 1
+
+    outcomes = {name: line["outcome"] for name, line in (saved("key") | saved("expiry")).items()}
+    assert outcomes == dict.fromkeys(("changed", "renewed", "timed"), "left out")
+    assert (await kept_value("changed"), await kept_value("renewed")) == (2, 1)
+
+
+async def test_an_event_id_that_both_sides_used_is_written_once_or_reported():
+    async def side(node: Node, item: str) -> None:
+        await sell(node, "bread", event_id="same")
+        await sell(node, item, event_id="other")
+
+    await fork(nothing, partial(side, item="tea"), partial(side, item="milk"))
+
+    result = await calliope(f"repair {WRITE}")
+
+    assert result.exit_code == 1
+    assert "other events with the id 'other'" in result.stdout
+    async with server() as node:
+        assert await sold(node) == ["bread", "tea"]
+
+
+async def test_a_key_of_an_unknown_type_is_saved_and_left_out(monkeypatch: pytest.MonkeyPatch):
+    async def lost(node: Node) -> None:
+        await node.replicator.update("note", Text, lambda note: note.set("secret"))
+        await count(node, 3)
+
+    await fork(nothing, nothing, lost)
+    find = key_writers.crdt_type
+    monkeypatch.setattr(key_writers, "crdt_type", lambda name: find("Gone" if name == "Text" else name))
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 1
+
+    note = saved("key")["note"]
+    assert (note["outcome"], note["reasons"]) == ("left out", ["this command cannot read the type Text"])
+    assert note["state"]["base64"]
+    assert await kept_value("cash") == 3
+
+
+async def test_archived_events_are_compared_and_a_missing_archive_is_named():
+    await fork(nothing, partial(sell, item="tea"), partial(sell, item="milk"))
+    assert (await calliope(f"repair {WRITE}")).exit_code == 0
+    async with server(archive="old.db") as node:
+        await node.journal.archive(older_than=timedelta(0))
+
+    refused, again = await calliope(f"repair {WRITE}"), await calliope(f"repair {WRITE} --kept-archive old.db")
+
+    assert (refused.exit_code, again.exit_code) == (1, 0)
+    assert "name it with --kept-archive" in refused.stderr
+    async with server(archive="old.db") as node:
+        assert await sold(node) == ["tea", "milk"]
+
+
+async def test_it_refuses_to_write_what_could_count_twice_and_replaces_no_other_file():
+    await fork(nothing, nothing, partial(count, amount=3, key="\x1b[2J\nwritten"), removes=False)
+    async with Node.open("empty.db", replica_id="new"):
+        pass
+    before = Path("till/journal.db").read_bytes()
+
+    for line, problem in {
+        WRITE: "has not removed 'till'",
+        "server.db till/journal.db --save swapped.jsonl --write": "has not removed",
+        "till/journal.db empty.db --save lost.jsonl --write": "does not have the removal",
+        "till/journal.db server.db --save till/journal.db": "choose another name",
+    }.items():
+        result = await calliope(f"repair {line}")
+        assert (result.exit_code, problem in result.stderr) == (1, True), result.stderr
+
+    assert Path("till/journal.db").read_bytes() == before
+    assert (await calliope("repair till/journal.db server.db --write")).exit_code == 2
+    assert "key  \\u001b[2J\\nwritten  PNCounter 3" in (await calliope(f"repair {WRITE} --force")).stdout
+
+
+async def test_an_erasure_on_the_losing_side_reaches_the_kept_side():
+    async def common(node: Node) -> None:
+        members = node.journal.replicated_event_stream("members", Joined, replica_id="till")
+        await members.persist(Joined("17", "ada@example.org"))
+
+    await fork(common, nothing, lambda node: node.journal.forget("17"), keys=True)
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 0
+
+    async with server(keys="server-keys.db") as node:
+        await node.wait_until_forgotten("17", timeout=PATIENCE_SECONDS)
+        members = node.journal.replicated_event_stream("members", Joined, replica_id="server")
+        assert await members.query().run_collect() == [Joined("17", "")]
+
+
+async def test_a_device_that_a_hub_refuses_loses_no_write():
+    async with Hub.open("hub", listen="127.0.0.1:0") as hub:
+        await hub.registry.add_space("acme")
+        secrets = {name: await hub.registry.add_device("acme", name) for name in ("till", "new")}
+
+        def device(path: str, name: str) -> Node:
+            return Node.open(path, cluster="acme", replica_id=name, secret=secrets[name], peers=[hub.address])
+
+        async with device("till/journal.db", "till") as node:
+            await count(node, 100)
+            await node.wait_until_held(2, PATIENCE_SECONDS)
+        await hub.registry.revoke("acme", "till")
+        async with till(offline=True) as node:
+            await count(node, 3)
+            await sell(node, "milk")
+        async with device("new.db", "new") as node:
+            await node.replicator.get("cash", PNCounter, replicas=2, timeout=PATIENCE_SECONDS)
+
+        written = await calliope("repair till/journal.db new.db --save lost.jsonl --write")
+
+        assert written.exit_code == 0, written.output
+        async with device("new.db", "new") as node:
+            await node.wait_until_held(2, PATIENCE_SECONDS)
+        async with hub.space("acme") as acme:
+            assert ((await acme.node.replicator.get("cash", PNCounter)).value, await sold(acme.node)) == (103, ["milk"])
+
+
+async def test_the_stored_sample_of_a_repair_is_not_written_again():
+    """It has the journals and the file of a fork whose losing side added 3 to "cash" and sold milk."""
+    with tarfile.open(Path(__file__).parents[2] / "data/stored/repair-1.tar.gz") as sample:
+        sample.extractall(filter="data")
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 0
+
+    assert await kept_value("cash") == 23
+    async with server() as node:
+        assert await sold(node) == ["milk"]
+
+
+async def removed_replica_is_repaired(url: str) -> None:
+    async with server() as hub:
+        async with Node.open(url, replica_id="till", peers=[hub.address]) as node:
+            await count(node, 100)
+            await node.wait_until_held(2, PATIENCE_SECONDS)
+        await hub.remove("till")
+    async with Node.open(url, replica_id="till", offline=True) as node:
+        await count(node, 3)
+        await sell(node, "milk")
+
+    assert (await calliope(f"repair {url} server.db --save lost.jsonl --write")).exit_code == 0
+
+    assert await kept_value("cash") == 103
+    async with server() as node:
+        assert await sold(node) == ["milk"]
+
+
+async def test_it_serves_a_removed_replica_on_postgresql(postgres_url: str):
+    await removed_replica_is_repaired(url_of_schema(postgres_url, new_schema()))
+
+
+async def test_it_serves_a_removed_replica_on_nats():
+    with nats.server() as url:
+        await removed_replica_is_repaired(nats.url_of_journal(url, nats.new_journal()))

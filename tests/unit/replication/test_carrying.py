@@ -1,0 +1,145 @@
+"""`Carrier` gives the kept side the value that replication would have given it, or says what it left out."""
+
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+import pytest
+
+import crdts
+from crdts import Crdt, LWWMap, ORList, ORMap, ORSet, PNCounter, Text
+from replication.commands.repair.carrying import Actions, Carrier, Part
+
+Step = Callable[[Any, Random], object]
+
+
+def on_set(value: Any, random: Random) -> None:
+    (value.add if random.random() < 0.6 else value.remove)(random.choice([1, "a", (2, 3), b"x"]))
+
+
+def on_flag(value: Any, random: Random) -> None:
+    random.choice([value.enable, value.disable])()
+
+
+def on_counter(value: Any, random: Random) -> None:
+    random.choice([value.increment, value.decrement])(random.randrange(1, 9))
+
+
+def on_fields(value: Any, random: Random) -> None:
+    key = random.choice("abc")
+    _ = value.assign(key, [random.random()]) if random.random() < 0.7 else value.remove(key)
+
+
+def on_text(value: Any, random: Random) -> None:
+    if value.value and random.random() < 0.3:
+        value.delete(random.randrange(len(value.value)))
+    else:
+        value.insert(random.randint(0, len(value.value)), random.choice(["a ", "b\n", "c"]))
+
+
+def on_map(value: Any, random: Random) -> None:
+    key, form, step = random.choice([("n", PNCounter, on_counter), ("s", ORSet, on_set), ("f", LWWMap, on_fields)])
+    _ = value.update(key, form, lambda inner: step(inner, random)) if random.random() < 0.85 else value.remove(key)
+
+
+def on_items(value: Any, random: Random) -> None:
+    if value and random.random() < 0.3:
+        value.delete(random.randrange(len(value)))
+    else:
+        form, step = random.choice([(ORMap, on_map), (Text, on_text)])
+        value.insert(random.randint(0, len(value)), form, lambda inner: step(inner, random))
+
+
+MERGED: dict[str, Step] = {
+    "GCounter": lambda value, random: value.increment(random.randrange(9)),
+    "PNCounter": on_counter,
+    "GSet": lambda value, random: value.add(random.randrange(5)),
+    "ORSet": on_set,
+    "RWSet": on_set,
+    "TwoPhaseSet": on_set,
+    "EWFlag": on_flag,
+    "DWFlag": on_flag,
+    "LWWRegister": lambda value, random: value.assign(random.random()),
+    "MVRegister": lambda value, random: value.assign(random.random()),
+    "LWWMap": on_fields,
+    "ORMap": on_map,
+}
+SEQUENCES: dict[str, Step] = {"Text": on_text, "RGA": on_text, "ORList": on_items}
+
+
+def changed(base: Crdt, name: str, step: Step, random: Random, count: int) -> tuple[Any, Actions]:
+    value, actions = base.copy(name), Actions()
+    value.use_time(lambda: random.random() + (0 if name == "common" else 100))
+    value.listen(lambda operation: actions.append((operation.action, operation.argument)))
+    for _ in range(count):
+        _ = value.clear() if random.random() < 0.05 else step(value, random)
+    return value, actions
+
+
+def carried(part: Part) -> tuple[Any, list[str]]:
+    carrier, target = Carrier(), part.target.copy("repair")
+    carrier.carry(part._replace(target=target))
+    return target.value, carrier.reasons
+
+
+@pytest.mark.parametrize("name", [*MERGED, *SEQUENCES])
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_value_that_the_kept_side_left_alone_gets_the_losing_value(name: str, *, is_compacted: bool):
+    step = (MERGED | SEQUENCES)[name]
+    for random in map(Random, range(40)):
+        base, _ = changed(getattr(crdts, name)("-"), "common", step, random, 5)
+        lost, ours = changed(base, "lost", step, random, 4)
+
+        assert carried(Part(base, lost, None if is_compacted else ours, [])) == (lost.value, [])
+
+
+@pytest.mark.parametrize("name", MERGED)
+def test_changes_of_both_sides_end_as_if_they_were_merged_unless_something_is_reported(name: str):
+    complete = 0
+    for random in map(Random, range(100)):
+        base, _ = changed(getattr(crdts, name)("-"), "common", MERGED[name], random, 4)
+        (lost, ours), (kept, theirs) = (changed(base, side, MERGED[name], random, 2) for side in ("lost", "kept"))
+
+        value, reasons = carried(Part(kept, lost, ours, theirs))
+
+        kept.merge(lost)
+        assert reasons or value == kept.value, (base, ours, theirs)
+        complete += not reasons
+    assert complete or name == "MVRegister"
+
+
+@pytest.mark.parametrize(
+    ("lost", "kept", "expected"),
+    [
+        ("one 2 three", "one two three four", "one 2 three four"),
+        ("zero one two three", "one two 3", "zero one two 3"),
+        ("one 2 three", "one II three", "one II three"),
+    ],
+)
+def test_edits_of_a_text_are_merged_unless_they_overlap(lost: str, kept: str, expected: str):
+    source, target = Text("lost"), Text("kept")
+    source.set(lost)
+    target.set(kept)
+
+    value, reasons = carried(Part(target, source, [("insert", None)], None, "one two three"))
+
+    assert (value, bool(reasons)) == (expected, expected == kept)
+
+
+def test_items_that_both_sides_appended_are_all_kept():
+    source, target = ORList[Any]("lost"), ORList[Any]("kept")
+    for items, texts in ((source, ["tea", "salt"]), (target, ["tea", "rice"])):
+        for text in texts:
+            items.append(Text, lambda item, text=text: item.set(text))
+
+    assert carried(Part(target, source, [("insert", None)], None, ["tea"])) == (["tea", "rice", "salt"], [])
+
+
+def test_spending_without_rights_is_reported():
+    base = crdts.BoundedCounter("till")
+    base.increment(5)
+    lost, ours = changed(base, "till", lambda value, _: value.decrement(2), Random(0), 1)
+
+    value, [reason] = carried(Part(base, lost, ours, []))
+
+    assert (value, "needs rights" in reason) == (5, True)

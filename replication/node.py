@@ -248,7 +248,7 @@ class Node:
 
     async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = cast(ReplicaStore, self.journal.store)
-        facts = await self._cluster.enter(store)
+        facts = await self._cluster.enter_as(store, self.replica_id)
         await end_old_preview(store, facts, self.replica_id)
         await begin_recovery(self.journal.store, facts)
         fresh_log_id = new_node_log_id(self.replica_id)
@@ -268,7 +268,7 @@ class Node:
         )
         log = await whole_log(self.journal, facts, lambda: core.members(monotonic()))
         self._engine = Engine(core, store, whole_log=log)
-        self._departure = Departure(core, self._engine, self.journal.gate)
+        self._departure = Departure(core, self._engine, self.journal)
         agreement = self._engine.agreement
         self.replicator = Replicator(
             store,
@@ -293,9 +293,10 @@ class Node:
         tasks.start_soon(watch)
         await tasks.start(self._engine.run, self.replicator, links)
         tasks.start_soon(self.replicator.run)
+        tasks.start_soon(self._departure.report_splits)
         tasks.start_soon(SilentMembers(self._settings).run, core, self.remove)
         if self.journal.shared_keys is not None:
-            exchange = KeyExchange(self.journal.shared_keys, self.replica_id, self._engine.members, self._settings)
+            exchange = KeyExchange(self.journal.shared_keys, core, self._engine.members)
             self._key_exchange = exchange
             await exchange.step(for_others=False)  # every peer that hears of this replica can then send it keys
             tasks.start_soon(exchange.run)
@@ -475,20 +476,18 @@ class Node:
         if self._key_exchange is not None:
             await self._key_exchange.step(for_others=False)
 
-    async def leave(self, timeout: float = 20.0) -> None:
+    async def leave(self, timeout: float = 20.0, *, abandon_keys: bool = False) -> None:
         """Refuse further writes, hand over everything to a member that stays, and end this replica's membership.
 
+        That includes the keys of personal data, unless `abandon_keys` is set. Plain streams and jobs stay here.
+
         Raises:
-            HandoverError: no such member confirmed within `timeout` seconds, or there is none. Keep the journal.
+            HandoverError: no such member confirmed within `timeout` seconds; it says what is missing. Keep the journal.
 
-        After a time-out or a cancellation the node still refuses writes, and may still leave. Call again to wait.
+        If keys were missing, the node accepts writes again. After another time-out or cancellation it still refuses
+        them, and may still leave. Call again to wait.
         """
-
-        async def send_keys() -> None:
-            if self._key_exchange is not None and self._key_exchange.has_keys:
-                await self.wait_until_held(2, timeout)
-
-        await self._departure.leave(checked_timeout(timeout), send_keys)
+        await self._departure.leave(checked_timeout(timeout), self._key_exchange, abandon_keys=abandon_keys)
 
     def __repr__(self) -> str:
         return f"<Node {self.replica_id!r} at {self.address or 'no address'}>"

@@ -24,6 +24,9 @@ from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key
 
 Id = Annotated[bytes, Meta(min_length=KEY_ID_BYTES, max_length=KEY_ID_BYTES)]
 
+NOWHERE = sha256(b"calliope nowhere 1").digest()
+"""A public key whose private key is unknown. A replica that leaves asks with it, to learn who else has its keys."""
+
 
 class NewKey(Struct, frozen=True, array_like=True):
     """The id of a key, the hash of its person, and the notices about this person that its maker knew."""
@@ -79,10 +82,11 @@ class NoticesDone(Struct, frozen=True, tag="done"):
     notices: tuple[Id, ...]
 
 
-class ReplicaRemoved(Struct, frozen=True, tag="replica_removed"):
-    """A replica was removed from the cluster, and gets no more keys."""
+class ReplicaRemoved(Struct, frozen=True, tag="replica_removed", omit_defaults=True):
+    """A replica was removed from the cluster, and gets no more keys; or that removal was withdrawn."""
 
     replica_id: str
+    is_withdrawn: bool = False
 
 
 KeyEvent = KeysMade | KeysWanted | KeysSent | PeopleForgotten | NoticesDone | ReplicaRemoved

@@ -3,10 +3,12 @@
 Its memory grows with the number of people, not with the number of their events.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from sys import intern
 
 from calliope.shared_keys.events import (
+    NOWHERE,
     KeyEvent,
     KeysMade,
     KeysSent,
@@ -63,6 +65,7 @@ class Ledger:
         self._ended: set[bytes] = set()
         self._receivers: dict[bytes, Receiver] = {}
         self._replica_of: dict[bytes, str] = {}
+        self._nowhere: set[bytes] = set()
         self._newest: dict[str, bytes] = {}
         self._unsent: dict[str, set[bytes]] = {}
 
@@ -85,6 +88,10 @@ class Ledger:
                     self._forgotten(person, event.id)
             case NoticesDone():
                 self._undone_of(event.replica_id).difference_update(event.notices)
+            case ReplicaRemoved(is_withdrawn=True):
+                self.removed.discard(event.replica_id)
+                if event.replica_id in self._newest:
+                    self._unsent[event.replica_id] = self.keys.keys() - self.given_to((event.replica_id,))
             case ReplicaRemoved():
                 self.removed.add(event.replica_id)
                 self._unsent.pop(event.replica_id, None)
@@ -116,6 +123,15 @@ class Ledger:
         """Return whether new keys go to this receiver. A replica that lost its store of keys has older ones too."""
         return self._newest[receiver.replica_id] == receiver.id
 
+    def given_to(self, replica_ids: Collection[str]) -> set[bytes]:
+        """Return the live keys that these replicas have made, or were sent in an envelope that can be opened."""
+        theirs = {each for each, replica_id in self._replica_of.items() if replica_id in replica_ids} - self._nowhere
+        return {
+            key_id
+            for key_id, key in self.keys.items()
+            if key.maker in replica_ids or not theirs.isdisjoint(key.receivers)
+        }
+
     def owed_to(self, receiver: Receiver) -> set[bytes]:
         """Return the keys that must still be sent to a receiver."""
         unsent = self._unsent.get(receiver.replica_id, ()) if self.is_newest(receiver) else ()
@@ -142,9 +158,11 @@ class Ledger:
     def _wanted(self, event: KeysWanted) -> None:
         replica_id = self._replica_of[event.receiver] = intern(event.replica_id)
         self._undone_of(replica_id)
-        if event.receiver in self._ended or replica_id in self.removed:
+        if event.public_key == NOWHERE:
+            self._nowhere.add(event.receiver)
+        if event.receiver in self._ended:
             return
-        if replica_id not in self._unsent:
+        if replica_id not in self._unsent and replica_id not in self.removed:  # the removal may be withdrawn later
             self._unsent[replica_id] = {key_id for key_id, key in self.keys.items() if key.maker != replica_id}
         receiver = self._receivers.setdefault(event.receiver, Receiver(event.receiver, replica_id, event.public_key))
         receiver.asked.update(self.keys.keys() & event.keys)

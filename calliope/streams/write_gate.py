@@ -23,12 +23,18 @@ class WriteGate:
         if self._idle is not None and not self._running:
             self._idle.set()
 
-    def close(self, refusal: Callable[[], Exception]) -> None:
-        """Let each further write raise the error that `refusal` returns."""
-        self._refusal = refusal
+    def close(self, refusal: Callable[[], Exception]) -> Callable[[], None]:
+        """Let each further write raise the error that `refusal` returns. Return a function that undoes this."""
+        before, self._refusal = self._refusal, refusal
+
+        def undo() -> None:
+            self._refusal = before
+
+        return undo
 
     async def drained(self) -> None:
         """Wait until the admitted writes have ended. Call `close` first."""
         if self._running:
-            self._idle = self._idle or anyio.Event()
+            if self._idle is None or self._idle.is_set():
+                self._idle = anyio.Event()
             await self._idle.wait()

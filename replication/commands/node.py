@@ -103,6 +103,7 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
     metavar="SECONDS",
     help="How long --leave-on-stop waits for a member that stays.",
 )
+@click.option("--abandon-keys", is_flag=True, help="Leave even if no other member has the keys of personal data.")
 @click.option(
     "--remove-silent-after",
     type=click.IntRange(10, SECONDS_MAX),
@@ -136,6 +137,7 @@ def run_node(
     archive_after_days: int | None = None,
     leave_on_stop: bool = False,
     leave_timeout: int = 20,
+    abandon_keys: bool = False,
     remove_silent_after: int | None = None,
     http_rights_file: str | None = None,
     http_origins: tuple[str, ...] = (),
@@ -159,6 +161,8 @@ def run_node(
     """
     if archive_after_days is not None and archive is None:
         raise click.UsageError("--archive-after-days needs --archive.")
+    if abandon_keys and not leave_on_stop:
+        raise click.UsageError("--abandon-keys needs --leave-on-stop.")
     if offline and leave_on_stop:
         raise click.UsageError("--leave-on-stop needs a connection, so it cannot be used with --offline.")
     with checked_arguments():
@@ -189,8 +193,8 @@ def run_node(
     progress.show("starting the node")
     reloading = partial(_reload_at_signals, files, credentials, node, tokens)
     served = serving(node, http, tokens, page=PageSettings(allow_changes))
-    leave_seconds = leave_timeout if leave_on_stop else None
-    if anyio.run(_run, node, served, reloading, archive_after_days, leave_seconds) == signal.SIGINT:
+    leave = partial(node.leave, leave_timeout, abandon_keys=abandon_keys) if leave_on_stop else None
+    if anyio.run(_run, node, served, reloading, archive_after_days, leave) == signal.SIGINT:
         raise KeyboardInterrupt
     note("the node has stopped")
 
@@ -200,7 +204,7 @@ async def _run(
     served: AbstractAsyncContextManager[str],
     reloading: Callable[[AsyncIterable[signal.Signals]], Coroutine[Any, Any, None]],
     archive_after_days: int | None,
-    leave_seconds: float | None,
+    leave: Callable[[], Coroutine[Any, Any, None]] | None,
 ) -> signal.Signals:
     with received(signal.SIGTERM, signal.SIGINT) as signals, received(*RELOADING) as hangups:
         async with AsyncExitStack() as stack:
@@ -216,8 +220,8 @@ async def _run(
             progress.hide()
             stopped_by = await signals.receive()
             progress.show("stopping the node")
-            if leave_seconds is not None:
-                await node.leave(leave_seconds)
+            if leave is not None:
+                await leave()
             return stopped_by
 
 

@@ -11,7 +11,11 @@ import logging
 
 from calliope.errors import JournalError
 from calliope.limits import checked_text
+from calliope.stores.replica.log_state import is_node_log
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.versioned import replica_of
+from replication.core.members.inherited import INHERITED, renamed
+from replication.core.members.witnesses import WITNESSES
 from replication.core.stability import HELD
 from replication.errors import ConnectionLostError, WrongClusterError
 from replication.transports.handshake import CLUSTER_BYTES_MAX
@@ -19,7 +23,7 @@ from replication.transports.protocol import DEFAULT_CLUSTER, Transport
 
 CLUSTER = "cluster"
 
-_OF_THE_OLD_CLUSTER = (HELD, "members", "fences")
+_OF_THE_OLD_CLUSTER = (HELD, "members", "fences", WITNESSES)
 """Facts that a move deletes. Quorums would wait for the old members, and a fence would remove a namesake."""
 
 _log = logging.getLogger("calliope.replication")
@@ -80,6 +84,14 @@ class JournalCluster:
                 facts.pop(name, None)
             _log.warning("the journal moves from the cluster %r to %r, with all its data", self._move_from, self._name)
         await self._adopt(store)
+        return facts
+
+    async def enter_as(self, store: ReplicaStore, replica_id: str) -> dict[str, bytes]:
+        """Do what `enter` does, and note if the journal had another replica id. Call it before a new log begins."""
+        facts = await self.enter(store)
+        if is_node_log(store.log_id) and replica_of(store.log_id) != replica_id:
+            facts[INHERITED] = renamed(facts, replica_of(store.log_id), replica_id)
+            await store.remember(INHERITED, facts[INHERITED])
         return facts
 
     async def before_connection(self, store: ReplicaStore) -> None:

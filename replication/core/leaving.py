@@ -8,6 +8,9 @@
 Invariant: a replica that is leaving removes no other one. So each handover ends at a replica that stays, or that begins
 to leave later and then hands over these entries too. If all replicas leave at once, all stay members.
 Leaving cannot be called off before the next start, because a `Leave` may still be on its way.
+
+Entries can arrive while a replica waits. Those of a member that is alive stay with their writer, or a busy cluster
+would let no replica leave. All others are handed over too, once the shell has checked their keys of personal data.
 """
 
 from calliope.stores.versioned import replica_of
@@ -23,18 +26,17 @@ class Leaving:
     """Asks peers to remove this replica, and decides whether to remove a peer that asks.
 
     Args:
-        replica_id: our replica id.
         holdings: what this journal holds.
         members: the other replicas.
         neighbours: the links.
     """
 
-    def __init__(self, replica_id: str, holdings: Holdings, members: Members, neighbours: Neighbours) -> None:
-        self._replica_id = replica_id
+    def __init__(self, holdings: Holdings, members: Members, neighbours: Neighbours) -> None:
         self._holdings = holdings
         self._members = members
         self._neighbours = neighbours
         self._to_hand_over: VersionVector | None = None
+        self._checked = VersionVector()
         self._has_asked = False
 
     @property
@@ -42,20 +44,27 @@ class Leaving:
         """Whether a peer has received our entries, and this replica was removed."""
         return self._has_asked and self._members.are_we_removed
 
-    def begin(self, effects: Effects) -> None:
-        """Hand over everything that this journal holds now."""
+    def begin(self, effects: Effects, checked: VersionVector | None = None) -> None:
+        """Begin to hand over what this journal holds, or continue with more of it.
+
+        Args:
+            effects: gets the requests.
+            checked: the entries whose keys of personal data were handed over; None: all that the journal holds now.
+        """
+        self._checked = self._holdings.vector if checked is None else checked
         if self._to_hand_over is None:
-            self._to_hand_over = self._holdings.vector
+            self._to_hand_over = self._checked
         self.ask(effects)
 
     def ask(self, effects: Effects) -> None:
         """If this replica is leaving, ask each peer that holds our entries to remove it. Each round repeats this."""
         if self._to_hand_over is None or self._members.are_we_removed:
             return
-        # Erasures and other processes can still write here. Later entries of other replicas stay with their writers.
-        held = self._holdings.vector
-        own = {log_id: number for log_id, number in held.items() if replica_of(log_id) == self._replica_id}
-        vector = self._to_hand_over.merge(VersionVector(own))
+        later = self._holdings.vector.beyond(self._to_hand_over)
+        ours = VersionVector({log: n for log, n in later.items() if not self._members.is_alive(replica_of(log))})
+        vector = self._to_hand_over.merge(ours)
+        if not self._checked.descends(ours) or not self._holdings.vector.descends(self._checked):
+            return
         for link in self._neighbours:
             if link.holdings.is_known and link.holdings.vector.descends(vector):
                 self._has_asked = True

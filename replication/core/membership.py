@@ -2,6 +2,9 @@
 
 A replica becomes a member when it connects or is introduced by another member. It remains one until it is removed
 explicitly, behind a fence. Members and fences are stored durably.
+
+Replicas remove each other without a vote, so the sides of a partition can disagree. `rivals` reports that, `inherited`
+lets one side return under new ids, and `witnesses` keeps automatic removals to one side.
 """
 
 from collections.abc import Sequence
@@ -17,8 +20,11 @@ from replication.core.identity.farewells import Farewells
 from replication.core.identity.incarnation import Incarnation
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
+from replication.core.members.inherited import INHERITED, has_more_fences, record_in
 from replication.core.members.members import Members, MemberState
+from replication.core.members.rivals import Rivals
 from replication.core.members.roster import INCARNATION_MAX
+from replication.core.members.witnesses import WITNESSES, Witnesses
 from replication.core.messages import Claim, Digest, Fence, Heartbeat, Introduction
 from replication.core.quorums.tally import Tally
 from replication.core.scrutiny import Scrutiny
@@ -60,6 +66,10 @@ class Membership:
         farewells: tells replicas that they were removed.
         tally: the callers that wait for a number of replicas.
         settings: times and limits.
+
+    Attributes:
+        rivals: the removed replicas that have removed this one.
+        witnesses: the members that count for the removal of a silent one.
     """
 
     def __init__(
@@ -84,6 +94,8 @@ class Membership:
         self._forgotten: set[str] = set()
         self._remembered_moves = 0
         self._named_logs: dict[str, str] = {}
+        self.rivals = Rivals(members)
+        self.witnesses = Witnesses(incarnation.replica_id, members, settings)
 
     def recall(self, now: float, facts: dict[str, bytes]) -> None:
         """Restore the members and fences that were stored before this start."""
@@ -92,12 +104,21 @@ class Membership:
         fences = msgspec.msgpack.decode(facts.get("fences", b"\x80"), type=dict[str, dict[str, int]])
         removed = [Fence(replica_id, VersionVector(fence)) for replica_id, fence in fences.items()]
         self._members.fence_all(removed, self._holdings.vector)
+        self._members.inherited.record = record = record_in(facts)
+        record.withdrawn |= record.doubted - fences.keys()  # the fences are stored first
+        record.doubted.intersection_update(fences)
+        self.witnesses.recall(facts.get(WITNESSES))
 
     def meet(self, link: Link, now: float, effects: Effects) -> None:
         """Add a peer that has connected to the members, and note that it is alive."""
         if not link.is_guest and self._members.admit(link.peer, now):
             self._remember_members(effects)
         self._members.hear(link.peer, now)
+
+    def disconnected(self, peer: str, now: float) -> None:
+        """Note that the connection to a peer has ended."""
+        self._members.inherited.forget(peer)
+        self.rivals.disconnected(peer, now)
 
     def hear(self, link: Link, digest: Digest, now: float, effects: Effects) -> None:
         """Take in what a peer reports of other members, except of our own neighbours: they report to us themselves."""
@@ -107,6 +128,7 @@ class Membership:
         if self._remembered_moves != members.moves:  # at once: this replica may stop before its next round
             self._remember_members(effects)
         self.agree(link, digest)
+        self._remember_witnesses(effects)
         if link.knowledge.roster == members.fingerprint:
             near = members.bits(self._neighbours.ids) if digest.claims else 0
             for claim in digest.claims[: self._settings.claims_max]:
@@ -117,6 +139,7 @@ class Membership:
 
     def agree(self, link: Link, said: Digest | Heartbeat) -> None:
         """Compare a peer's roster with ours."""
+        self.witnesses.hear(link.peer)
         knowledge, members = link.knowledge, self._members
         knowledge.hear(said.roster, said.incarnations)
         if knowledge.agreed_at != members.introductions and knowledge.incarnations == members.incarnations:
@@ -163,6 +186,9 @@ class Membership:
         """Announce the members whose state has changed because of how long they have been silent."""
         for replica_id, state in self._members.judge(now):
             effects.announce.append(MemberChanged(replica_id, state))
+        self.rivals.tick(now)
+        self.witnesses.tick(now)
+        self._remember_witnesses(effects)
 
     def revive(self, replica_id: str, now: float, effects: Effects) -> None:
         """Announce at once that a member is alive again."""
@@ -209,8 +235,43 @@ class Membership:
     # Removal --------------------------------------------------------------------------------------------------
 
     def is_removed(self, peer: str) -> bool:
-        """Return whether a replica was removed."""
-        return peer in self._members.fences
+        """Return whether a replica was removed. If that is in doubt, its first digest decides; see `admits`."""
+        return peer in self._members.fences and peer not in self._members.inherited.record.doubted
+
+    def admits(self, link: Link, digest: Digest, now: float, effects: Effects) -> bool:
+        """Settle the removals in doubt if a digest allows that. Return whether to take the digest."""
+        members, inherited = self._members, self._members.inherited
+        if not inherited.record.doubted:
+            return True
+        members.tell_again(inherited.hear(link.peer, digest))  # ours may be higher
+        if inherited.is_settled_by(link.peer, digest):
+            kept, withdrawn, introductions = inherited.settle(link.peer)
+            members.withdraw(withdrawn)
+            members.tell_again(kept)
+            self.meet(link, now, effects)
+            self._meet(link, list(introductions), now, effects)
+            self._remember_fences(effects)
+            self._remember_members(effects)
+            effects.persist.append(Remember(INHERITED, inherited.encoded()))
+            for peer in kept.intersection(self._neighbours.ids):
+                self._dismiss(peer, effects)
+        elif link.peer in members.fences and not has_more_fences(digest):
+            self._dismiss(link.peer, effects)
+        return link.peer not in members.fences
+
+    def take_fences(self, link: Link, digest: Digest, effects: Effects) -> None:
+        """Take the removals in a digest. Of a sender that was removed, only that removal counts."""
+        own = [fence for fence in digest.fences if fence.replica_id == link.peer]
+        self.fence_all(own or digest.fences, effects)
+
+    def hear_removed(self, peer: str, digest: Digest, effects: Effects) -> None:
+        """Note if a peer without a link has removed this replica, as this replica has removed it."""
+        removed = {fence.replica_id for fence in digest.fences}
+        if self.is_removed(peer) and self._incarnation.replica_id in removed and peer not in removed:
+            self.rivals.meet(peer, digest.own.vector)
+            effects.announce.append(MemberChanged(peer, "removed"))
+            if self._settings.ordered:  # otherwise our farewell may be lost, and the next connection repeats it
+                self._farewells.disconnected(peer)
 
     def remove(self, replica_id: str, effects: Effects, *, is_known: bool = False) -> None:
         """Remove a member for ever. With `is_known`, the replica need not be a member.
@@ -233,6 +294,8 @@ class Membership:
         if not fences:
             return
         new = {fence.replica_id for fence in fences if fence.replica_id not in self._members.fences}
+        for replica_id in new:
+            self.witnesses.part(replica_id)
         changed = self._members.fence_all(fences, self._holdings.vector)
         if not changed:
             return
@@ -243,10 +306,13 @@ class Membership:
             self._named_logs.pop(replica_id, None)
             if replica_id in new:
                 effects.announce.append(MemberChanged(replica_id, "removed"))
-            if replica_id in self._neighbours:
-                self._neighbours.disconnect(replica_id)
-                self._farewells.tell(replica_id, effects)
+            if replica_id in self._neighbours and self.is_removed(replica_id):
+                self._dismiss(replica_id, effects)
         self._tally.announce_all(effects)
+
+    def _dismiss(self, peer: str, effects: Effects) -> None:
+        self._neighbours.disconnect(peer)
+        self._farewells.tell(peer, effects)
 
     def raise_fences(self, log_ids: Sequence[str], effects: Effects) -> None:
         """Raise the fences of removed replicas whose logs have grown here.
@@ -258,8 +324,9 @@ class Membership:
 
     def failed(self, remember: Remember) -> None:
         """Note that a fact could not be stored. The next round stores its current value."""
-        if remember.name in ("members", "fences"):
+        if remember.name in ("members", "fences", INHERITED):
             self._forgotten.add(remember.name)
+        self.witnesses.has_changed |= remember.name == WITNESSES
 
     def remember_again(self, effects: Effects) -> None:
         """Store facts that could not be stored before."""
@@ -270,14 +337,22 @@ class Membership:
             self._remember_fences(effects)
         if "members" in forgotten:
             self._remember_members(effects)
+        if INHERITED in forgotten:
+            effects.persist.append(Remember(INHERITED, self._members.inherited.encoded()))
 
     def _remember_fences(self, effects: Effects) -> None:
         fences = {removed: held.to_dict() for removed, held in self._members.fences.items()}
         effects.persist.append(Remember("fences", _encode(fences)))
 
     def _remember_members(self, effects: Effects) -> None:
+        self._remember_witnesses(effects)  # first: without this fact, all stored members count as witnesses
         self._remembered_moves = self._members.moves
         effects.persist.append(Remember("members", _encode(self._members.addresses)))
+
+    def _remember_witnesses(self, effects: Effects) -> None:
+        if self.witnesses.has_changed:
+            self.witnesses.has_changed = False
+            effects.persist.append(Remember(WITNESSES, self.witnesses.encoded()))
 
 
 def _lag(theirs: VersionVector, ours: VersionVector) -> int:

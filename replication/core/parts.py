@@ -70,7 +70,7 @@ class Parts:
         self.tally = tally = Tally(me, holdings, members, start.expected, forks.uncounted)
         self.stability = Stability(holdings, members, tally, facts.get(HELD))
         self.membership = Membership(said, holdings, scrutiny, members, links, farewells, tally, settings)
-        self.leaving = Leaving(me, holdings, members, links)
+        self.leaving = Leaving(holdings, members, links)
         self.dialling = Dialling(members, links, settings)
         self.anti_entropy = AntiEntropy(me, holdings, members, links, settings)
         self.questions = Questions(

@@ -51,7 +51,9 @@ from replication.core.effects import (
 from replication.core.inputs.outcomes import Outcomes
 from replication.core.inputs.reception import Reception
 from replication.core.inputs.rounds import Rounds
+from replication.core.members.inherited import Record
 from replication.core.members.member import MemberState
+from replication.core.members.witnesses import Witnesses
 from replication.core.membership import MemberReport as MemberReport
 from replication.core.messages import NEWEST_VERSION, Digest, Fork, Message, Piece, SnapshotChunk
 from replication.core.parts import Parts, Start
@@ -204,6 +206,21 @@ class ReplicaCore:
         return {removed: fence for removed, fence in self._parts.members.fences.items() if removed != self.replica_id}
 
     @property
+    def rivals(self) -> list[str]:
+        """The removed replicas that have removed this one too."""
+        return self._parts.membership.rivals.ids
+
+    @property
+    def witnesses(self) -> Witnesses:
+        """The members that count for the removal of each silent one."""
+        return self._parts.membership.witnesses
+
+    @property
+    def inherited(self) -> Record:
+        """The former ids of this journal, and what became of the removals that it has brought along."""
+        return self._parts.members.inherited.record
+
+    @property
     def forks(self) -> dict[str, Fork]:
         """The members that hold another branch of a log, each with an entry that differs."""
         return self._parts.forks.found
@@ -296,6 +313,7 @@ class ReplicaCore:
         self._parts.stability.compare(self._parts.membership.told)  # a visit can be shorter than a gossip round
         self._parts.neighbours.disconnect(peer)
         self._parts.farewells.disconnected(peer)
+        self._parts.membership.disconnected(peer, now)
         self._parts.forks.disconnected(peer)
         self._parts.source.forget(peer)
         self._parts.target.disconnected(peer)
@@ -311,6 +329,8 @@ class ReplicaCore:
             link = self._parts.neighbours.get(peer)
         if link is not None:
             self._reception.take(now, link, message, effects)
+        elif type(message) is Digest:
+            self._parts.membership.hear_removed(peer, message, effects)
         return effects
 
     def persisted(self, now: float, entries: Sequence[tuple[int, LogEntry]]) -> Effects:
@@ -433,10 +453,10 @@ class ReplicaCore:
         """Forget a caller's wait; return the replicas that had answered its inquiry, ourselves included."""
         return self._parts.tally.give_up(token)
 
-    def leave(self) -> Effects:
+    def leave(self, checked: VersionVector | None = None) -> Effects:
         """Hand over what this journal holds, and ask peers to remove this replica; see `leaving.py`."""
         effects = Effects()
-        self._parts.leaving.begin(effects)
+        self._parts.leaving.begin(effects, checked)
         return effects
 
     def remove(self, now: float, replica_id: str, *, is_known: bool = False) -> Effects:

@@ -18,7 +18,6 @@ from contextlib import suppress
 from typing import Protocol
 
 import anyio
-import msgspec
 from anyio import TASK_STATUS_IGNORED
 from anyio.abc import TaskGroup, TaskStatus
 
@@ -26,6 +25,7 @@ from calliope.errors import CalliopeError, CorruptRecordError, JournalClosedErro
 from calliope.retention.replicated.whole_log import WholeLog
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import LogEntry
+from crdts import VersionVector
 from replication import wire
 from replication.complaints import Complaints, printable
 from replication.core.effect_queue import Action
@@ -48,7 +48,7 @@ from replication.core.messages import Heartbeat, Sighting, SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
 from replication.engine.fork_report import fork_report
-from replication.engine.greeting import OUR_GREETING, Greeter, Greeting
+from replication.engine.greeting import Greeter, Greeting, greeting_of
 from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
 from replication.engine.persist_lane import PersistLane
@@ -170,7 +170,8 @@ class Engine:
 
         Cancellation closes it. Entries that were received but are not durable yet will be requested again.
         """
-        ours = msgspec.structs.replace(OUR_GREETING, run=self.twins.run)
+        is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
+        ours = greeting_of(self.twins.run, witnesses.encoded() if witnesses.is_kept and not is_guest else b"")
         peer, greeter = (
             connection.replica_id,
             Greeter(connection, self._core.settings, ours, clocks=self._replicator.clocks),
@@ -184,7 +185,7 @@ class Engine:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._send_from, outbox, peer, greeter, tasks)
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
-                is_guest = getattr(connection, "is_guest", False)  # a reader of a hub
+                witnesses.adopt(b"" if is_guest else theirs.witnesses)
                 self._do(self._core.connected(self._clock(), peer, connection.peer_address, is_guest=is_guest))
                 self.twins.meet(peer, theirs.run)
                 with suppress(ConnectionLostError):
@@ -223,14 +224,14 @@ class Engine:
 
     def remove(self, replica_id: str, *, is_known: bool = False) -> None:
         """Remove a replica for ever; see `ReplicaCore.remove`."""
-        if self._core.is_removed:  # no member would hear of it now, but all would if the journal joins under a new id
+        if self._core.is_removed:  # no member would hear of it
             raise WriteRefusedError(self._core.replica_id)
         self._do(self._core.remove(self._clock(), replica_id, is_known=is_known))
 
-    def leave(self) -> None:
+    def leave(self, checked: VersionVector) -> None:
         """Begin to leave the cluster; see `ReplicaCore.leave`."""
         self._log.follow_tail()
-        self._do(self._core.leave())
+        self._do(self._core.leave(checked))
 
     def expect(self, replica_count: int) -> None:
         """Set the minimum number of replicas, this one included, whether they are known or not."""

@@ -34,6 +34,9 @@ NOTICE = "the peer speaks protocol version 3 or later: upgrade this replica to C
 
 GREETING_BYTES_MAX = 4096
 
+WITNESSES_BYTES_MAX = 3584
+"""Longer witnesses are left out of a greeting."""
+
 PARTING_SECONDS = 1.0
 """How long the connection to a refused peer stays open. Closing it at once could drop our own greeting."""
 
@@ -55,12 +58,14 @@ class Greeting(msgspec.Struct, frozen=True, omit_defaults=True):
         newest: the newest one.
         time: what its clock shows, in seconds since 1970 UTC; None if it does not say.
         run: the random id of this start (`replication.engine.twins`); 0 if there is none.
+        witnesses: who counts for the removal of each member (`replication.core.members.witnesses`); may be empty.
     """
 
     oldest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
     newest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
     time: Annotated[float, Meta(ge=-1e15, le=1e15)] | None = None
     run: Number = 0
+    witnesses: bytes = b""
 
     def encoded(self) -> bytes:
         """Return the bytes to send."""
@@ -73,6 +78,12 @@ class Greeting(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 OUR_GREETING = Greeting(OLDEST_VERSION, NEWEST_VERSION)
+
+
+def greeting_of(run: int, witnesses: bytes) -> Greeting:
+    """Return our greeting for a new connection."""
+    fitting = witnesses if len(witnesses) <= WITNESSES_BYTES_MAX else b""
+    return msgspec.structs.replace(OUR_GREETING, run=run, witnesses=fitting)
 
 
 def is_greeting(data: bytes) -> bool:

@@ -1,19 +1,36 @@
-"""`Departure`: a node leaves its cluster, or learns that it was removed. In both cases it refuses further writes.
+"""`Departure`: a node leaves its cluster, learns that it was removed, or finds that its cluster is split.
 
-`replication/core/leaving.py` explains why no write is lost when several nodes leave at once.
+`replication/core/leaving.py` explains why no write is lost when several nodes leave at once, and
+`replication/personal/handover.py` why no key of personal data is.
 """
 
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from functools import partial
+import logging
+from collections.abc import Callable
+from functools import partial, reduce
+from typing import cast
 
 import anyio
 
 from calliope.errors import JournalClosedError
-from calliope.streams.write_gate import WriteGate
-from replication.core.replica import ReplicaCore
+from calliope.journal import Journal
+from calliope.stores.protocol import StreamSummary
+from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.versioned import replica_of
+from crdts import VersionVector
+from replication.complaints import printable
+from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.engine import Engine
-from replication.errors import HandoverError, QuorumTimeoutError, WriteRefusedError
+from replication.errors import HandoverError, WriteRefusedError
+from replication.personal.exchange import KeyExchange
+from replication.personal.handover import KeyHandover
+
+LOOK_SECONDS = 1.0
+"""How long a node may read its own journal, for keys and for plain streams, even if the caller has no time left."""
+
+_WORK = ("calliope:job:", "calliope:process:", "calliope:timer:", "calliope:parked:", "calliope:document")
+"""The library's own plain streams that can hold work or content. The others only describe this journal."""
+
+logger = logging.getLogger("calliope.replication")
 
 
 class Departure:
@@ -22,43 +39,168 @@ class Departure:
     Args:
         core: the protocol.
         engine: runs the protocol. It must not have started yet.
-        gate: admits the writes of this process.
+        journal: the node's journal.
     """
 
-    def __init__(self, core: ReplicaCore, engine: Engine, gate: WriteGate) -> None:
+    def __init__(self, core: ReplicaCore, engine: Engine, journal: Journal) -> None:
         self._core = core
         self._engine = engine
-        self._gate = gate
-        self._is_leaving = False
+        self._journal = journal
+        self._store = cast(ReplicaStore, journal.store)
+        self._lock = anyio.Lock(fast_acquire=True)
+        self._keys: KeyHandover | None = None  # while this replica is leaving
+        self._checked: VersionVector | None = None  # once the core is leaving, which cannot be called off
+        self._reopen: Callable[[], None]
+        self._position = 0
+        self._has_left = False
         self._removed = anyio.Event()
         engine.on_removal = self._note_removal
 
     def _note_removal(self) -> None:
-        self._gate.close(partial(WriteRefusedError, self._core.replica_id))
+        self._journal.gate.close(partial(WriteRefusedError, self._core.replica_id))
         self._removed.set()
 
     @property
     def reason(self) -> str:
-        """Why this replica refuses writes; empty if it accepts them."""
+        """Why clients should not use this replica: it was removed, is leaving, or is on one side of a split."""
         if self._core.is_removed:
             return f"replica {self._core.replica_id!r} was removed from the cluster"
-        return f"replica {self._core.replica_id!r} is leaving the cluster" if self._is_leaving else ""
+        if self._keys is not None:
+            return f"replica {self._core.replica_id!r} is leaving the cluster"
+        return self.split
 
-    async def leave(self, timeout: float, send_keys: Callable[[], Awaitable[None]]) -> None:
-        """Leave the cluster; see `Node.leave`. `send_keys` sends the keys of personal data that members lack."""
+    @property
+    def split(self) -> str:
+        """The report that this replica and others have removed each other; empty if it has met no such replica."""
+        if not (rivals := self._core.rivals):
+            return ""
+        return (
+            f"the cluster is split: replica {self._core.replica_id!r} and {', '.join(map(repr, rivals[:5]))} have "
+            "removed each other, and exchange nothing; stop all nodes of one side, and start each with its journal and "
+            "a new replica_id, which keeps the writes of both sides"
+        )
+
+    async def report_splits(self) -> None:
+        """Log each split, until cancelled."""
+        logged = ""
+        while True:
+            if self.split not in ("", logged):
+                logger.error("%s", self.split)
+            logged = self.split
+            await self._engine.changed()
+
+    async def leave(self, timeout: float, exchange: KeyExchange | None, *, abandon_keys: bool) -> None:
+        """Leave the cluster; see `Node.leave`. `exchange` is None if the node has no keys."""
+        if not isinstance(abandon_keys, bool):
+            raise TypeError(f"abandon_keys must be True or False, not {abandon_keys!r:.100}")
+        deadline = anyio.current_time() + timeout
+        async with self._lock:
+            if self._has_left:
+                return
+            if self._core.is_removed and not self._core.has_left:
+                raise HandoverError(self._core.replica_id, "it was removed before this handover")
+            if not self._core.is_removed and self._core.member_count == 1:
+                raise HandoverError(self._core.replica_id, "the cluster has no other member")
+            keys = self._keys or KeyHandover(
+                self._journal, self._store, self._core.replica_id, self._core.inherited.former, exchange
+            )
+            if not self._core.is_removed:
+                await self._try(keys, deadline, abandon_keys=abandon_keys)
+            if reason := await self._shortfall(keys, timeout, abandon_keys=abandon_keys):
+                raise HandoverError(self._core.replica_id, reason)
+            self._has_left = True
+            await self._warn_of_plain_streams()
+
+    async def _try(self, keys: KeyHandover, deadline: float, *, abandon_keys: bool) -> None:
+        """Refuse writes and hand everything over. Accept writes again if the core has not begun to leave."""
+        self._begin(keys)
+        try:
+            with anyio.CancelScope(deadline=max(deadline, anyio.current_time() + LOOK_SECONDS)):
+                await self._journal.gate.drained()
+                await self._hand_over(keys, deadline, abandon_keys=abandon_keys)
+        finally:
+            if self._checked is None and not self._core.is_removed:
+                self._keys = None
+                keys.hold_back(is_leaving=False)
+                self._reopen()
+
+    def _begin(self, keys: KeyHandover) -> None:
+        if self._keys is None:
+            self._position = self._store.log_tail.position
+            leaving = f"replica {self._core.replica_id!r} is leaving the cluster; nothing was written"
+            self._reopen = self._journal.gate.close(lambda: JournalClosedError(leaving))
+        self._keys = keys
+        keys.hold_back(is_leaving=True)
+
+    async def _hand_over(self, keys: KeyHandover, deadline: float, *, abandon_keys: bool) -> None:
+        """Let the core ask for the removal whenever all keys are handed over. More keys can arrive meanwhile."""
+        if abandon_keys:
+            await keys.send()
+        while not self._removed.is_set():  # the core knows earlier, but the next start needs the stored fact
+            held = self._store.vector
+            await keys.look()
+            is_due = abandon_keys or not keys.shortfall
+            if not is_due:
+                await keys.ask()
+            else:
+                self._checked = held
+                self._engine.leave(held)
+            if (seconds := deadline - anyio.current_time()) <= 0:
+                return
+            with anyio.move_on_after(min(seconds, self._core.settings.gossip_interval_seconds)):
+                await (self._removed.wait() if is_due else keys.changed())
+
+    async def _shortfall(self, keys: KeyHandover, timeout: float, *, abandon_keys: bool) -> str:
+        """Return what was not handed over; empty if this replica has left with nothing."""
         core = self._core
         if not core.is_removed:
-            if core.member_count == 1:
-                raise HandoverError(core.replica_id, "the cluster has no other member")
-            self._is_leaving = True
-            self._gate.close(lambda: JournalClosedError(f"{self.reason}; nothing was written"))
-            with anyio.move_on_after(timeout), suppress(QuorumTimeoutError):  # both are reported below
-                await self._gate.drained()
-                await send_keys()
-                self._engine.leave()
-                await self._removed.wait()  # the core knows earlier, but the next start needs the stored fact
-        if core.has_left:
-            return
-        if core.is_removed:
-            raise HandoverError(core.replica_id, "it was removed before this handover")
-        raise HandoverError(core.replica_id, f"no member that stays confirmed them within {timeout:g} seconds")
+            entries = f"no member that stays confirmed them within {timeout:g} seconds"
+            return f"{entries}{self._lacking()}" if abandon_keys or not keys.shortfall else keys.shortfall
+        if not core.has_left:
+            return "it was removed before this handover"
+        # No gate stops other processes, so they can write between the request and the removal.
+        remedy = "open the journal with another replica_id, and leave again when that process has stopped"
+        held = reduce(VersionVector.merge, [each.vector for each in self._members()], VersionVector())
+        if await self._has_late_entries(held):
+            return f"it has left, but another process wrote to its journal meanwhile; {remedy}"
+        if not abandon_keys and await self._has_late_entries(self._checked or VersionVector()):
+            await keys.look()
+            if keys.shortfall:
+                return f"it has left, but another process made keys of personal data meanwhile; {remedy}"
+        return ""
+
+    def _members(self) -> list[MemberReport]:
+        return [each for each in self._engine.members()[1:] if each.state != "removed"]
+
+    def _lacking(self) -> str:
+        nearest = min(self._members(), key=lambda member: member.lag, default=None)
+        if nearest is None or not nearest.lag:
+            return ""
+        return f" ({nearest.replica_id!r} is not known to hold {nearest.lag:,} of its log entries)"
+
+    async def _has_late_entries(self, held: VersionVector) -> bool:
+        """Return whether another process has written entries beyond a vector since this replica began to leave."""
+        core, after, is_complete = self._core, self._position, False
+        while not is_complete:
+            page = await self._store.read_log(have=held, after=after, bytes_max=core.settings.batch_bytes)
+            if any(replica_of(each.log_id) == core.replica_id and each.log_id != core.log_id for each in page.entries):
+                return True
+            after, is_complete = page.through, page.complete
+        return False
+
+    async def _warn_of_plain_streams(self) -> None:
+        found = "it may have some"
+        with anyio.move_on_after(LOOK_SECONDS):
+            plain = await self._journal.streams().filter(_is_only_here).take(1).run_collect()
+            found = f"it has {plain[0].stream_id!r}" if plain else ""
+        if found:
+            logger.warning(
+                "replica %s has left, but plain streams, timers and jobs stay in its journal, and %s; keep the journal",
+                printable(self._core.replica_id),
+                found,
+            )
+
+
+def _is_only_here(stream: StreamSummary) -> bool:
+    is_bookkeeping = stream.stream_id.startswith("calliope:") and not stream.stream_id.startswith(_WORK)
+    return stream.kind == "plain" and not is_bookkeeping

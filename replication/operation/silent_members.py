@@ -2,10 +2,11 @@
 
 A node cannot tell a dead member from its own isolation, nor a long silence from a jump of its clock. So silence counts
 towards a removal only while the node hears a majority of the members, and one check adds at most two pauses to it.
+The node must also hear a majority of the members that were there before the silence (`core/members/witnesses.py`).
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from time import monotonic
 
 import anyio
@@ -53,7 +54,8 @@ class SilentMembers:
             # A member with a forked log is not gone. The operator chooses which side to keep.
             members = [member for member in core.members(now) if member.replica_id not in core.forks]
             is_alone = not any(member.state == "alive" for member in members[1:])
-            for replica_id in self.check(members, core.member_count, now)[:1]:  # the others may change meanwhile
+            due = self.check(members, core.member_count, now, core.witnesses.have_majority)
+            for replica_id in due[:1]:  # the others may change meanwhile
                 logger.warning("member %s is removed, because it has been silent for too long", printable(replica_id))
                 try:
                     await remove(replica_id)
@@ -62,13 +64,20 @@ class SilentMembers:
                 except CalliopeError as error:
                     logger.warning("the exchange of keys will learn of that removal later: %s", error)
 
-    def check(self, members: Sequence[MemberReport], member_count: int, now: float) -> list[str]:
+    def check(
+        self,
+        members: Sequence[MemberReport],
+        member_count: int,
+        now: float,
+        has_witnesses: Callable[[str, Collection[str]], bool] = lambda _member, _heard: True,
+    ) -> list[str]:
         """Log the members that have been silent for long, and return those to remove.
 
         Args:
             members: the reports, this replica's first.
             member_count: how many replicas the cluster has.
             now: the time, by a monotonic clock.
+            has_witnesses: returns whether the replicas that are heard include most witnesses of a member.
         """
         if members[0].state == "removed":
             return []
@@ -76,11 +85,11 @@ class SilentMembers:
         self._report(silent)
         passed = 0.0 if self._checked_at is None else min(max(0.0, now - self._checked_at), 2 * self._pause_seconds)
         self._checked_at = now
-        has_majority = 2 * sum(member.state == "alive" for member in members) > member_count
+        heard = {member.replica_id for member in members if member.state == "alive"}
         self._counted = {
             member.replica_id: min(member.age_seconds, self._counted.get(member.replica_id, -passed) + passed)
             for member in silent
-            if has_majority
+            if 2 * len(heard) > member_count and has_witnesses(member.replica_id, heard)
         }
         limit = self._settings.remove_silent_after_seconds
         if limit is None:

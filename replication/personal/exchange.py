@@ -11,11 +11,10 @@ import anyio
 
 from calliope.errors import JournalClosedError
 from calliope.personal.forgetting import in_portions
-from calliope.shared_keys.events import KeyEvent, KeysWanted, ReplicaRemoved, new_key
+from calliope.shared_keys.events import NOWHERE, KeyEvent, KeysWanted, ReplicaRemoved, new_key
 from calliope.shared_keys.ledger import Receiver
 from calliope.shared_keys.shared_keys import SharedKeys
-from replication.core.replica import MemberReport
-from replication.core.settings import Settings
+from replication.core.replica import MemberReport, ReplicaCore
 
 logger = logging.getLogger("calliope.replication")
 
@@ -25,18 +24,20 @@ class KeyExchange:
 
     Args:
         shared: the shared keys of the node's journal.
-        replica_id: this replica.
+        core: the protocol. The pauses follow its times.
         members: returns the members of the cluster.
-        settings: the pauses follow the times of the protocol.
+
+    Attributes:
+        is_leaving: whether this replica is leaving. It then asks for no keys, and confirms none; see `handover.py`.
     """
 
-    def __init__(
-        self, shared: SharedKeys, replica_id: str, members: Callable[[], Sequence[MemberReport]], settings: Settings
-    ) -> None:
+    def __init__(self, shared: SharedKeys, core: ReplicaCore, members: Callable[[], Sequence[MemberReport]]) -> None:
+        self.is_leaving = False
+        self._core = core
         self._shared = shared
-        self._replica_id = replica_id
+        self._replica_id = core.replica_id
         self._members = members
-        self._settings = settings
+        self._settings = core.settings
         self._lock = anyio.Lock()
         self._has_reported = False
 
@@ -81,7 +82,10 @@ class KeyExchange:
                 return through
             for replica_id in removed & (self._shared.ledger.undone.keys() - self._shared.ledger.removed):
                 await self._write(ReplicaRemoved(replica_id))
-            await self._ask()
+            for replica_id in (self._shared.ledger.removed & self._core.inherited.withdrawn) - removed:
+                await self._write(ReplicaRemoved(replica_id, is_withdrawn=True))
+            if not self.is_leaving:
+                await self._ask()
             for receiver in self._shared.ledger.receivers:
                 await self._send(receiver, for_others=for_others)
             return through
@@ -121,6 +125,8 @@ class KeyExchange:
                 await self._write(self._shared.sent_to(receiver, secrets))
 
     def _owed_to(self, receiver: Receiver) -> set[bytes]:
+        if self.is_leaving and receiver.public_key == NOWHERE:
+            return set()
         return self._shared.ledger.owed_to(receiver) - self._shared.ledger.missing
 
     async def _write(self, event: KeyEvent) -> None:

@@ -223,7 +223,7 @@ class Gossip:
             since = 0
         untold = members.fenced_since(since)[:FENCES_MAX]
         link.told.fence(untold[-1][0])
-        return tuple([fence for _, fence in untold])
+        return tuple([fence for _, fence in untold if members.may_tell(link.peer, fence.replica_id)])
 
     def _has_gone_back(self, link: Link) -> bool:
         """Return whether others have heard a later incarnation of a peer: its disk was restored from an older copy."""

@@ -33,10 +33,16 @@ class Farewells:
         self._rounds_left: dict[str, tuple[int, str]] = {}
 
     def tell(self, peer: str, effects: Effects) -> None:
-        """Tell a connected peer that it was removed."""
+        """Tell a connected peer that it was removed; or, if this replica was removed too, only that."""
+        if peer in self._members.inherited.record.doubted and not self._members.are_we_removed:
+            former = self._members.inherited.record.awaited[-1]
+            remedy = f"if this replica is to join it, remove {former!r} there"
+            effects.refuse.append(Refuse(peer, f"was removed when this journal had the id {former!r}; {remedy}"))
+            return
         vector = self._holdings.vector
         own = self._incarnation.speak(self._own_log.log_id, vector)
-        fence = Fence(peer, self._members.fences[peer])
+        removed = own.replica_id if self._members.are_we_removed else peer
+        fence = Fence(removed, self._members.fences[removed])
         digest = Digest(own, self._holdings.reported_floor, fences=(fence,))
         self.part(peer, digest, "was removed from the cluster", effects)
 
@@ -56,5 +62,5 @@ class Farewells:
                 effects.refuse.append(Refuse(peer, reason))
 
     def disconnected(self, peer: str) -> None:
-        """Forget a peer whose connection is closed."""
+        """Forget a peer whose connection is closed, or is to stay open."""
         self._rounds_left.pop(peer, None)

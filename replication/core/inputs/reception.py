@@ -92,6 +92,8 @@ class Reception:
         if not row.vector.descends(digest.floor):
             effects.refuse.append(Refuse(link.peer, "has dropped operations that it never held"))
             return
+        if not parts.membership.admits(link, digest, now, effects):
+            return
         if not parts.forks.accepts_digest(link, digest, effects):
             return
         # The digest that tells us of our removal has no checksums, so that a fork cannot hide it.
@@ -115,7 +117,7 @@ class Reception:
         link.holdings.report(digest.floor, digest.staged)
         link.hold(now, row.vector, parts.holdings.floor)
         link.knowledge.meet(digest.neighbours)
-        parts.membership.fence_all(digest.fences, effects)
+        parts.membership.take_fences(link, digest, effects)
         if link.peer in parts.members.fences:
             return  # a fence of this digest, or an earlier one, removes the peer itself
         parts.membership.hear(link, digest, now, effects)

@@ -19,6 +19,7 @@ from itertools import takewhile
 from calliope.stores.versioned import replica_of
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
+from replication.core.members.inherited import Inherited
 from replication.core.members.matrix import Matrix
 from replication.core.members.member import Member as Member
 from replication.core.members.member import MemberState as MemberState
@@ -47,6 +48,7 @@ class Members:
         fences: the removed replicas, each with the highest of its entry numbers that a remaining replica holds.
         fence_changes: counts how often a fence was set or raised.
         are_we_removed: whether this replica was removed from the cluster.
+        inherited: the removals that this journal has brought from a former replica id.
         moment_seconds: members heard within this time are reported as heard at the same moment.
     """
 
@@ -65,6 +67,7 @@ class Members:
         self._fenced: dict[str, tuple[int, Fence]] = {}  # in the order of their last change
         self.fence_changes = 0
         self.are_we_removed = False
+        self.inherited = Inherited()
         self.moment_seconds = self._silence.moment_seconds
 
     def __len__(self) -> int:
@@ -96,6 +99,10 @@ class Members:
     def is_alive(self, replica_id: str) -> bool:
         """Return whether a replica is a member and was heard recently."""
         return replica_id in self._addresses and bool(self._silence.alive >> self._roster.numbers[replica_id] & 1)
+
+    def is_present(self, replica_id: str) -> bool:
+        """Return whether a replica is a member that was heard in this run, and is not dead."""
+        return replica_id in self._addresses and self._silence.is_present(self._roster.bit(replica_id))
 
     # Introductions ---------------------------------------------------------------------------------------------
 
@@ -409,6 +416,22 @@ class Members:
             del self._introduced[replica_id]
             self.introductions += 1
             self._renumber(self._roster.remove(replica_id))
+
+    def tell_again(self, removed: Iterable[str]) -> None:
+        """Count fences as changed, so that peers are sent them once more."""
+        for replica_id in sorted(removed):
+            self._set_fence(replica_id, self.fences[replica_id])
+
+    def withdraw(self, removed: Iterable[str]) -> None:
+        """Delete the fences of other replicas, so that these can become members again."""
+        for replica_id in removed:
+            del self.fences[replica_id], self._fenced[replica_id]
+
+    def may_tell(self, peer: str, removed: str) -> bool:
+        """Return whether a peer may be told of a removal. A removed replica tells only its own."""
+        if self.are_we_removed:
+            return removed == self._replica_id
+        return self.inherited.may_tell(peer, removed)
 
     @property
     def sorted_fences(self) -> tuple[Fence, ...]:

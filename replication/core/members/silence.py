@@ -158,6 +158,10 @@ class Silence:
         self._dead &= ~bit
         return True
 
+    def is_present(self, bit: int) -> bool:
+        """Return whether a member has spoken in this run, and was not dead at the last judgement."""
+        return bool(bit & self._spoken & ~self._dead)
+
     def state(self, bit: int) -> MemberState:
         """Return the state of a member at the last judgement."""
         return "alive" if self.alive & bit else "dead" if self._dead & bit else "suspect"

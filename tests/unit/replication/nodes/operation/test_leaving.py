@@ -149,3 +149,21 @@ async def test_a_removed_node_refuses_every_replicated_write_also_after_a_restar
         await check(b)
         with pytest.raises(HandoverError, match="it was removed before this handover"):
             await b.leave()
+
+
+@pytest.mark.slow
+async def test_leaving_reports_what_another_process_wrote_after_the_handover(network, tmp_path):
+    async with node_of(network, "a") as a, node_of(network, "b", "a", url=tmp_path / "b.db") as b:
+        await count(b, 2)
+        network.cut("a", "b")
+        with pytest.raises(HandoverError):
+            await b.leave(0)
+        network.heal()
+        with anyio.fail_after(PATIENCE_SECONDS):
+            while (await states(b))["b"] != "removed":  # noqa: ASYNC110 - no event
+                await anyio.sleep(0.02)
+        async with Journal.open(tmp_path / "b.db") as other:
+            await other.replicated_event_stream("r", UntypedEvent, replica_id="b").persist(UntypedEvent("Said", 1))
+        with pytest.raises(HandoverError, match="another process wrote to its journal meanwhile"):
+            await b.leave()
+        assert await counted(a) == 1

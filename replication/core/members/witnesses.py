@@ -1,0 +1,134 @@
+"""`Witnesses`: which members count when a silent member is to be removed.
+
+The *witnesses* of a member are the members that the cluster had when that member was last heard. Later members do not
+count. Otherwise the small side of a partition could start new replicas, and then remove the large side.
+
+A witness that has left, or was removed while it was heard, still counts as heard. And a new replica takes over what its
+peers know. So a dead member is removed even if all of its witnesses have been replaced.
+
+The stored form, which greetings carry too, names each replica once. Sets are bits, in the order of these names:
+
+    [[replica id, …], those that left, [[witnesses, the members that have these witnesses], …]]
+"""
+
+from collections.abc import Collection, Container
+from contextlib import suppress
+
+import msgspec
+
+from replication.core.members.members import Members
+from replication.core.members.silence import as_bytes
+from replication.core.settings import Settings
+
+WITNESSES = "witnesses"
+"""The name of the fact."""
+
+
+class Witnesses:
+    """Keeps the witnesses of each member, if the settings let this replica remove silent members.
+
+    Args:
+        replica_id: our replica id.
+        members: the other replicas.
+        settings: whether silent members are removed.
+
+    Attributes:
+        is_kept: whether the settings ask for witnesses.
+        has_changed: whether there is something to store. The caller resets it.
+    """
+
+    def __init__(self, replica_id: str, members: Members, settings: Settings) -> None:
+        self._replica_id = replica_id
+        self._members = members
+        self._settings = settings
+        self.is_kept = settings.remove_silent_after_seconds is not None
+        self.has_changed = False
+        self._of: dict[str, frozenset[str]] = {}
+        self._left: set[str] = set()
+        self._current: frozenset[str] = frozenset()
+        self._fingerprint = -1
+        self._seen_since = -1, 0.0  # the fingerprint of the roster in the last round, and since when it has been so
+
+    def recall(self, fact: bytes | None) -> None:
+        """Restore what was stored. Without a fact, the stored members are witnesses of each other."""
+        if self.is_kept:
+            self._of = dict.fromkeys(self._members, self._everybody()) if fact is None else {}
+            self.adopt(fact or b"")
+            self.has_changed = fact is None
+
+    def adopt(self, encoded: bytes) -> None:
+        """Take the witnesses of members that were never heard here, and those that left. Ignore invalid bytes."""
+        if not self.is_kept:
+            return
+        with suppress(msgspec.DecodeError, UnicodeError):
+            ids, left, groups = msgspec.msgpack.decode(encoded, type=tuple[list[str], bytes, list[tuple[bytes, bytes]]])
+            for bits, members in groups:
+                witnesses = _named(ids, bits)
+                for member in _named(ids, members) - {self._replica_id}:
+                    if member not in self._of and member not in self._members.fences:
+                        self._of[member] = witnesses
+                        self.has_changed = True
+            new = set(filter(self._is_witness, _named(ids, left) - self._left))
+            self._left |= new
+            self.has_changed |= bool(new)
+
+    def encoded(self) -> bytes:
+        """Return the stored form."""
+        groups: dict[frozenset[str], list[str]] = {}
+        for member, witnesses in sorted(self._of.items()):
+            groups.setdefault(witnesses, []).append(member)
+        ids = sorted(set(self._of).union(*groups))
+        rows = [(_bits(ids, witnesses), _bits(ids, set(members))) for witnesses, members in groups.items()]
+        return msgspec.msgpack.encode([ids, _bits(ids, self._left), rows])
+
+    def hear(self, member: str) -> None:
+        """Note that a member is heard now, so that all members are its witnesses."""
+        if self.is_kept and member in self._members and self._of.get(member) is not (everybody := self._everybody()):
+            self.has_changed |= self._of.get(member) != everybody
+            self._of[member] = everybody
+
+    def tick(self, now: float) -> None:
+        """Note the members that were heard through other replicas."""
+        members = self._members
+        if not self.is_kept:
+            return
+        if self._seen_since[0] != members.fingerprint:
+            self._seen_since = members.fingerprint, now
+        # A report that was delayed on its way makes a member seem to have been heard later than it was.
+        certain_at, everybody = self._seen_since[1] + self._settings.suspect_after_seconds, self._everybody()
+        for member in members:
+            is_open = self._of.get(member) is not everybody and members.is_alive(member)
+            if is_open and members.get(member).heard_at > certain_at:
+                self.hear(member)
+
+    def part(self, member: str) -> None:
+        """Note that a member is about to be removed."""
+        if self.is_kept:
+            self._of.pop(member, None)
+            self._left = set(filter(self._is_witness, self._left))
+            if self._members.is_present(member):
+                self._left.add(member)
+            self.has_changed = True
+
+    def have_majority(self, member: str, heard: Collection[str]) -> bool:
+        """Return whether most witnesses of a member are among the replicas that are heard, or have left."""
+        counted = [each for each in self._of.get(member, ()) if each in self._left or each not in self._members.fences]
+        return 2 * sum(each in heard or each in self._left for each in counted) > len(counted)
+
+    def _is_witness(self, replica_id: str) -> bool:
+        return any(replica_id in witnesses for witnesses in self._of.values())
+
+    def _everybody(self) -> frozenset[str]:
+        if self._fingerprint != self._members.fingerprint:
+            self._fingerprint = self._members.fingerprint
+            self._current = frozenset((self._replica_id, *self._members))
+        return self._current
+
+
+def _bits(ids: list[str], some: Container[str]) -> bytes:
+    return as_bytes(sum(1 << place for place, each in enumerate(ids) if each in some))
+
+
+def _named(ids: list[str], bits: bytes) -> frozenset[str]:
+    number = int.from_bytes(bits, "little")
+    return frozenset(each for place, each in enumerate(ids) if number >> place & 1)

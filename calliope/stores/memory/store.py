@@ -206,7 +206,9 @@ class MemoryStore(MemorySnapshots):
         new = self._log.new_among(entries, snapshot or NOTHING_SEEN)
         changes = list(chain.from_iterable([checked_changes(entry) for entry in new if entry.kind == "events"]))
         records: list[StoredRecord] = []
+        reported: set[tuple[str, str]] = set()
         for change in changes:
+            self._versions[change.stream_id].report_repetition(change, reported)
             records += self._keep_change(change)
             self._versions[change.stream_id].note(change)
         self._log.add(new)

@@ -100,6 +100,9 @@ class LogState:
         A journal that switched to a later log may have lost the end of an earlier one, and with it numbers that other
         replicas have seen. So the numbering starts again under a new name, which contains the incarnation. The first
         log of a node gets such a name too, because its empty journal may replace a lost one.
+
+        Before a journal's first node, versions show the plain replica id. `StreamVersions` then gives each request an
+        id of its own, and reports numbers that repeat.
         """
         if log_id == self.first_log_id and not is_node_log(log_id):
             return replica_id

@@ -115,6 +115,8 @@ def staged_append(append: ReplicatedAppend, tables: StreamTables[S, R], staged: 
     newest_first = _newest_first(request.stream_id, stream.sequence_number + 1, stream, tables, staged)
     news = unobserved(change, versions, newest_first)
     records = _staged_change(change, stream, tables, staged, writing.token)
+    if change.event_id is not None:  # the caller's id was not found above, and one that the store chose is new
+        staged.named[stream.number, change.event_id] = records
     staged.log.add_changes(log_id, "events", [encode_change(change)])
     return news.reply(records)
 
@@ -134,13 +136,17 @@ def stage_received(
         check_whole(entry)
     new = staged.log.new_among(received.entries, received.snapshot)
     changes = [changes_of(entry) for entry in new if entry.kind == "events"]
+    reported: set[tuple[str, str]] = set()
     for change in chain.from_iterable(changes):
         stream = tables.stream(change.stream_id, "replicated")
         # This journal may have a plain stream with the same id. Entries cannot be rejected for that, so both streams
         # exist.
         if stream.kind != "replicated":
             stream = tables.new_stream("replicated")
-        _staged_change(change, stream, tables, staged)
+        tables.versions(stream).report_repetition(change, reported)
+        records = _staged_change(change, stream, tables, staged)
+        if change.event_id is not None and tables.named(change.event_id, stream, staged) is None:
+            staged.named[stream.number, change.event_id] = records
     staged.log.add_entries(new)
 
 
@@ -150,8 +156,6 @@ def _staged_change(
     request = AppendRequest(change.stream_id, "replicated", new_events(change), change.timestamp)
     records = tables.stage_events(request, stream, staged)
     staged.replicated.setdefault(stream.number, []).extend(records)
-    if change.event_id is not None and tables.named(change.event_id, stream, staged) is None:
-        staged.named[stream.number, change.event_id] = records
     if tables.versions(stream).note(change, token):
         counter = change.counter + len(change.items) - 1
         row = (stream.number, change.writer, counter, token, encode_observed(change.observed))

@@ -1,5 +1,6 @@
 """`StreamVersions`: the last event number of each writer in a replicated stream, and the numbering of new events."""
 
+import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -8,12 +9,14 @@ import msgspec
 
 from calliope.errors import CorruptRecordError, ReplicaIdInUseError
 from calliope.stores.protocol import AppendRequest
-from calliope.stores.record import NewEvent, ReplicatedAttributes, StoredRecord, StoredType
+from calliope.stores.record import NewEvent, ReplicatedAttributes, StoredRecord, StoredType, replicated_id
 from calliope.stores.replica_store import CONCURRENT_RECORDS_MAX, CONCURRENT_SCAN_MAX, Appended, Writing
 from calliope.stores.versioned import Item, Versioned
 
 NOBODY = b""
 """The token of events that were not written through this journal."""
+
+_logger = logging.getLogger("calliope.replication")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,14 +52,18 @@ class StreamVersions:
         earlier = last.observed if last and writer in writing.written_as else self._earlier(writing.replica_id)
         observed = merged(writing.observed, earlier)
         observed.pop(writer, None)
-        first = request.events[0].attributes
+        first, counter = request.events[0].attributes, 1 if last is None else last.counter + 1
+        event_id = request.event_id
+        if event_id is None and writer == writing.replica_id:
+            # A lost journal may have used this name and counter, and an aggregate counts one change for each id.
+            event_id = replicated_id(request.stream_id, f"{writer}~{writing.token.hex()}", counter)
         return Versioned(
             request.stream_id,
             writer,
-            1 if last is None else last.counter + 1,
+            counter,
             observed,
             request.timestamp,
-            request.event_id,
+            event_id,
             first.tags,
             first.metadata,
             tuple([Item(*event.type, event.payload) for event in request.events]),
@@ -78,6 +85,24 @@ class StreamVersions:
             return False
         self.writers[change.writer] = WriterVersion(counter, token, change.observed)
         return True
+
+    def report_repetition(self, change: Versioned, reported: set[tuple[str, str]]) -> None:
+        """Log an error if the stream has another event with the dot of a received change; once for each of `reported`.
+
+        The change is stored all the same. A replica that refused it would never agree with one that had it first.
+        """
+        last = self.writers.get(change.writer)
+        if last is not None and change.counter <= last.counter and (change.stream_id, change.writer) not in reported:
+            reported.add((change.stream_id, change.writer))
+            _logger.error(
+                "stream %r has different events with the number %d of writer %r: two journals were written under this"
+                " replica id before a node opened them. All events are kept. But their versions repeat, and their ids"
+                " may, so code that compares these can overlook one. Read the whole stream, and persist a correction"
+                " if a state lacks an event. Start the node of a new journal before other programs write to it",
+                change.stream_id,
+                change.counter,
+                change.writer,
+            )
 
     @property
     def counters(self) -> dict[str, int]:

@@ -99,6 +99,8 @@ def checked_number(name: str, value: object, *, minimum: int = 0, maximum: int =
 
 
 def _check_encoded(name: str, value: str, bytes_max: int) -> None:
+    if len(value) > PAYLOAD_BYTES_MAX > bytes_max:  # encoding would copy it
+        raise ValueError(f"{name} {_start_of(value)!r} must have at most {bytes_max} bytes, not {len(value)} or more")
     try:
         length = len(value.encode())
     except UnicodeEncodeError:

@@ -6,6 +6,7 @@ from typing import Any, ClassVar, Self
 
 from typing_extensions import TypeVar
 
+from crdts.causality.allowance import few
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import EVERYTHING, Seen
 from crdts.causality.version_vector import COUNTER_MAX
@@ -220,7 +221,7 @@ class LWWMap(_Map[K, V]):
 
     def update(self, values: Mapping[K, V] | Iterable[tuple[K, V]] = (), /, **named: V) -> list[Operation]:
         """Assign several values as `dict.update` does, and return the operations. An invalid one changes nothing."""
-        checked = {identify(key): freeze(value) for key, value in [*dict(values).items(), *named.items()]}
+        checked = {identify(key): freeze(value) for key, value in [*few(dict(values).items()), *named.items()]}
         return [self.assign(key, value) for key, value in checked.items()]
 
     def setdefault(self, key: K, default: V) -> V:

@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Self
 
 from typing_extensions import TypeVar
 
+from crdts.causality.allowance import few
 from crdts.causality.operation import Operation
 from crdts.causality.version_vector import NOTHING_SEEN, VersionVector
 from crdts.causality.wire import expect
@@ -310,7 +311,7 @@ class RGA(_Sequence, _List[E]):
 
     def extend(self, elements: Iterable[E]) -> list[Operation]:
         """Insert elements at the end, and return the operations. If one is invalid, none is inserted."""
-        return [self.append(element) for element in list(map(listed, elements))]
+        return [self.append(element) for element in few(map(listed, elements))]
 
     def __iadd__(self, elements: Iterable[E]) -> Self:
         check_collected(self, "+=", "extend")

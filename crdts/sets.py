@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Self
 
 from typing_extensions import TypeVar
 
+from crdts.causality.allowance import few_distinct
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import EVERYTHING, FIRST, as_dots, as_tuple
 from crdts.causality.wire import expect
@@ -60,7 +61,7 @@ class _Additions(Crdt, AbstractSet[E]):
 
     def update(self, *elements: Iterable[E]) -> list[Operation]:
         """Add all elements of some iterables, and return the operations. If one is invalid, none is added."""
-        return [self.add(key) for key in dict.fromkeys(identify(each) for some in elements for each in some)]
+        return [self.add(key) for key in few_distinct(identify(each) for some in elements for each in some)]
 
     def __ior__(self, elements: Iterable[E]) -> Self:  # type: ignore[misc, override] # `|` returns a frozenset
         check_collected(self, "|=", "update")

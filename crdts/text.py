@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
+from crdts.causality.allowance import allowance
+from crdts.causality.bounded import TooLargeError
 from crdts.causality.clock import Renumbering
 from crdts.causality.operation import Operation
 from crdts.causality.wire import expect
@@ -15,6 +17,9 @@ from crdts.runs.cursor import Cursor, cursor_at, index_of_cursor
 from crdts.runs.lines import edits_by_lines
 from crdts.sequence import _Sequence
 from crdts.shortening import shortened
+
+_SHORT = 65_536
+"""No limit refuses a text of this length."""
 
 
 def _check_text(content: Any) -> None:
@@ -57,13 +62,16 @@ class Text(_Sequence):
             TypeError: The index is not an int, or the text is not a str.
             ValueError: The text is empty or has a lone surrogate; nothing has changed.
         """
-        if type(index) is int and type(text) is str and text.isascii() and text and 0 <= index <= len(self._runs):
+        is_usual = type(text) is str and text.isascii() and 0 < len(text) <= _SHORT
+        if is_usual and type(index) is int and 0 <= index <= len(self._runs):
             return self._insert(index, text)  # the usual case of the checks below, without the time of their calls
         check_index(index, len(self._runs), "insert at")
         if not isinstance(text, str):
             raise TypeError(f"the text to insert must be a str, not {shortened(text, 100)}")
         if not text:
             raise ValueError("the text to insert must not be empty")
+        if len(text) > allowance().operation_bytes:  # checking it would encode it
+            allowance().refuse_size()
         return self._insert(index, identify(text))
 
     def delete(self, index: int, n: int = 1) -> Operation:
@@ -104,6 +112,8 @@ class Text(_Sequence):
             raise TypeError(f"the new text must be a str, not {shortened(text, 100)}")
         operations: list[Operation] = []
         old = self.value
+        if len(text) - len(old) > (bytes_max := allowance().total_bytes):  # comparing would take long
+            raise TooLargeError(f"an update has at most {bytes_max} bytes, not {len(text) - len(old)} or more")
         for start, stop, inserted in reversed(edits_by_lines(old, identify(text))):
             if start < stop:
                 operations += self._replace(start, stop, inserted)

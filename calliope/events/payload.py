@@ -55,7 +55,7 @@ def checked_encoder(payload_type: Any, bytes_max: int) -> Encode:
 
     It raises `EventEncodingError` if an object cannot be encoded, would be different when it is read, or is too large.
     """
-    to_data = dumper_of(payload_type) if is_pydantic(payload_type) else None
+    to_data = dumper_of(payload_type, bytes_max) if is_pydantic(payload_type) else None
     return accepting_encoder(payload_type, to_data, current_decoder(payload_type).one, bytes_max)
 
 

@@ -7,17 +7,37 @@ than the work itself. So these two are called directly, unless the model overrid
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
+
+from calliope.limits import REQUEST_BYTES_MAX
+from crdts.causality.bounded import TooLargeError, encode_within
+
+_measure_into = msgspec.msgpack.Encoder(
+    enc_hook=lambda part: part.__dict__ if hasattr(part, "__pydantic_fields_set__") else None
+).encode_into
+
 
 def is_pydantic(payload_type: Any) -> bool:
     """Recognise a pydantic model by its methods."""
     return hasattr(payload_type, "model_validate") and hasattr(payload_type, "model_dump")
 
 
-def dumper_of(model_class: Any) -> Callable[[Any], Any]:
-    """Return a function that gives the data from which a model is validated: with aliases, without computed fields."""
+def dumper_of(model_class: Any, bytes_max: int) -> Callable[[Any], Any]:
+    """Return a function that gives the data from which a model is validated: with aliases, without computed fields.
+
+    It raises `TooLargeError` for a model that is far larger than `bytes_max`, because pydantic would copy all of it. A
+    serializer may shorten a field, so the margin is wide.
+    """
+    held_max = max(bytes_max, REQUEST_BYTES_MAX)
     direct_class = model_class if _is_inherited(model_class, "model_dump") else None
 
     def dump(model: Any) -> Any:
+        try:
+            encode_within(model, held_max, _measure_into)
+        except TooLargeError:
+            raise TooLargeError(f"it has more than {held_max} bytes, at most {bytes_max} are allowed") from None
+        except (TypeError, ValueError, OverflowError, RecursionError):  # its serializer may know how to store that part
+            pass
         if type(model) is direct_class:
             return model.__pydantic_serializer__.to_python(model, by_alias=True, round_trip=True, warnings=False)
         return model.model_dump(by_alias=True, round_trip=True, warnings=False)

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import lru_cache
 from itertools import product
+from math import inf
 from typing import Any
 
 from calliope.errors import EventEncodingError
@@ -12,8 +13,11 @@ from calliope.personal.marks import CLASSES_REMEMBERED_MAX, marks_of
 from calliope.personal.payloads import shown
 from calliope.stores.record import Attributes
 
-Tagger = Callable[[Any], set[str]]
-"""Returns the declared tags of an event."""
+Tagger = Callable[[Any, float], set[str]]
+"""Returns the declared tags of an event. It may stop when it has more than a given number."""
+
+TAGS_COUNTED_MAX = 10_000
+"""A write stops counting its tags here. A template with several lists has a tag for each combination."""
 
 
 def _tagger_of(event_class: type) -> Tagger | None:
@@ -34,7 +38,7 @@ def _tagger_of(event_class: type) -> Tagger | None:
                     " encrypted, so forget could not erase it; use only fields that are not personal"
                 )
 
-    def tags_of(event: Any) -> set[str]:
+    def tags_of(event: Any, count_max: float) -> set[str]:
         tags = set()
         for template, names in templates:
             if len(names) == 1 and type(value := getattr(event, names[0], None)) in (str, int):  # the usual case
@@ -42,6 +46,8 @@ def _tagger_of(event_class: type) -> Tagger | None:
                 continue
             for values in product(*[_values(event, name) for name in names]):
                 tags.add(template.format_map(dict(zip(names, values, strict=True))))
+                if len(tags) > count_max:
+                    return tags
         return tags
 
     return tags_of
@@ -53,7 +59,7 @@ tagger_of: Callable[[type], Tagger | None] = lru_cache(CLASSES_REMEMBERED_MAX)(_
 def declared_tags(event: Any) -> set[str]:
     """Return the tags that the class of an event declares for it."""
     tagger = tagger_of(type(event))
-    return set() if tagger is None else tagger(event)
+    return set() if tagger is None else tagger(event, inf)
 
 
 def with_tags(attributes: Attributes, tags: set[str], event: Any) -> Attributes:
@@ -69,7 +75,8 @@ def with_tags(attributes: Attributes, tags: set[str], event: Any) -> Attributes:
     except ValueError as error:
         raise EventEncodingError(shown(event), str(error)) from None
     if len(joined) > TAGS_MAX:
-        raise EventEncodingError(shown(event), f"it has {len(joined)} tags, at most {TAGS_MAX} are allowed")
+        count = len(joined) if len(joined) <= TAGS_COUNTED_MAX else f"more than {TAGS_COUNTED_MAX}"
+        raise EventEncodingError(shown(event), f"it has {count} tags, at most {TAGS_MAX} are allowed")
     return Attributes(attributes.event_id, tuple(sorted(joined)), attributes.metadata)
 
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from calliope.errors import EventEncodingError, KeyStoreError
-from calliope.limits import PAYLOAD_BYTES_MAX
+from calliope.limits import PAYLOAD_BYTES_MAX, REQUEST_EVENTS_MAX
 from calliope.personal.boxes import keys_in
 from calliope.personal.keyring import FORGOTTEN, Keyring
 from calliope.personal.marks import Mark, marks_of
@@ -65,12 +65,14 @@ def is_sealed(payload: bytes) -> bool:
 
 def subjects_in(event_or_events: Any) -> Iterator[str]:
     """Yield the subjects of the personal data in an event or a list of events. `sealing` rejects invalid subjects."""
-    for event in event_or_events if isinstance(event_or_events, (list, tuple)) else (event_or_events,):
+    events = event_or_events if isinstance(event_or_events, (list, tuple)) else (event_or_events,)
+    for event in events if len(events) <= REQUEST_EVENTS_MAX else ():  # make no keys for a request that is refused
         marks = marks_of(type(event))
         for attribute in {attribute for mark in marks for attribute, _ in mark.subjects} if marks else ():
             value = getattr(event, attribute, None)
             several = value if isinstance(value, (list, tuple, set, frozenset)) else (value,)
-            yield from [str(each) for each in several if each not in (None, "")]
+            if len(several) <= PAYLOAD_BYTES_MAX:
+                yield from [str(each) for each in several if each not in (None, "")]
 
 
 def sealing(

@@ -1,13 +1,14 @@
 """Turn the arguments of `persist` into a request for the store, and check them before anything is written."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any, TypeVar, cast
 from uuid import UUID
 
 from calliope.context import current_metadata
 from calliope.errors import shortened
 from calliope.events.codec import EventCodec
-from calliope.events.values.bounded import encode_within
+from calliope.events.tagging import TAGS_COUNTED_MAX
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import encode_data, may_have_offsets, times_from_text
 from calliope.limits import (
@@ -24,6 +25,7 @@ from calliope.limits import (
 )
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.record import NO_ATTRIBUTES, Attributes, NewEvent, decode_plain, encode_attributes
+from crdts.causality.bounded import encode_within
 
 E = TypeVar("E")
 
@@ -71,7 +73,12 @@ def checked_tags(tags: str | Collection[str]) -> tuple[str, ...]:
         return ()
     if not isinstance(tags, Iterable):
         raise TypeError(f"tags must be a str or a collection of them, not {shortened(tags)}")
-    labels = set(tags)
+    remaining = iter(tags)
+    labels = set(islice(remaining, TAGS_COUNTED_MAX))
+    for tag in remaining:
+        if len(labels) > TAGS_MAX:
+            raise ValueError(f"at most {TAGS_MAX} tags are allowed, not {len(labels)} or more")
+        labels.add(tag)
     if len(labels) > TAGS_MAX:
         raise ValueError(f"at most {TAGS_MAX} tags are allowed, not {len(labels)}")
     return tuple(sorted([checked_text("tag", tag, TAG_BYTES_MAX) for tag in labels]))

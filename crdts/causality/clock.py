@@ -11,10 +11,13 @@ rejects new operations.
 from collections.abc import Callable, Collection
 from typing import Any, ClassVar, NoReturn, Protocol, final, runtime_checkable
 
+from crdts.causality.allowance import allowance
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import FIRST, NO_REPLICAS, ReplicaTable
 from crdts.causality.version_vector import NOTHING_SEEN, VersionVector
 from crdts.errors import CausalityError, CrdtError
+
+_ACTION_BYTES_MIN = 4
 
 Listener = Callable[[Operation], object]
 
@@ -211,6 +214,8 @@ class Session:
     def issue(self, action: str, argument: Any) -> Operation:
         """Add an action to the map's operation and returns that operation."""
         self.actions.append((action, argument))
+        if len(self.actions) * _ACTION_BYTES_MIN > allowance().operation_bytes:
+            allowance().refuse_size()  # the action has no effect, but the node refuses the operation as a whole
         return self._operation
 
     def draft(self, _type_name: str) -> Operation:
@@ -219,7 +224,7 @@ class Session:
 
     def finish(self, _draft: Operation, action: str, argument: Any) -> None:
         """Add an action to the map's operation."""
-        self.actions.append((action, argument))
+        self.issue(action, argument)
 
 
 class Dormant:

@@ -17,10 +17,11 @@ from typing import Any
 
 import msgspec
 
+from crdts.causality.bounded import encode_within
 from crdts.causality.causal_context import CausalContext
 from crdts.causality.encoded_value import from_extension
 from crdts.causality.version_vector import NOTHING_SEEN, Dot, VersionVector
-from crdts.causality.wire import FORMAT, Counter, Counters, Format, Name, decode, encode, expect, plain
+from crdts.causality.wire import FORMAT, Counter, Counters, Format, Name, decode, encode, encode_into, expect, plain
 from crdts.errors import MalformedOperationError
 from crdts.shortening import shortened
 
@@ -130,6 +131,10 @@ class Operation(msgspec.Struct, eq=False, gc=False):
     def payload(self) -> bytes:
         """The operation's effect as bytes, without dot and version."""
         return encode((FORMAT, *self._body()))
+
+    def _payload_within(self, bytes_max: int) -> bytes:
+        """Return `payload`; raise ValueError, without encoding it all, if it has far more than `bytes_max` bytes."""
+        return encode_within((FORMAT, *self._body()), bytes_max, encode_into)
 
     def to_bytes(self) -> bytes:
         """Return the whole operation as bytes."""

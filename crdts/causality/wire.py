@@ -42,6 +42,7 @@ def _encode_other(value: Any) -> msgspec.Raw | msgspec.msgpack.Ext:
 
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=_encode_other)
+encode_into = _encoder.encode_into
 _decoder = msgspec.msgpack.Decoder(ext_hook=from_extension)
 _array_decoder = msgspec.msgpack.Decoder(list[Any], ext_hook=from_extension)
 

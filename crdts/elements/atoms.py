@@ -50,6 +50,8 @@ def text_key(key: Any) -> str:
 
 def _text(value: str) -> str:
     text = str.__str__(value)
+    if text.isascii():
+        return text
     try:
         text.encode()
     except UnicodeEncodeError:

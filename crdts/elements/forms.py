@@ -20,6 +20,8 @@ from math import isnan
 from operator import attrgetter
 from typing import Any
 
+from crdts.causality.allowance import check_size
+from crdts.causality.bounded import TooLargeError
 from crdts.causality.encoded_value import EncodedValue, has_encoded
 from crdts.causality.wire import VALUES_DEEP_MAX, encode, expect
 from crdts.elements.atoms import ATOMS, INT_MAX, INT_MIN, canonical_atom, is_int64, kept_atom, text_key
@@ -34,6 +36,7 @@ _VALUE = Role("a value", is_canonical=False, is_hashable=False)
 _ABSENT = object()
 _ATOMS = frozenset({type(None), bool, int, str, bytes})
 _TEXT = frozenset({str})
+_COLLECTIONS = (list, tuple, dict)
 
 
 def identify(value: Any) -> Any:
@@ -41,7 +44,8 @@ def identify(value: Any) -> Any:
 
     Raises:
         TypeError: The value is of a type that cannot be an element.
-        ValueError: NaN, an int beyond 64 bits, text that UTF-8 cannot encode, tuples nested over 32 deep.
+        ValueError: NaN, an int beyond 64 bits, text that UTF-8 cannot encode, tuples nested over 32 deep,
+            too large a value.
     """
     kind = type(value)
     if (kind is str and value.isascii()) or (kind is int and INT_MIN <= value <= INT_MAX):
@@ -55,6 +59,8 @@ def looked_up(value: Any) -> Any:
         return value
     try:
         return identify(value)
+    except TooLargeError:  # its hash could take as long as a copy
+        return _ABSENT
     except (TypeError, ValueError):
         hash(value)
         return _ABSENT
@@ -115,11 +121,13 @@ def freeze(value: Any) -> Any:
 
     Raises:
         TypeError: The value is of a type that has no plain byte form.
-        ValueError: NaN, an int beyond 64 bits, text that UTF-8 cannot encode, nesting over 32 deep.
+        ValueError: NaN, an int beyond 64 bits, text that UTF-8 cannot encode, nesting over 32 deep, too large a value.
     """
     kind = type(value)
     if (kind is str and value.isascii()) or (kind is int and INT_MIN <= value <= INT_MAX):
         return value
+    if isinstance(value, _COLLECTIONS) or kind in NAMES:
+        check_size(value)
     return _freeze(value, 0)
 
 
@@ -209,6 +217,8 @@ def _rebuild(value: Any, role: Role) -> Any:
 
     So a look at the type of an element tells whether it must be restored.
     """
+    if isinstance(value, tuple) or type(value) in NAMES:
+        check_size(value, is_stored=role is not _ELEMENT)  # an element may only be looked for
     typed: list[EncodedValue] = []
     stored = _part(value, role, 0, typed)
     return named("tuple", stored) if typed and type(stored) is tuple else stored

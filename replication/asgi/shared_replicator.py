@@ -24,9 +24,10 @@ from replication.keys.arguments import (
     checked_timeout,
     checked_type_name,
 )
-from replication.keys.states.plain_functions import check_has_run
+from replication.keys.states.plain_functions import OF_AN_UPDATE, check_has_run
 from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
+from replication.keys.writes.commit_batch import encoded_items
 from replication.keys.writes.inheriting import Logs, needs_earlier_rights
 from replication.keys.writes.local_changes import LocalChanges
 from replication.keys.writes.request_id import RequestId, checked_request_id
@@ -91,11 +92,12 @@ class SharedReplicator:
             value.use_owners(Logs(lambda: logs, lambda: None, is_caught_up))
             value.listen(changes)
             try:
-                check_has_run(function(value), "the function given to update")
+                check_has_run(OF_AN_UPDATE.call(function, value), "the function given to update")
             except Exception as error:
                 if len(logs) > 1 and not is_caught_up and needs_earlier_rights(error):
                     lacking.append(error)
                 raise
+            encoded_items(changes.operations)  # refuses what is too large, before all of it is encoded and sent
             return changes.operations
 
         async def attempt(channel: Channel) -> VersionToken:

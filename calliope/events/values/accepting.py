@@ -4,8 +4,9 @@ There are three ways, and each passes on the values that it cannot accept:
 
 1. The types of the value prove it. Nothing is decoded.
 2. The payload is decoded and compared quickly.
-3. The payload is decoded and compared slowly. Only this way rejects values, and says why.
+3. The payload is decoded and compared slowly. Only this way says why a value would not read back.
 
+Each way first encodes the value up to its limit: a look at all parts could take for ever if they are shared.
 All three return the same bytes for a value. The first two have no helper functions, because each call counts.
 """
 
@@ -18,7 +19,6 @@ from typing import Any
 import msgspec
 
 from calliope.errors import EventEncodingError
-from calliope.events.values.bounded import TooLargeError, encode_within
 from calliope.events.values.changes import first_change
 from calliope.events.values.complaints import reason_of
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
@@ -28,6 +28,7 @@ from calliope.events.values.sameness import comparison_for
 from calliope.events.values.untyped import is_partly_untyped
 from calliope.limits import NESTING_MAX
 from calliope.stores.record import Decode, encode_plain
+from crdts.causality.bounded import TooLargeError, encode_within
 
 _Encode = Callable[[Any], bytes]
 _ToData = Callable[[Any], Any] | None
@@ -62,15 +63,15 @@ def _proving(payload_type: Any, decode: Decode, bytes_max: int, otherwise: _Enco
         try:
             if is_small is not None and is_small(value):
                 payload = encode_plain(value)  # several times faster than with a limit
-            elif is_proved(value):
-                payload = encode_within(value, bytes_max)
-            else:
+            elif len(payload := encode_within(value, bytes_max)) <= bytes_max and not is_proved(value):
                 payload = encode_within(with_offsets(value), bytes_max) if is_proved_with_offsets(value) else b""
             if 0 < len(payload) <= bytes_max:
                 # In an untyped field, only decoding shows whether a text is read as a time.
                 is_sure = not (is_untyped and may_have_offsets(payload))
                 if is_sure or comparison_for(type(value))(value, decode(payload), _COMPARED_LEVELS_MAX):
                     return payload
+        except TooLargeError as error:
+            raise EventEncodingError(value, str(error)) from None
         except Exception:  # the last way meets the error again, and explains it
             pass
         return otherwise(value)
@@ -95,6 +96,8 @@ def _comparing(payload_type: Any, to_data: _ToData, decode: Decode, bytes_max: i
                 is_worth_trying = len(payload) <= bytes_max and may_have_offsets(payload)
                 if is_worth_trying and is_same(value, decode(payload), _COMPARED_LEVELS_MAX):
                     return payload
+        except TooLargeError as error:
+            raise EventEncodingError(value, str(error)) from None
         except Exception:  # a deep value, a field that is not set, or an error that the last way meets again
             pass
         return otherwise(value)

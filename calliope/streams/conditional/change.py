@@ -31,7 +31,37 @@ class Change(Generic[E_co]):
     record_of: Callable[[StoredRecord], RecordedEvent[E_co]] = field(repr=False)
 
 
-def check_together(parts: Sequence[AppendRequest]) -> None:
+def check_count(changes: Sequence[Change[object]]) -> None:
+    """Raise `ValueError` if changes have too many events for one request."""
+    count = sum([len(each.events) if isinstance(each.events, (list, tuple)) else 1 for each in changes])
+    if count > REQUEST_EVENTS_MAX:
+        raise ValueError(f"one request may have at most {REQUEST_EVENTS_MAX} events, not {count}")
+
+
+def encoded_together(changes: Sequence[Change[object]]) -> list[AppendRequest]:
+    """Return the parts of one request. Encoding stops with the change that exceeds the limit.
+
+    Raises:
+        ValueError: the changes cannot be one request.
+    """
+    if len(changes) == 1:
+        return [changes[0].encode()]
+    parts, byte_count = list[AppendRequest](), 0
+    for change in changes:
+        parts.append(change.encode())
+        for event in parts[-1].events:
+            byte_count += len(event.payload)
+            if event.attributes is not NO_ATTRIBUTES:
+                byte_count += len(encode_attributes(event.attributes))
+        if byte_count > REQUEST_BYTES_MAX:
+            raise ValueError(
+                f"the events of one request may have at most {REQUEST_BYTES_MAX} bytes, not {byte_count} or more"
+            )
+    _check_together(parts)
+    return parts
+
+
+def _check_together(parts: Sequence[AppendRequest]) -> None:
     """Check that several parts can be one request.
 
     Raises:
@@ -55,12 +85,3 @@ def check_together(parts: Sequence[AppendRequest]) -> None:
                 f"two changes of stream {part.stream_id!r} have the event_id {part.event_id!r}; nothing was written"
             )
         used.add(part.event_id)
-    events = [event for part in parts for event in part.events]
-    if len(events) > REQUEST_EVENTS_MAX:
-        raise ValueError(f"one request may have at most {REQUEST_EVENTS_MAX} events, not {len(events)}")
-    byte_count = sum([len(event.payload) for event in events])
-    byte_count += sum(
-        [len(encode_attributes(each.attributes)) for each in events if each.attributes is not NO_ATTRIBUTES]
-    )
-    if byte_count > REQUEST_BYTES_MAX:
-        raise ValueError(f"the events of one request may have at most {REQUEST_BYTES_MAX} bytes, not {byte_count}")

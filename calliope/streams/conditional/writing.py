@@ -21,7 +21,7 @@ from calliope.runtime.tracing import persist_span
 from calliope.stores.conditions import ConditionalStore, JointAppend
 from calliope.stores.protocol import AppendRequest, EventStore, head_of
 from calliope.stores.record import StoredRecord
-from calliope.streams.conditional.change import Change, check_together
+from calliope.streams.conditional.change import Change, check_count, encoded_together
 from calliope.streams.conditional.matching import Matcher
 from calliope.streams.conditional.query import Condition
 from calliope.streams.conditional.untagged import KeysNeededError
@@ -71,13 +71,11 @@ class JointWriter:
                 raise TypeError(f"expected the result of stream.change(…), not {shortened(shown(change))}")
             if change.store is not self._store:
                 raise ValueError(f"the change of {change.stream_id!r} belongs to another journal; nothing was written")
+        check_count(changes)
         if self._keyring is not None:
             await self._keyring.prepare(subject for change in changes for subject in subjects_in(change.events))
         with persist_span(changes[0].stream_id, changes[0].events):
-            parts = [change.encode() for change in changes]
-            if len(parts) > 1:
-                check_together(parts)
-            reply = await self.append(parts, unless)
+            reply = await self.append(encoded_together(changes), unless)
         return [PersistReply(records, change.record_of) for change, records in zip(changes, reply, strict=True)]
 
     async def append(self, parts: Sequence[AppendRequest], unless: Condition | None) -> list[list[StoredRecord]]:

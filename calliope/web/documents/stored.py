@@ -8,6 +8,7 @@ from calliope.limits import checked_text
 from calliope.web.documents.checking import outline_of
 from calliope.web.documents.document import (
     CONTENT,
+    DOCUMENT_BYTES_MAX,
     NAME_BYTES_MAX,
     Document,
     Version,
@@ -15,6 +16,7 @@ from calliope.web.documents.document import (
     check_room,
     content_of,
 )
+from calliope.web.documents.errors import TooLargeError
 from calliope.web.documents.restoring import way_back
 from calliope.web.documents.shelf import Entry, Shelf
 from calliope.web.documents.updates import doc_of, merged
@@ -104,6 +106,8 @@ class StoredDocuments:
 
 
 async def _change(document: Document, update: bytes, entries: list[Entry]) -> None:
+    if len(update) > 4 * DOCUMENT_BYTES_MAX:  # what it deletes may make it smaller, but reading it would take long
+        raise TooLargeError(f"a document may have at most {DOCUMENT_BYTES_MAX} bytes; this change has {len(update)}")
     outline_of(update)  # raises for a value that editors could not read
     check_room(entries, update)
     await document.change(update, entries)

@@ -1,9 +1,14 @@
-"""Check that a function from the user was synchronous, so that it has done all its work when it returns."""
+"""A function from the user must stay within limits, and be synchronous: it has done all its work when it returns."""
 
 from inspect import isasyncgen, isawaitable, isgenerator
 from typing import Any
 
+from calliope.limits import PAYLOAD_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_EVENTS_MAX
 from crdts import Operation
+from crdts.causality.allowance import Allowance
+
+OF_AN_UPDATE = Allowance(REQUEST_EVENTS_MAX, PAYLOAD_BYTES_MAX, REQUEST_BYTES_MAX)
+"""What the function of one update may change."""
 
 
 def check_has_run(result: Any, what: str) -> None:

@@ -23,7 +23,7 @@ from crdts.forgetting import Ending
 from replication.errors import ReplicationError
 from replication.keys.states.endings import FORGET, Endings, endings_in, forgets_itself
 from replication.keys.states.list_clocks import LIFT, lift
-from replication.keys.states.plain_functions import check_has_run
+from replication.keys.states.plain_functions import OF_AN_UPDATE, check_has_run
 from replication.keys.states.short_contexts import Row
 
 SILENT = ("clear", "tidy", FORGET)
@@ -131,7 +131,7 @@ class TypedState:
         recorder = self._recorder
         recorder.operations = operations
         try:
-            result = function(promised)
+            result = OF_AN_UPDATE.call(function, promised)
             check_has_run(result, "the function given to update")
             self._check(promised, before, operations)
         except BaseException:
@@ -373,6 +373,8 @@ class _Recorder:
                 "To change a value step by step, `get` it, change it, and pass it to `update`"
             )
         self.operations.append(operation)
+        if len(self.operations) > OF_AN_UPDATE.operations:
+            OF_AN_UPDATE.refuse_count()
 
 
 def _unseen(value: Crdt, operation: Operation) -> dict[str, int]:

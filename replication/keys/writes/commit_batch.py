@@ -8,6 +8,7 @@ import anyio
 from calliope.limits import PAYLOAD_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_EVENTS_MAX
 from calliope.stores.versioned import Item, Versioned
 from crdts import Operation
+from crdts.causality.bounded import TooLargeError
 from replication.keys.states.endings import ANEW, FORGETS
 from replication.keys.states.short_contexts import ROW, Rows, shortened
 from replication.keys.version_token import VersionToken
@@ -153,12 +154,18 @@ def encoded_items(operations: Sequence[Operation]) -> list[Item]:
     Raises:
         ValueError: the update exceeds a limit of the journal.
     """
-    items = [Item(operation.type_name, 1, operation.payload) for operation in operations]
-    sizes = [len(item.payload) for item in items]
-    if len(items) > REQUEST_EVENTS_MAX:
-        raise ValueError(f"an update has at most {REQUEST_EVENTS_MAX} operations, not {len(items)}")
-    if max(sizes, default=0) > PAYLOAD_BYTES_MAX:
-        raise ValueError(f"an operation has at most {PAYLOAD_BYTES_MAX} bytes, not {max(sizes)}")
-    if sum(sizes) > REQUEST_BYTES_MAX:
-        raise ValueError(f"an update has at most {REQUEST_BYTES_MAX} bytes, not {sum(sizes)}")
+    if len(operations) > REQUEST_EVENTS_MAX:
+        raise ValueError(f"an update has at most {REQUEST_EVENTS_MAX} operations, not {len(operations)}")
+    items, byte_count = list[Item](), 0
+    for operation in operations:
+        try:
+            payload = operation._payload_within(PAYLOAD_BYTES_MAX)  # noqa: SLF001 - only for nodes
+        except TooLargeError:
+            raise ValueError(f"an operation has at most {PAYLOAD_BYTES_MAX} bytes, and this one has more") from None
+        if len(payload) > PAYLOAD_BYTES_MAX:
+            raise ValueError(f"an operation has at most {PAYLOAD_BYTES_MAX} bytes, not {len(payload)}")
+        byte_count += len(payload)
+        if byte_count > REQUEST_BYTES_MAX:
+            raise ValueError(f"an update has at most {REQUEST_BYTES_MAX} bytes, not {byte_count} or more")
+        items.append(Item(operation.type_name, 1, payload))
     return items

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 from crdts import Crdt, Operation
+from crdts.causality.allowance import allowance
 from crdts.causality.owners import Owners
 from replication.keys.writes.commit_batch import CommitBatch
 
@@ -35,6 +36,8 @@ class LocalChanges:
     def __call__(self, operation: Operation) -> None:
         """Record an operation."""
         self.operations.append(operation)
+        if len(self.operations) > allowance().operations:
+            allowance().refuse_count()
 
     def __getstate__(self) -> tuple[None, dict[str, Any]]:
         """Leave the commit out of a pickle or a deep copy. The copy would not learn that it has failed."""

@@ -246,18 +246,26 @@ class Membership:
         members.tell_again(inherited.hear(link.peer, digest))  # ours may be higher
         if inherited.is_settled_by(link.peer, digest):
             kept, withdrawn, introductions = inherited.settle(link.peer)
-            members.withdraw(withdrawn)
+            self._withdraw(link, withdrawn, list(introductions), now, effects)
             members.tell_again(kept)
-            self.meet(link, now, effects)
-            self._meet(link, list(introductions), now, effects)
-            self._remember_fences(effects)
-            self._remember_members(effects)
-            effects.persist.append(Remember(INHERITED, inherited.encoded()))
-            for peer in kept.intersection(self._neighbours.ids):
+            for peer in sorted(kept.intersection(self._neighbours.ids)):
                 self._dismiss(peer, effects)
+        elif disputed := inherited.withdraw_disputed(link.peer, digest):
+            self._withdraw(link, {each.replica_id for each in disputed}, disputed, now, effects)
         elif link.peer in members.fences and not has_more_fences(digest):
             self._dismiss(link.peer, effects)
         return link.peer not in members.fences
+
+    def _withdraw(
+        self, link: Link, removed: set[str], introductions: Sequence[Introduction], now: float, effects: Effects
+    ) -> None:
+        self._members.withdraw(removed)
+        self._remember_fences(effects)
+        effects.persist.append(Remember(INHERITED, self._members.inherited.encoded()))
+        self._meet(link, introductions, now, effects)
+        for other in self._neighbours:  # those that have sent no digest yet are still connected
+            if other.peer in removed:
+                self.meet(other, now, effects)
 
     def take_fences(self, link: Link, digest: Digest, effects: Effects) -> None:
         """Take the removals in a digest. Of a sender that was removed, only that removal counts."""

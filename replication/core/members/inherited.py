@@ -10,7 +10,8 @@ The doubt ends at the first peer that shows that it is the cluster to return to:
 * Or it is, or introduces, a replica in doubt, and knows a removal that the journal did not bring. A replica that was
   only removed knows none.
 
-The removals that this peer has stay. The other ones are *withdrawn*.
+The removals that this peer has stay. The other ones are *withdrawn*. Before that, a removal is withdrawn if a member
+introduces that replica and no peer has the removal. Otherwise this replica would refuse entries that its peers send.
 """
 
 from collections.abc import Iterable, Mapping
@@ -102,6 +103,18 @@ class Inherited:
             return False
         disagrees = peer in record.doubted or not said.fenced.issuperset(said.introduced)
         return not said.fenced.isdisjoint(record.awaited) or (disagrees and not said.fenced <= record.doubted)
+
+    def withdraw_disputed(self, peer: str, digest: Digest) -> list[Introduction]:
+        """Withdraw the removals of the replicas that a member has introduced; return these introductions."""
+        said, record = self._said[peer], self.record
+        if has_more_fences(digest) or peer in said.fenced or peer in record.doubted:
+            return []
+        disputed = record.doubted.intersection(said.introduced).difference(*[one.fenced for one in self._said.values()])
+        record.doubted -= disputed
+        record.withdrawn |= disputed
+        if not record.doubted:
+            record.awaited = []
+        return [said.introduced[each] for each in sorted(disputed)]
 
     def settle(self, peer: str) -> tuple[set[str], set[str], Iterable[Introduction]]:
         """End the doubt. Return the removals that stay, those that are withdrawn, and the peer's introductions."""

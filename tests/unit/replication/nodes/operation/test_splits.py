@@ -133,3 +133,32 @@ async def test_members_still_exchange_keys_after_a_replica_that_had_removed_them
     with anyio.fail_after(60):
         assert [await emails(node, 1) for node in (b, returned)] == [[ADA], [ADA]]
     assert a.journal.shared_keys.ledger.removed == {"c"}
+
+
+@in_virtual_time
+async def test_a_removal_that_no_member_has_heard_of_is_withdrawn_although_the_old_id_stays(cluster):
+    a, b, c = await cluster.form("abc")
+    cluster.part("ab", "c")
+    await c.remove("b")
+    await add(c, "c")
+    await add(b, "b")
+    await cluster.stop("c")
+    returned = await cluster.start("c2", "a", journal_of="c")
+    await anyio.sleep(10)
+    for node in (a, b, returned):
+        assert (await removed(node), await elements(node)) == (set(), {"first", "b", "c"})
+
+
+@in_virtual_time
+async def test_a_replica_that_had_removed_all_members_joins_them_once_they_remove_its_old_id(cluster):
+    a, c = await cluster.form("ac")
+    cluster.part("a", "c")
+    await c.remove("a")
+    await add(c, "c")
+    await cluster.stop("c")
+    await cluster.start("c2", "a", journal_of="c")
+    await anyio.sleep(10)
+    assert (await removed(a), await elements(a)) == (set(), {"first"})
+    await a.remove("c")
+    await anyio.sleep(30)
+    assert await elements(a) == {"first", "c"}

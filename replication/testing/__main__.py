@@ -9,16 +9,15 @@ from replication.testing.plan import (
     draw_forks,
     draw_large_states,
     draw_newcomers,
+    draw_old_images,
     draw_restarts,
     draw_tidying,
 )
 from replication.testing.promises import SimulationError
 from replication.testing.schedule import Schedule
 
-PLANS = {
-    plan.__name__: plan
-    for plan in (draw, draw_clones, draw_forks, draw_large_states, draw_newcomers, draw_restarts, draw_tidying)
-}
+_PLANS = draw, draw_clones, draw_forks, draw_large_states, draw_newcomers, draw_old_images, draw_restarts, draw_tidying
+PLANS = {plan.__name__: plan for plan in _PLANS}
 
 
 def main() -> int:

@@ -17,9 +17,11 @@ class Backups:
     Args:
         simulation: the simulated replicas.
         random: the source of randomness.
+        are_cold: whether a replica is stopped before its disk is copied with its mark.
     """
 
-    def __init__(self, simulation: Simulation, random: Random) -> None:
+    def __init__(self, simulation: Simulation, random: Random, *, are_cold: bool = False) -> None:
+        self._are_cold = are_cold
         self._simulation = simulation
         self._random = random
         self._backups: dict[str, list[Image]] = defaultdict(list)
@@ -35,7 +37,7 @@ class Backups:
 
     def back_up(self, replica: SimulatedReplica) -> None:
         """Make a backup."""
-        self._backups[replica.replica_id].append(replica.image())
+        self._backups[replica.replica_id].append(self._image(replica))
 
     def restore(self, replica: SimulatedReplica) -> None:
         """Stop a replica and restore any of its backups, also a later one than before. The mark stays as it is."""
@@ -49,14 +51,22 @@ class Backups:
         self._simulation.crash(replica.replica_id)
         self._simulation.move(replica.replica_id, image)
 
+    def resume(self, replica: SimulatedReplica) -> None:
+        """Let a replica go back to any of its backups while it runs, as to a memory snapshot."""
+        if not replica.disk.is_full:
+            self.roll_back(replica)
+            self._simulation.checks.copied_mark((replica.disk.log_id, 0))
+            self._simulation.start(replica.replica_id, resumes=True)
+
     def clone(self, replica: SimulatedReplica) -> None:
         """Copy the disk to a new machine, without the mark."""
         self._machines[replica.replica_id].append(replica.image()._replace(mark=NO_MARK))
 
     def clone_with_mark(self, replica: SimulatedReplica) -> None:
         """Copy the disk and the mark to a new machine."""
-        self._simulation.checks.copied_mark(replica.mark)
-        self._machines[replica.replica_id].append(replica.image())
+        image = self._image(replica)
+        self._simulation.checks.copied_mark(image.mark)
+        self._machines[replica.replica_id].append(image)
 
     def switch(self, replica: SimulatedReplica) -> None:
         """Stop a replica, so that it starts on another of its machines. The present one can run again later."""
@@ -65,3 +75,8 @@ class Backups:
         self._simulation.crash(replica.replica_id)
         machines.append(replica.image())
         self._simulation.move(replica.replica_id, following)
+
+    def _image(self, replica: SimulatedReplica) -> Image:
+        if self._are_cold and replica.is_up:
+            self._simulation.crash(replica.replica_id)
+        return replica.image()

@@ -15,7 +15,7 @@ import msgspec
 from calliope.errors import StorageFullError
 from calliope.stores.memory.log import MemoryLog
 from calliope.stores.replica_store import LogPage
-from calliope.stores.versioned import UNKNOWN, EntryKind, LogEntry, Versioned, log_entry
+from calliope.stores.versioned import UNKNOWN, EntryGathering, EntryKind, LogEntry, Versioned, encode_change, log_entry
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import (
@@ -76,6 +76,7 @@ class Disk:
         parts: the received parts of a snapshot.
         pieces: the received pieces of a large state.
         is_full: whether nothing more can be written.
+        writes_seams: whether the first entry after a start is a seam.
     """
 
     __slots__ = ("__dict__", "__weakref__", "log_id", "vector")  # the checks read these two after every step
@@ -88,7 +89,7 @@ class Disk:
         self._commits: list[Commit] = []
         self._backups: list[tuple[Commit, ...]] = [()]
         self._synced = 0
-        self.is_full = False
+        self.is_full = self.writes_seams = False
         self._clear()
 
     # Contents -----------------------------------------------------------------------------------------------------
@@ -193,6 +194,7 @@ class Disk:
 
     def _clear(self) -> None:
         self._log = MemoryLog()
+        self._has_written = False
         self.log_id, self.vector = "", NOTHING_SEEN
         self.values = self._make_values()
         self.events: Counter[tuple[str, int]] = Counter()
@@ -218,7 +220,7 @@ class Disk:
             self._remember(commit)
         elif isinstance(commit, UseLog):
             self._log.state = self._log.state.using(commit.log_id)
-            self.log_id = commit.log_id
+            self.log_id, self._has_written = commit.log_id, False
         else:
             self._log.forget_operations(commit.through)
         return []
@@ -234,7 +236,12 @@ class Disk:
 
     def _write(self, kind: EntryKind, changes: Sequence[Versioned]) -> Entries:
         number = self.vector[self.log_id] + 1
-        return self._add([log_entry(self.log_id, number, kind, changes, self._last_checksum())])
+        if self._has_written or not self.writes_seams:
+            return self._add([log_entry(self.log_id, number, kind, changes, self._last_checksum())])
+        gathering = EntryGathering(self.log_id, number - 1, self._last_checksum())
+        gathering.is_seam = self._has_written = True
+        gathering.add(kind, list(map(encode_change, changes)))
+        return self._add(gathering.entries())
 
     def _last_checksum(self) -> int:
         """Return the checksum of our last entry, like a store: unknown if only states have it after a start."""

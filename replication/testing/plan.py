@@ -29,6 +29,7 @@ class Plan:
         has_crdts: whether values are real CRDTs.
         marks_sent: whether replicas usually find their marks when they start.
         collects_eagerly: whether replicas compact their logs and tidy their keys at every opportunity.
+        checksum_ring: a small ring of checksums; see `ReplicaCore`. Then only stopped replicas are copied.
     """
 
     names: list[str]
@@ -45,6 +46,7 @@ class Plan:
     has_crdts: bool
     marks_sent: bool = False
     collects_eagerly: bool = False
+    checksum_ring: tuple[int, int] | None = None
 
 
 def draw(seed: int) -> Plan:
@@ -167,4 +169,13 @@ def draw_forks(seed: int) -> Plan:
     plan, random = draw_clones(seed), Random(f"forks {seed}")
     mistakes = {"roll back": random.choice([0.0, 1.0, 3.0]), "clone with mark": 2.0, "clone": 0.0, "restore": 0.3}
     mistakes |= {"switch": random.choice([0.5, 2.0]), "crash": 0.5, "write": 30.0}
+    mistakes |= {"resume": random.choice([0.0, 0.0, 2.0])}
     return replace(plan, weights=plan.weights | mistakes)
+
+
+def draw_old_images(seed: int) -> Plan:
+    """Return a plan like that of `draw_forks`, in which a disk image is soon older than the ring of checksums."""
+    plan, random = draw_forks(seed), Random(f"old images {seed}")
+    mistakes = {"resume": 0.0, "mark": 1.0, "clone with mark": 0.7, "roll back": 1.0, "switch": 1.0}
+    weights = plan.weights | mistakes | {"compact all": 8.0, "events": random.choice([0.0, 0.0, 3.0]), "write": 40.0}
+    return replace(plan, weights=weights, seconds=2 * plan.seconds, checksum_ring=random.choice([(2, 2), (4, 3)]))

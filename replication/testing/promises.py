@@ -11,6 +11,7 @@
   yet. Nodes stay equal even if the stable version is too high.
 * Numbers: a number is never used again for another entry, unless a mark was copied or rolled back.
 * Forks: after that, two connected replicas become equal, or report the fork. No replica reports a fork without one.
+  When one side is removed or returns empty, all reports end, and each removed replica learns of its removal.
 * Fences: after a replica was removed, its entries are only accepted up to its *fence*: the version that was known at
   the removal.
 * Bounds: the data that waits for the disk, and the data on its way, have a maximum size.

@@ -8,6 +8,7 @@ from replication.core.replica import ReplicaCore
 from replication.testing.disk import Disk
 from replication.testing.network import NetworkFaults, topology
 from replication.testing.plan import Plan, draw
+from replication.testing.simulated_replica import NO_MARK, Image
 from replication.testing.simulation import Simulation
 from replication.testing.troubles import Troubles, knows
 from replication.testing.values import AppliedOperations, CrdtValues, Values
@@ -32,6 +33,7 @@ class Report:
         entries: the number of log entries that were written.
         agreements: how often a user got the requested quorum.
         rounds: the number of gossip rounds until all replicas were equal.
+        repaired: the number of replicas that were removed or emptied because of a fork.
     """
 
     seed: int
@@ -41,6 +43,7 @@ class Report:
     entries: int
     agreements: int
     rounds: int
+    repaired: int = 0
 
 
 class Schedule:
@@ -83,6 +86,7 @@ class Schedule:
             trusts_stability=plan.is_cautious,
             marks_sent=plan.marks_sent,
             collects_eagerly=plan.collects_eagerly,
+            checksum_ring=plan.checksum_ring,
             is_detailed=is_detailed,
             show=show,
         )
@@ -105,6 +109,7 @@ class Schedule:
             while self._troubles.late:
                 simulation.join(self._troubles.late.pop(0))
             rounds += self._converge()
+        repaired = self._repair_forks() if simulation.checks.forked_logs else 0
         return Report(
             self.seed,
             simulation.trace.hash,
@@ -113,6 +118,7 @@ class Schedule:
             simulation.checks.everything_ever_written(),
             simulation.checks.agreements,
             rounds,
+            repaired,
         )
 
     def _heal(self) -> None:
@@ -151,6 +157,40 @@ class Schedule:
         if problem:
             simulation.checks.fail("convergence", f"{rounds} rounds after everything was repaired, {problem}")
         return rounds
+
+    def _repair_forks(self) -> int:
+        """Keep the side of the first replica. Remove or empty each other replica, and return how many there were."""
+        simulation, checks = self.simulation, self.simulation.checks
+        for replica in simulation.up:
+            if replica.replica_id in checks.removed:
+                simulation.crash(replica.replica_id)
+        simulation.connect_all([replica.replica_id for replica in simulation.up])
+        self._converge()
+        kept, *others = simulation.up
+        losers = [other for other in others if other.replica_id in kept.running.forks]
+        random = Random(f"repair {self.seed}")
+        removed = [loser for loser in losers if random.random() < 0.5]
+        for loser in removed:
+            simulation.remove(kept.replica_id, loser.replica_id)
+        self._run_until(
+            lambda: " ".join(f"{one.replica_id} is not told" for one in removed if not one.running.is_removed)
+        )
+        for loser in losers:
+            simulation.crash(loser.replica_id)
+        for loser in losers:
+            if loser not in removed:
+                simulation.move(loser.replica_id, Image(0, NO_MARK))
+                simulation.start(loser.replica_id)
+        self._run_until(lambda: simulation.differences() or simulation.reports())
+        return len(losers)
+
+    def _run_until(self, problem: Callable[[], str]) -> None:
+        simulation = self.simulation
+        for _ in range(ROUNDS_MAX + 2 * simulation.checks.everything_ever_written()):
+            if not problem():
+                return
+            simulation.run_for(self.plan.settings.gossip_interval_seconds)
+        simulation.checks.fail("forks", f"after the repair of a fork, {problem()}")
 
     def _differences(self) -> str:
         simulation = self.simulation

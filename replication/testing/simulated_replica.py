@@ -69,6 +69,7 @@ class Surroundings:
     core_type: Callable[..., ReplicaCore]
     marks_sent: bool = False
     collects_eagerly: bool = False
+    checksum_ring: tuple[int, int] | None = None
 
 
 class SimulatedReplica:
@@ -138,15 +139,15 @@ class SimulatedReplica:
             raise ValueError(f"{self.replica_id} is down")
         return self.core
 
-    def start(self) -> None:
-        """Start with the contents of the disk."""
+    def start(self, *, resumes: bool = False) -> None:
+        """Start with the contents of the disk. If it `resumes`, its log goes on as from a memory snapshot."""
         around, disk = self._around, self.disk
         self._starts += 1
         around.checks.starts(self)
         core = self.core = around.core_type(
             self.replica_id,
-            log_id=disk.log_id if self._is_marked() else "",
-            fresh_log_id=f"{self.replica_id}~{around.checks.fresh_number():x}",
+            log_id=disk.log_id if not resumes and self._is_marked() else "",
+            fresh_log_id=disk.log_id if resumes else f"{self.replica_id}~{around.checks.fresh_number():x}",
             vector=disk.vector,
             floor=disk.floor,
             head=disk.head,
@@ -155,6 +156,7 @@ class SimulatedReplica:
             now=self.now,
             settings=around.settings,
             expected=self._expected,
+            checksum_ring=around.checksum_ring,
         )
         core.recall(disk.page(Read("", NOTHING_SEEN, core.recalled_through, maxsize, 0)).entries)
         self._queue = EffectQueue(core, lambda: self.now, self._act)

@@ -42,6 +42,7 @@ class Simulation:
         trusts_stability: whether stability is checked.
         marks_sent: whether replicas usually find their marks when they start.
         collects_eagerly: whether replicas compact their logs and tidy their keys at every opportunity.
+        checksum_ring: as for `ReplicaCore`. With it, disks write seams.
         is_detailed: whether the hash of the trace includes the bytes of all messages.
         show: called with each line of the trace immediately; for example `print`.
 
@@ -71,6 +72,7 @@ class Simulation:
         trusts_stability: bool = True,
         marks_sent: bool = False,
         collects_eagerly: bool = False,
+        checksum_ring: tuple[int, int] | None = None,
         is_detailed: bool = False,
         show: Callable[[str], object] | None = None,
     ) -> None:
@@ -86,9 +88,8 @@ class Simulation:
         self._edges: list[Pair] = []
         self._edges_of: dict[str, list[Pair]] = {}
         self._add_edges(edges)
-        self._around = Surroundings(
-            self.time, self.random, self.network, self.checks, settings, core_type, marks_sent, collects_eagerly
-        )
+        habits = marks_sent, collects_eagerly, checksum_ring
+        self._around = Surroundings(self.time, self.random, self.network, self.checks, settings, core_type, *habits)
         self._expected = expected
         self._disk_type = disk_type
         self._make_values = make_values
@@ -106,6 +107,7 @@ class Simulation:
             rate = 1 + self.random.uniform(-self._skew, self._skew)
             clock = SkewedClock(rate, self.random.uniform(0, 1e6))
         disk = self._disk_type(self._make_values)
+        disk.writes_seams = self._around.checksum_ring is not None
         if clone_of:
             disk.clone(self.replicas[clone_of].disk)
         expected = max(self._expected, len(self.replicas) + 1 - len(self.checks.removed))
@@ -114,9 +116,9 @@ class Simulation:
         self.start(replica_id)
         return replica
 
-    def start(self, replica_id: str) -> None:
-        """Start a replica that is stopped."""
-        self.replicas[replica_id].start()
+    def start(self, replica_id: str, *, resumes: bool = False) -> None:
+        """Start a replica that is stopped; see `SimulatedReplica.start`."""
+        self.replicas[replica_id].start(resumes=resumes)
         for one, other in self._edges_of.get(replica_id, ()):
             self.dial(one, other)
 
@@ -267,6 +269,10 @@ class Simulation:
                 if not is_reported and (difference := _difference_of([one, other])):
                     return difference
         return ""
+
+    def reports(self) -> str:
+        """Return which running replicas report forks; an empty text if none does."""
+        return ", ".join(f"{one.replica_id} reports {peer}" for one in self.up for peer in one.running.forks)
 
     def differences(self) -> str:
         """Return how the running replicas that were not removed differ; an empty text if they are equal."""

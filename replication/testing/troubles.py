@@ -29,7 +29,7 @@ class Troubles:
         self.plan = plan
         self._random = random
         self.late = plan.names[len(plan.names) - plan.late :]
-        self._backups = Backups(simulation, random)
+        self._backups = Backups(simulation, random, are_cold=plan.checksum_ring is not None)
         self._unsettled: set[str] = set()
         self._names = list(plan.weights)
         self._summed_weights = list(accumulate(plan.weights.values()))
@@ -197,6 +197,9 @@ class Troubles:
     def _roll_back(self) -> None:
         self._do(self._backups.roll_back, self._backups.has_backup)
 
+    def _resume(self) -> None:
+        self._do(self._backups.resume, self._backups.has_backup)
+
     def _clone(self) -> None:
         self._do(self._backups.clone)
 
@@ -273,6 +276,7 @@ class Troubles:
         "mark": _mark,
         "restore": _restore,
         "roll back": _roll_back,
+        "resume": _resume,
         "clone": _clone,
         "clone with mark": _clone_with_mark,
         "switch": _switch,

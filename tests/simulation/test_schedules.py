@@ -18,6 +18,7 @@ from replication.testing import (
     draw_forks,
     draw_large_states,
     draw_newcomers,
+    draw_old_images,
     draw_restarts,
     draw_tidying,
 )
@@ -27,6 +28,7 @@ QUICK_SEEDS = 96
 SOAK_PARTS = 20 if FULL else 4
 
 SOAK_SEEDS = {draw: 2600, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600, draw_forks: 600}
+SOAK_SEEDS[draw_old_images] = 600
 """How many seeds of each plan a full run tries."""
 
 BROKEN_ONCE = [47, 70, 91, 237, 262, 367, 629, 722, 744, 770, 855]
@@ -79,15 +81,15 @@ def test_no_promise_is_broken_while_disks_are_cloned_and_any_backup_is_restored(
     run_all(range(8), draw_clones)
 
 
-def test_copied_marks_end_in_equal_replicas_or_in_a_reported_fork():
+@pytest.mark.slow
+@pytest.mark.parametrize("draw_plan", [draw_forks, draw_old_images])
+def test_copied_marks_end_in_equal_replicas_or_in_a_reported_fork_that_a_repair_ends(draw_plan):
     outcomes = set()
-    for seed in (*range(8), 133, 663):  # the last two once ended in a silent difference
-        schedule = Schedule(seed, draw_plan=draw_forks)
-        schedule.run()
-        simulation = schedule.simulation
-        outcomes.add((any(replica.running.forks for replica in simulation.up), bool(simulation.differences())))
-    assert outcomes >= {(True, True), (False, False)}
-    assert (False, True) not in outcomes
+    for seed in range(10):
+        schedule = Schedule(seed, draw_plan=draw_plan)
+        outcomes.add(bool(schedule.run().repaired))
+        assert schedule.simulation.differences() == schedule.simulation.reports() == ""
+    assert outcomes == {True, False}
 
 
 def test_no_promise_is_broken_while_keys_are_deleted_and_garbage_is_collected_at_every_opportunity():

@@ -116,17 +116,20 @@ class Checksums:
         """
         spans = [(log_id, (since[log_id], min(run.last, vector[log_id]))) for log_id, run in self._runs.items()]
         newest = {run.log_id: run for run in self._runs_of(spans)}
-        seams = [
-            run for run in self._seams if run.log_id in newest and since[run.log_id] <= run.first < vector[run.log_id]
-        ]
+        seams = [run for run in self._seams if since[run.log_id] <= run.first < vector[run.log_id]]
+        for run in seams:
+            if run.log_id not in newest:
+                newest[run.log_id] = ChecksumRun(run.log_id, vector[run.log_id], _NONE)
         return (*newest.values(), *seams[: max(0, LOGS_MAX - len(newest))])
 
     def know(self, entries: Iterable[LogEntry]) -> None:
         """Remember the checksums of entries that are durable here."""
         for entry in entries:
-            self._add(entry.log_id, entry.number, entry.checksum.to_bytes(CHECKSUM_BYTES, "big"))
-            if entry.is_seam:
-                self._seams.know(entry)
+            log_id, number, checksum = entry.log_id, entry.number, entry.checksum.to_bytes(CHECKSUM_BYTES, "big")
+            if entry.is_seam:  # its writer did not know the checksum before it if that entry was compacted
+                before = entry.previous_checksum or self.of(log_id, number - 1)
+                self._seams.learn(ChecksumRun(log_id, number - 1, before.to_bytes(CHECKSUM_BYTES, "big") + checksum))
+            self._add(log_id, number, checksum)
 
     def learn(self, runs: Sequence[ChecksumRun]) -> None:
         """Remember the checksums that came with a snapshot."""

@@ -146,9 +146,11 @@ class Forks:
                     return False
         for log_id in self._own_log.doubted if chunk.cursor == Cursor() else ():
             number = self._holdings.vector[log_id]
-            if number < chunk.cut[log_id] and not _has_checksum(chunk, log_id, number):
-                self._cut_off(link.peer, Fork(log_id, number, self._ours(log_id, number)), effects)
-                return False
+            if number < chunk.cut[log_id]:
+                if not _has_checksum(chunk, log_id, number):
+                    self._cut_off(link.peer, Fork(log_id, number, self._ours(log_id, number)), effects)
+                    return False
+                self._own_log.confirm(log_id, effects)
         return all(self.accepts_entry(link, entry, effects) for entry in chunk.entries if entry.is_whole)
 
     def end_doubts(self, sender: Link, chunk: SnapshotChunk) -> bool:
@@ -162,9 +164,11 @@ class Forks:
     def accepts_entry(self, link: Link, entry: LogEntry, effects: Effects) -> bool:
         """Compare an entry that matches its checksum, and the entry before it."""
         log_id, number = entry.log_id, entry.number
-        return self._accepts(link, log_id, number - 1, entry.previous_checksum, effects) and self._accepts(
-            link, log_id, number, entry.checksum, effects
-        )
+        if not self._accepts(link, log_id, number - 1, entry.previous_checksum, effects):
+            return False
+        if number - 1 == self._holdings.promised(log_id):
+            self._own_log.confirm(log_id, effects)
+        return self._accepts(link, log_id, number, entry.checksum, effects)
 
     def hear(self, link: Link, fork: Fork, effects: Effects) -> None:
         """Take a peer's report, unless it is about an earlier journal of this replica or about a clone of it."""

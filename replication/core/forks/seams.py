@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry
+from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN
 from replication.core.effects import Remember
 from replication.core.messages import ChecksumRun
 
@@ -52,13 +52,8 @@ class Seams:
         run = self._runs.get((log_id, number))
         return UNKNOWN if run is None else int.from_bytes(run.checksums[:CHECKSUM_BYTES], "big")
 
-    def know(self, seam: LogEntry) -> None:
-        """Remember a seam that is durable here."""
-        pair = [checksum.to_bytes(CHECKSUM_BYTES, "big") for checksum in (seam.previous_checksum, seam.checksum)]
-        self.learn(ChecksumRun(seam.log_id, seam.number - 1, b"".join(pair)))
-
     def learn(self, run: ChecksumRun) -> None:
-        """Remember a seam that came with a snapshot."""
+        """Remember a seam."""
         if (run.log_id, run.first) in self._runs or len(run.checksums) != 2 * CHECKSUM_BYTES:
             return
         if len(self._pages[-1].runs) >= PAGE_SEAMS:

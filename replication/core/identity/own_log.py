@@ -24,7 +24,7 @@ UNPROVEN_MAX = 2
 
 
 class _Left(msgspec.Struct, frozen=True, array_like=True):
-    """How much of a log a peer has claimed to hold, and how much of our branch it had confirmed before."""
+    """How much of a log a peer has claimed to hold, and up to which number our entries are on its branch."""
 
     claimed: int
     confirmed: int
@@ -83,9 +83,19 @@ class OwnLog:
         while self.log_id in self._left or vector[self.log_id] or held[self.log_id]:
             self.log_id = f"{replica_of(self.log_id)}~{self._random.getrandbits(32):08x}"  # as `new_node_log_id`
         self._is_continued = False
-        effects.persist.append(Remember(LEFT, msgspec.msgpack.encode(self._left)))
+        self._remember(effects)
         self.start(effects)
         return True
+
+    def confirm(self, log_id: str, effects: Effects) -> None:
+        """Note that a peer has shown how a log continues after our last entry."""
+        left = self._left.get(log_id)
+        if left is not None and left.confirmed < left.claimed:
+            self._left[log_id] = _Left(left.claimed, left.claimed)
+            self._remember(effects)
+
+    def _remember(self, effects: Effects) -> None:
+        effects.persist.append(Remember(LEFT, msgspec.msgpack.encode(self._left)))
 
     def was_written(self, vector: VersionVector) -> bool:
         """Return whether we have written everything that a vector claims of the log that we write."""

@@ -105,6 +105,10 @@ class Checksums:
         """Return the checksum of an entry, or `UNKNOWN`."""
         return int.from_bytes(self._bytes_of(log_id, number), "big") or self._seams.of(log_id, number)
 
+    def has_seam(self, log_id: str, through: int) -> bool:
+        """Return whether a seam of a log is known up to a number."""
+        return any(run.log_id == log_id and run.first < through for run in self._seams)
+
     def of_last(self, vector: VersionVector) -> bytes:
         """Return the checksums of the entries that a vector names, in the order of their log ids."""
         return b"".join([self._bytes_of(log_id, number) for log_id, number in sorted(vector.items())])

@@ -10,7 +10,7 @@ this, but checksums do: an entry of a node's log contains the checksum of the en
   because both know its seam. Until then it sends that peer no entries, and counts it for no quorum.
 
 So the two branches never mix, and a third replica holds one of them or their common part. A report needs two checksums
-that writers have computed for the same entry, or a mark that is known to be rolled back (`OwnLog.doubted`).
+that writers have computed for the same entry, or a mark that is known to be rolled back, with nothing to compare.
 
 Only a restart gives a replica another branch, and a restart ends its reports. So a replica with a report says nothing
 to that peer until the peer sends a digest. Then both compare again, and the report ends if the other branch is gone.
@@ -28,7 +28,7 @@ from replication.core.identity.own_log import OwnLog
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members
-from replication.core.messages import Cursor, Digest, Fork, SnapshotChunk
+from replication.core.messages import Cursor, Digest, Fork, Row, SnapshotChunk
 from replication.core.settings import Settings
 
 
@@ -127,11 +127,24 @@ class Forks:
         vector, held = digest.own.vector, self._holdings.vector
         if not self.accepts_vector(link, vector, digest.checksums, effects):
             return False
-        if (fork := self._found.get(link.peer)) is not None and vector[fork.log_id] < fork.number:
+        fork = self._found.get(link.peer)
+        if log_id := self._beyond_comparing(digest.own, fork):
+            self._cut_off(link.peer, Fork(log_id, vector[log_id], UNKNOWN), effects)
+            return False
+        if fork is not None and vector[fork.log_id] < fork.number:
             self._end(link.peer)
         if not link.holdings.is_known:
             link.doubt(is_open=any(held[log_id] for log_id in digest.floor.beyond(held)))
         return True
+
+    def _beyond_comparing(self, row: Row, fork: Fork | None) -> str:
+        """Return a log that a peer was rolled back in, if no checksum can clear it any more; else an empty text."""
+        if fork is not None and row.vector[fork.log_id] == fork.number and not self._ours(fork.log_id, fork.number):
+            return fork.log_id
+        # A writer that marks its seams decides for itself; see `OwnLog.doubted`.
+        log_id, number = row.log_id, row.vector[row.log_id]
+        is_lost = 0 < number < self._holdings.floor[log_id] and not self._ours(log_id, number)
+        return log_id if is_lost and not self._checksums.has_seam(log_id, number) else ""
 
     def accepts_vector(self, link: Link, vector: VersionVector, checksums: bytes, effects: Effects) -> bool:
         """Compare the last entries of a peer's logs."""

@@ -83,6 +83,7 @@ async def show_about(request: web.Request) -> web.Response:
         "journal": journal.id,
         "title": (request.app[SETTINGS].title or journal.location) if sees_all else "",
         "duplicate_ids": node.duplicate_ids if node is not None and sees_all else [],
+        "forks": node.forks if node is not None and sees_all else [],
         "head": await journal.head(),
         "replica_id": None if node is None else node.replica_id,
         "allow_changes": request.app[SETTINGS].allow_changes and request[RIGHTS].includes("manage"),

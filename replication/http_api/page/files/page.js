@@ -66,6 +66,7 @@ function draw() {
         </nav>
         ${page.about ? identity(page.about) : nothing}</header>
       <main>${page.problem ? warning(page.problem) : nothing}<div class="outcome" role="status" tabindex="-1">${page.outcome}</div>
+        ${page.about?.forks.map(warning)}
         ${page.about?.duplicate_ids.map(duplicateNotice)}
         ${view === "followers" || !page.parked ? nothing : notice()}
         ${view === "followers" || !page.failedErasures ? nothing : erasureNotice}${page.view}</main>`,

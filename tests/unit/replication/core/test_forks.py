@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from calliope.stores.versioned import UNKNOWN, log_entry
+from calliope.stores.versioned import UNKNOWN, EntryGathering, encode_change, log_entry
 from crdts import VersionVector
 from replication.core.effects import Agreed, Effects, Forked
-from replication.core.forks import checksums
+from replication.core.forks import checksums, seams
 from replication.core.forks.checksums import Checksums
-from replication.core.messages import Acknowledgement, ChecksumRun, Cursor, Digest, Entries, Fork, SnapshotChunk
-from tests.unit.replication.core.replicas import Replica, change, digest, vector
+from replication.core.messages import Acknowledgement, ChecksumRun, Cursor, Digest, Entries, Fence, Fork, SnapshotChunk
+from tests.unit.replication.core.replicas import Replica, Told, change, digest, vector
 
 LOG = "till~1"
 
@@ -170,3 +170,104 @@ def test_checksums_that_were_lost_are_unknown():
     known, entries = Checksums({}, 0), branch(4)
     known.know([entries[0], entries[3]])
     assert [known.of(LOG, number) for number in range(6)] == [0, entries[0].checksum, 0, 0, entries[3].checksum, 0]
+
+
+def seam(number, previous):
+    gathering = EntryGathering(LOG, number - 1, previous)
+    gathering.is_seam = True
+    gathering.add("operations", [encode_change(change())])
+    return gathering.entries()[0]
+
+
+def test_a_seam_outlasts_the_ring_a_restart_and_a_snapshot():
+    entries = list(branch(40))
+    entries[2] = seam(3, UNKNOWN)
+    known = Checksums({}, 0, (2, 2))
+    known.know(entries)
+    known.save(40, effects := Effects())
+    restarted = Checksums({each.name: each.fact for each in effects.persist}, 40, (2, 2))
+    newcomer = Checksums({}, 0, (2, 2))
+    newcomer.learn(restarted.through(vector(till=40)))
+    assert [newcomer.of(LOG, number) for number in range(1, 5)] == [0, entries[1].checksum, entries[2].checksum, 0]
+
+
+def test_a_seam_that_was_not_stored_holds_compaction_back():
+    known = Checksums({}, 0)
+    known.know([seam(1, UNKNOWN)])
+    known.save(1, first := Effects())
+    known.failed(first.persist[0])
+    known.stored(first.persist[1])
+    assert known.stored_through == 0
+    known.save(1, second := Effects())
+    assert second.persist == first.persist
+
+
+def test_only_the_newest_seams_are_kept(monkeypatch):
+    monkeypatch.setattr(seams, "PAGE_SEAMS", 2)
+    monkeypatch.setattr(seams, "PAGES_MAX", 3)
+    known, facts = seams.Seams({}), {}
+    for first in range(20):
+        known.learn(ChecksumRun(LOG, first, b"checksum"))
+        facts |= {each.name: each.fact for each in known.take_unsaved()}
+    assert [run.first for run in known] == [run.first for run in seams.Seams(facts)] == [*range(14, 20)]
+
+
+def test_a_peer_that_has_compacted_our_next_entry_gets_nothing_and_does_not_count_until_its_snapshot_begins(anna):
+    anna.write().do(anna.core.connected(anna.now, "dora"))
+    anna.hear("dora", digest("dora", vector(till=9), floor=vector(till=9)))
+    assert (anna.messages(Entries, "dora"), "dora" in anna.core.holders(LOG, 5)) == ([], False)
+    anna.hear("dora", replace(chunk_of(branch(9)), following=Cursor(None)))
+    assert (len(anna.messages(Entries, "dora")), "dora" in anna.core.holders(LOG, 5)) == (1, True)
+
+
+def reported_and_back(anna):
+    anna.hear("carla", digest_of(branch(5, forks_at=3)))
+    anna.do(anna.core.disconnected(anna.now, "carla"))
+    anna.do(anna.core.connected(anna.now, "carla"))
+    return anna
+
+
+@pytest.mark.parametrize(
+    "said", [digest("carla"), digest_of(branch(2)), digest_of(branch(5))], ids=["empty", "old", "same"]
+)
+def test_a_report_ends_when_the_peer_returns_without_the_other_branch(anna, said):
+    reported_and_back(anna).hear("carla", said)
+    assert (anna.core.forks, anna.core.is_linked("carla")) == ({}, True)
+
+
+def test_a_report_about_a_peer_that_is_ahead_ends_only_when_its_entries_fit(anna):
+    assert [*reported_and_back(anna).hear("carla", digest_of(branch(7))).core.forks] == ["carla"]
+    assert anna.hear("carla", Entries(branch(7)[5:])).core.forks == {}
+
+
+def test_a_digest_that_was_on_its_way_ends_no_report(anna):
+    assert [*anna.hear("carla", digest_of(branch(5, forks_at=3)), digest("carla")).core.forks] == ["carla"]
+
+
+@pytest.mark.parametrize(("heard_seconds", "reported"), [(2, ["carla"]), (20, [])])
+def test_a_report_ends_when_our_side_keeps_hearing_the_peer(anna, heard_seconds, reported):
+    anna.hear("carla", digest_of(branch(5, forks_at=3))).wait(30.0)
+    for _ in range(heard_seconds):
+        anna.hear_of("ben", Told("carla")).wait(1.0)
+    assert [*anna.wait(30.0).core.forks] == reported
+
+
+def test_a_replica_with_a_report_learns_of_its_removal(anna):
+    reported_and_back(anna).hear("carla", digest("carla", vector(till=5), fences=[Fence("anna", vector())]))
+    assert (anna.core.is_removed, anna.core.forks) == (True, {})
+
+
+def test_the_branch_of_a_guest_is_no_report(anna):
+    anna.do(anna.core.connected(anna.now, "carla-reads", is_guest=True))
+    anna.hear("carla-reads", Entries(branch(5, forks_at=3)[2:]))
+    assert (anna.core.is_linked("carla-reads"), anna.core.forks) == (False, {})
+
+
+@pytest.mark.parametrize(("writes", "reported"), [(LOG, ["till"]), ("till~2", [])], ids=["rolled back", "restored"])
+def test_a_writer_without_seams_is_reported_if_it_continues_a_log_that_nothing_can_compare(writes, reported):
+    anna = Replica(checksum_ring=(2, 2)).meet("ben").hear("ben", Entries(branch(40))).compact(40)
+    said = digest("till", vector(till=3))
+    for log_id in (writes, "till~3"):
+        anna.do(anna.core.connected(anna.now, "till"))
+        anna.hear("till", replace(said, own=replace(said.own, log_id=log_id)))
+        assert [*anna.core.forks] == reported

@@ -1,5 +1,6 @@
 """A disk is cloned with its mark file. Real nodes report the fork, and an operator can end it."""
 
+import json
 import shutil
 
 import anyio
@@ -8,7 +9,8 @@ from aiohttp import ClientSession
 
 from calliope import Journal
 from crdts import ORSet
-from replication import Node, QuorumTimeoutError
+from replication import Node, QuorumTimeoutError, WriteRefusedError
+from replication.core.forks import checksums
 from replication.core.forks.checksums import Checksums
 from replication.core.settings import Settings
 from replication.http_api.server import serving
@@ -147,15 +149,19 @@ async def test_the_health_check_fails_until_the_operator_has_replaced_one_side(o
     await fork("ab", "x")
     async with opened("server") as server, serving(server, "127.0.0.1:0") as url, ClientSession() as session:
 
-        async def health():
-            async with session.get(f"{url}/health") as response:
+        async def health(route="health"):
+            async with session.get(f"{url}/{route}") as response:
                 return response.status, await response.text()
 
         async with opened("till", "server", folder="clone") as clone:
             await until(lambda: server.forks)
             saved = await sold(clone)
         status, text = await health()
-        assert (status, "has forked" in text) == (503, True)
+        [report] = server.forks
+        assert (status, json.loads(text)["error"], await server.why_not_ready()) == (503, report, report)
+        assert json.loads((await health("ready"))[1])["error"] == report
+        assert json.loads((await health("ui/data/about"))[1])["forks"] == [report]
+        assert "\ncalliope_forks 1\n" in (await health("metrics"))[1]
         await server.remove("till")
         async with opened("till-1", "server", folder="till") as original, opened("till-2", "server") as replaced:
             await sell(replaced, *saved, replicas=3)
@@ -175,3 +181,77 @@ async def test_the_entries_of_a_node_form_one_chain_over_restarts(opened):
     assert len(entries) >= 5
     assert [entry.number for entry in entries if entry.is_seam] == firsts
     assert [entry.previous_checksum for entry in entries[1:]] == [entry.checksum for entry in entries[:-1]]
+
+
+@pytest.fixture
+def small_ring(monkeypatch):
+    monkeypatch.setattr(checksums, "SEGMENT_ENTRIES", 2)
+    monkeypatch.setattr(checksums, "SEGMENTS_MAX", 3)
+
+
+MANY = "abcdefghijklmnop"
+
+
+@pytest.mark.parametrize("meets", ["itself", "on a new log", "through a third"])
+@pytest.mark.parametrize(("original", "clone"), [(MANY, "x"), ("a", MANY.upper()), (MANY * 2, MANY.upper())])
+@pytest.mark.slow
+async def test_a_fork_older_than_the_checksums_is_reported(small_ring, opened, fork, tmp_path, original, clone, meets):
+    await fork(original, clone, compacts=True)
+    name, folder = "till", "clone"
+    if meets != "itself":
+        (tmp_path / "clone" / "mark").unlink()
+    if meets == "through a third":
+        async with opened("till", folder="clone"), opened("tablet", "till") as tablet:
+            await sold(tablet, 2)
+        name = folder = "tablet"
+    async with opened("server") as server, opened(name, "server", folder=folder) as other:
+        await until(lambda: server.forks and other.forks)
+        assert [await sold(server), await sold(other)] == [{"tea", *original}, {"tea", *clone}]
+
+
+@pytest.mark.parametrize("keeps_mark", [False, True])
+@pytest.mark.slow
+async def test_an_old_image_with_unsent_writes_is_no_fork(small_ring, opened, tmp_path, keeps_mark):
+    async with opened("till") as till:
+        await sell(till, "tea", "milk")
+        await compact(till)
+    shutil.copytree(tmp_path / "till", tmp_path / "image", ignore=None if keeps_mark else lambda *_: ["mark"])
+    async with opened("server") as server:
+        async with opened("till", "server") as till:
+            await sell(till, *MANY, replicas=2)
+        await compact(server)
+        async with opened("till", "server", folder="image") as till:
+            assert await sold(till, 2) == {"tea", "milk", *MANY}
+            await sell(till, "x", replicas=2)
+            assert server.forks == till.forks == []
+
+
+@pytest.mark.parametrize("folder", ["till", "empty"])
+@pytest.mark.slow
+async def test_the_report_ends_when_the_replica_returns_without_its_branch(opened, fork, folder):
+    await fork("ab", "x")
+    async with opened("server") as server:
+        async with opened("till", "server", folder="clone"):
+            await until(lambda: server.forks)
+        async with opened("till", "server", folder=folder) as till:
+            await sell(till, "y", replicas=2)
+            assert (server.forks, await sold(till, 2)) == ([], {"tea", *"aby"})
+
+
+@pytest.mark.slow
+async def test_the_removed_side_refuses_writes_also_after_a_restart(opened, fork):
+    await fork("ab", "x")
+    async with opened("till", folder="clone"), opened("tablet", "till") as tablet:
+        await sold(tablet, 2)
+    async with opened("server") as server:
+        for name, folder in (("tablet", "tablet"), ("till", "clone")):
+            async with opened(name, "server", folder=folder) as node:
+                await until(lambda: server.forks and node.forks)
+                await server.remove(name)
+                await until(lambda: not node.forks)
+                assert "was removed" in await node.why_not_ready()
+            async with opened(name, folder=folder) as node:
+                with pytest.raises(WriteRefusedError):
+                    await sell(node, "lost")
+                assert await sold(node) == {"tea", "x"}
+        assert (server.forks, await server.why_not_ready()) == ([], "")

@@ -1,0 +1,35 @@
+"""A device goes back to a disk image with its mark file. Its space reports the fork until the device is removed."""
+
+import shutil
+
+import pytest
+
+from replication import WriteRefusedError
+from tests.integration.spaces.hubs import add, admitted, device, hub_in, until
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+
+async def test_a_forked_device_is_reported_and_learns_of_its_removal(tmp_path):
+    async with hub_in(tmp_path) as hub:
+        [secret] = await admitted(hub, "acme", "till")
+
+        def till(folder, **options):
+            place = tmp_path / folder
+            place.mkdir(exist_ok=True)
+            return device(hub, "acme", "till", secret, place / "journal.db", mark_file=place / "mark", **options)
+
+        async with till("disk") as node:
+            await add(node, "tea", 2)
+        shutil.copytree(tmp_path / "disk", tmp_path / "image")
+        async with till("disk") as node:
+            await add(node, "milk", 2)
+        async with till("image", peers=[]) as node:
+            await add(node, "bread")
+        async with till("image") as node, hub.space("acme") as space:
+            await until(lambda: space.node.forks and node.forks)
+            assert [await space.node.why_not_ready()] == space.node.forks
+            await space.node.remove("till")
+            await until(lambda: not space.node.forks and not node.forks)
+            with pytest.raises(WriteRefusedError):
+                await add(node, "lost")

@@ -1,9 +1,14 @@
-"""The facts that a replica stores about itself are read as release 0.2.4 wrote them."""
+"""The facts that a replica stores about itself are read as they were first written."""
 
 import json
 from pathlib import Path
+from random import Random
 
+from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
+from replication.core.forks.checksums import Checksums
+from replication.core.holdings import Holdings
+from replication.core.identity.own_log import OwnLog
 from replication.core.members.recalled import Held, decode_held
 from replication.core.stability import HELD
 from replication.keys.log_stretches import STRETCHES, LogStretches
@@ -25,3 +30,13 @@ def test_what_the_members_hold():
         "ben": Held(7, VersionVector({"anna~1": 4})),
         "cora": Held(9, VersionVector({"anna~1": 9, "cora~1": 2})),
     }
+
+
+def test_seams_and_left_logs():
+    sample = json.loads(SAMPLE.with_name("forks-1.json").read_text())
+    facts = {name: bytes.fromhex(fact) for name, fact in sample.items()}
+    seam = LogEntry("till~1", 3, "operations", 4272875273, facts.pop("seam"))
+    assert (seam.is_whole, seam.is_seam, len(seam.changes)) == (True, True, 1)
+    assert [Checksums(facts, 0).of("till~1", number) for number in (2, 3)] == [7, seam.checksum]
+    holdings = Holdings(VersionVector({"anna~1": 2}), VersionVector(), 2)
+    assert OwnLog("", "anna~2", holdings, facts, Random(1)).doubted == ["anna~1"]

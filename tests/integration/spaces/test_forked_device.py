@@ -10,7 +10,7 @@ from tests.integration.spaces.hubs import add, admitted, device, hub_in, until
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 
-async def test_a_forked_device_is_reported_and_learns_of_its_removal(tmp_path):
+async def test_a_forked_device_is_reported_and_learns_of_its_removal(tmp_path, caplog):
     async with hub_in(tmp_path) as hub:
         [secret] = await admitted(hub, "acme", "till")
 
@@ -30,6 +30,7 @@ async def test_a_forked_device_is_reported_and_learns_of_its_removal(tmp_path):
             await until(lambda: space.node.forks and node.forks)
             assert [await space.node.why_not_ready()] == space.node.forks
             await space.node.remove("till")
-            await until(lambda: not space.node.forks and not node.forks)
+            await until(lambda: "replica till was removed" in caplog.text)
+            assert space.node.forks == node.forks == []
             with pytest.raises(WriteRefusedError):
                 await add(node, "lost")

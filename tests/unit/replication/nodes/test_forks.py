@@ -239,7 +239,7 @@ async def test_the_report_ends_when_the_replica_returns_without_its_branch(opene
 
 
 @pytest.mark.slow
-async def test_the_removed_side_refuses_writes_also_after_a_restart(opened, fork):
+async def test_the_removed_side_refuses_writes_also_after_a_restart(opened, fork, caplog):
     await fork("ab", "x")
     async with opened("till", folder="clone"), opened("tablet", "till") as tablet:
         await sold(tablet, 2)
@@ -248,8 +248,8 @@ async def test_the_removed_side_refuses_writes_also_after_a_restart(opened, fork
             async with opened(name, "server", folder=folder) as node:
                 await until(lambda: server.forks and node.forks)
                 await server.remove(name)
-                await until(lambda: not node.forks)
-                assert "was removed" in await node.why_not_ready()
+                await until(lambda name=name: f"replica {name} was removed" in caplog.text)
+                assert (node.forks, "was removed" in await node.why_not_ready()) == ([], True)
             async with opened(name, folder=folder) as node:
                 with pytest.raises(WriteRefusedError):
                     await sell(node, "lost")

@@ -85,7 +85,8 @@ class KeyStream:
         except StreamKindError as error:  # the library never writes a plain stream with this id, so it may be deleted
             raise KeyStoreError(
                 f"another program has made {STREAM_ID!r} a plain stream, so no keys can be shared and nothing was "
-                f"written; delete it with `calliope delete-stream JOURNAL {STREAM_ID}`"
+                "written; save its events with `calliope export`, then delete it with "
+                f"`calliope delete-stream JOURNAL {STREAM_ID}`"
             ) from error
 
     async def note_keys(self) -> None:

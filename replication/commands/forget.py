@@ -121,7 +121,8 @@ async def _show_until_done(journal: Journal, subjects: Sequence[str], seconds: f
             shown = remains.lines()
             progress.show("waiting until nothing remains")
     for replica_id in remains.removed_replicas:
-        echo(f"replica {printable(replica_id)} was removed before it confirmed: delete its keys and its views")
+        advice = "run this command on its journal too; delete its keys and views only if nothing in them is needed"
+        echo(f"replica {printable(replica_id)} was removed before it confirmed: {advice}")
     if remains:
         raise CalliopeError(f"personal data remain: {printable(str(remains))}")
     echo("nothing remains in this journal, its views and its replicas")

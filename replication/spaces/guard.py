@@ -28,7 +28,7 @@ from replication.transports.websocket_connection import WebSocketConnection
 _CARRYING = messages.Entries, messages.SnapshotChunk, messages.LargeChunk, messages.Piece
 
 _READER_WROTE = (
-    "this device may only read, but it has entries that the space lacks; open an empty journal with Reader.open"
+    "this device may only read, but has entries that the space lacks; keep its journal, open a new one with Reader.open"
 )
 
 

@@ -88,12 +88,12 @@ class Storing:
                 return
             if await _may_be_removed(journal, row.stream_id, row.tried_after):
                 raise OutboxError(
-                    "a relay may have stored this row before, and events were archived or deleted since. Discard the"
-                    " row if its stream has lost events in that way; otherwise retry it"
+                    "a relay may have stored this row before, and events were archived or deleted since. Save and"
+                    " discard the row if its stream has lost events in that way; otherwise retry it"
                 )
         is_empty = removals and await journal.store.stream(row.stream_id) is None
         if is_empty and await is_closed(journal.reader, row.stream_id):
-            raise OutboxError("the stream is closed. Discard the row, or call `reopen_stream` and retry it")
+            raise OutboxError("the stream is closed. Call `reopen_stream` and retry the row, or save and discard it")
         await _check_keys(journal, events)
         await self._turn.check()
         request = AppendRequest(row.stream_id, "plain", events, journal.now(), event_id=row.event_id)

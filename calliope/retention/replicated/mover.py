@@ -101,7 +101,7 @@ class LogMover:
             if page.head < segment.through or ours != theirs:
                 raise ArchiveError(
                     f"after log position {after} the archive has other entries than the journal, which may be a"
-                    " restored backup; they were not removed: restore the archive from the same backup"
+                    " restored backup; they were not removed: keep this archive, and restore the one of the same backup"
                 )
             after = through
 

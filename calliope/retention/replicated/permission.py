@@ -38,7 +38,7 @@ async def check_same_past(store: EventStore, archive: Archive) -> None:
             if found != [record] and record.position > await _last_archived(store, archive):  # else it has just moved
                 raise ArchiveError(
                     f"the archive has newer events of stream {record.stream_id!r} than the journal, which may be a"
-                    " restored backup; nothing was removed: restore the archive from the same backup"
+                    " restored backup; nothing was removed: keep this archive, and restore the one of the same backup"
                 )
 
 

@@ -147,8 +147,8 @@ class NatsMark:
             f"{self._connection.address.shown} lacks acknowledged messages. The last message of the stream"
             f" {log.stream!r} was number {place.sequence}, stored at {place.time}; now it is {now}. When a NATS server"
             " starts and finds a damaged message, it removes all later ones, and a power failure loses messages that"
-            " were not synced. Nothing is written until you restore a backup, or accept the loss with"
-            f" `nats stream purge {self._notes.stream} --subject={self._subject} --force`"
+            " were not synced. Nothing is written until you save what is left and restore a backup, or accept the loss"
+            f" with `nats stream purge {self._notes.stream} --subject={self._subject} --force`"
         )
 
     def _write_soon(self) -> None:

@@ -75,7 +75,7 @@ def _plain(value: Any) -> Any:
         return {"pairs": _plain(list(value.items()))}
     if isinstance(value, set | frozenset):
         return sorted(map(_plain, value), key=msgspec.json.encode)
-    return list(map(_plain, value)) if isinstance(value, list | tuple) else str(value)
+    return list(map(_plain, value)) if isinstance(value, list | tuple) else {type(value).__name__: str(value)}
 
 
 def event_content(item: Item) -> dict[str, Any]:

@@ -24,6 +24,7 @@ from replication.keys.states.endings import ANEW, FORGET
 from replication.keys.states.key_state import KeyState
 from replication.keys.states.list_clocks import LIFT
 from replication.keys.states.old_forgetting import NOTICES
+from replication.keys.writes.newest_times import ROLL_CALLS
 from replication.keys.writes.updating import Updating
 
 _UPKEEP = ("tidy", FORGET, "transfer", "take_over")
@@ -78,7 +79,7 @@ class LostKeys:
                     self._ours.setdefault(stored.key, [])
             after = page[-1].key
         for key in list(self._ours):
-            if key.startswith(REQUESTS) or key in NOTICES:
+            if key.startswith(REQUESTS) or key in (*NOTICES, ROLL_CALLS):
                 del self._ours[key]
                 continue
             others = await self._timed_keys(key) if key.startswith(EXPIRY) else [register_of(key)]

@@ -25,6 +25,7 @@ from replication.commands.repair.lost_keys import LostKeys
 from replication.core.forks import checksums, seams
 from replication.keys.expiry_times import expiry_in, register_of
 from replication.keys.states import key_writers
+from replication.keys.writes.newest_times import ROLL_CALLS
 from replication.spaces import Hub
 from tests import nats
 from tests.postgres import new_schema, url_of_schema
@@ -281,6 +282,23 @@ async def test_with_a_compacted_kept_log_it_writes_only_what_is_certain():
         assert (await kept_value("cash"), await kept_value("stock")) == (123, {"milk", "salt"})
         assert saved("key")["stock"]["outcome"] == "partly written"
         assert '["milk"]: not removed' in saved("key")["stock"]["reasons"][0]
+
+
+async def test_a_new_replica_that_got_a_snapshot_can_be_the_kept_journal():
+    async def lost(node: Node) -> None:
+        await count(node, 3)
+        await node.replicator.update(ROLL_CALLS, LWWMap, lambda calls: calls.assign("till", 1))
+
+    await fork(partial(count, amount=100), partial(count, amount=20), lost)
+    await compact("server.db")
+    async with server() as hub, Node.open("new.db", replica_id="new", peers=[hub.address]) as node:
+        await node.replicator.get("cash", PNCounter, replicas=2, timeout=PATIENCE_SECONDS)
+
+    assert (await calliope("repair till/journal.db new.db --save lost.jsonl --write")).exit_code == 0
+
+    assert (list(saved("key")), saved("expiry")) == (["cash"], {})
+    async with Node.open("new.db", replica_id="new", offline=True) as node:
+        assert (await node.replicator.get("cash", PNCounter)).value == 123
 
 
 async def test_with_a_compacted_losing_log_it_writes_the_keys_that_the_kept_side_left_alone():

@@ -454,6 +454,11 @@ class Node:
         return self._engine.fork_reports()
 
     @property
+    def split(self) -> str:
+        """The report, with its remedy, that this replica and another one have removed each other; normally empty."""
+        return self._departure.split
+
+    @property
     def duplicate_ids(self) -> list[str]:
         """The replica ids that two running nodes were found to have, in the last ten minutes; normally empty."""
         return self._engine.twins.reported

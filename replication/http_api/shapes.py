@@ -184,7 +184,7 @@ class Error(TypedDict):
     expected: NotRequired[int | str]
     actual: NotRequired[int | str | dict[str, int]]
     through: NotRequired[int]
-    status: NotRequired[Literal["not ready", "failing", "removed", "forked"]]
+    status: NotRequired[Literal["not ready", "failing", "removed", "forked", "split"]]
     replica_id: NotRequired[str]
     address: NotRequired[str]
     snapshot: NotRequired[SnapshotProgress]

@@ -76,7 +76,8 @@ class KeyExchange:
                     self._has_reported = True
                     logger.error(
                         "replica %s exchanges no keys of personal data: its id was removed, perhaps in a cluster from "
-                        "which a journal has moved here; start it with another replica id",
+                        "which a journal has moved here; start it with another replica id, unless a replica that had "
+                        "removed it is just returning with its keys",
                         self._replica_id,
                     )
                 return through

@@ -95,6 +95,8 @@ async def _check_health(request: web.Request) -> None:
         raise RefusedRequestError(503, reason, **_shown_status(request, "removed"))
     if node.forks:
         raise RefusedRequestError(503, node.forks[0], **_shown_status(request, "forked"))
+    if node.split:
+        raise RefusedRequestError(503, node.split, **_shown_status(request, "split"))
 
 
 def _progress(request: web.Request) -> SnapshotProgress | None:

@@ -34,6 +34,8 @@ async def test_a_journal_is_read_offline_and_then_moved_and_announced(machine: M
 
     code, _, errors = machine.run(*NODE, "--offline", "--leave-on-stop")
     assert (code, "cannot be used with --offline" in errors) == (2, True), errors
+    code, _, errors = machine.run(*NODE, "--abandon-keys")
+    assert (code, "needs --leave-on-stop" in errors) == (2, True), errors
     code, _, errors = machine.run(*NODE, "--cluster", "shop")
     assert (code, "--move-from" in errors) == (1, True), errors
 

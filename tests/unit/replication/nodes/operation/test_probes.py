@@ -138,3 +138,19 @@ async def test_the_status_says_what_a_silent_member_holds_back(network):
             while "holds_back" not in (await opened.get("/members"))["members"][1]:  # noqa: ASYNC110
                 await anyio.sleep(0.05)
         assert "log entries cannot be compacted" in (await status_of(opened)).stdout.partition("silent  b  ")[2]
+
+
+@pytest.mark.slow
+async def test_two_sides_that_have_removed_each_other_fail_both_probes(network):
+    async with node_of(network, "a") as a, node_of(network, "b", "a") as b, api_of(a) as opened:
+        await b.replicator.update("n", GCounter, GCounter.increment, replicas=2, timeout=30)
+        network.cut("a", "b")
+        await a.remove("b")
+        await b.remove("a")
+        network.heal()
+        await until(a, "the cluster is split")
+        for probe in ("/health", "/ready"):
+            answer = await opened.get(probe, 503)
+            assert (answer["status"], answer["error"]) == ("split", a.split)
+        shown = await status_of(opened)
+        assert (shown.exit_code, "have removed each other" in shown.output) == (1, True)

@@ -32,6 +32,8 @@ _MARKER = encode_plain(SEALED)
 _FIELDS = (re.compile(r"at `\$\.(\w+)"), re.compile(r"^(\w+)\S* is "))
 """Where the reason of an error names the field that it is about."""
 
+_TOO_LARGE = re.compile(r"it has (more than )?\d+ bytes, at most \d+ are allowed")
+
 NO_KEYS = 'open the journal with its keys: Journal.open(…, keys="keys.db")'
 
 
@@ -219,6 +221,8 @@ def _refusing(event_class: type) -> Callable[[Any], bytes]:
 
 def without_values(reason: str) -> str:
     """Return the reason of an error without the values that it shows."""
+    if _TOO_LARGE.fullmatch(reason):
+        return reason
     fields = [found[1] for found in (field.search(reason) for field in _FIELDS) if found]
     where = f"its field {fields[0]!r}" if fields else "one of its fields"
     return f"{where} would not read back unchanged (errors do not show personal data)"

@@ -6,13 +6,14 @@ Most inputs here have no end, or would take hours, so a test that ends has passe
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from itertools import count
-from typing import Any
+from typing import Annotated, Any
 
 import pydantic
 import pytest
 
 from calliope import EventEncodingError, Journal, UntypedEvent, event
 from calliope.limits import REQUEST_BYTES_MAX
+from calliope.personal import Personal
 from crdts import RGA, GCounter, GSet, LWWMap, LWWRegister, MVRegister, ORMap, ORSet, storable
 from replication import Node
 
@@ -42,6 +43,12 @@ class Loose:
 @dataclass
 class Grid:
     cells: list[list[list[datetime]]]
+
+
+@dataclass
+class Scanned:
+    person: str
+    page: Annotated[str, Personal("person")]
 
 
 class Model(pydantic.BaseModel):
@@ -77,6 +84,12 @@ async def test_an_event_of_shared_parts_is_refused(make):
         large = make()
         with pytest.raises(EventEncodingError, match="it has more than"):
             await journal.event_stream("s", type(large)).persist(large)
+
+
+async def test_the_error_for_personal_data_names_the_limit(tmp_path):
+    async with Journal.open("memory://", keys=tmp_path / "keys.db") as journal:
+        with pytest.raises(EventEncodingError, match="at most 786432 are allowed"):
+            await journal.event_stream("s", Scanned).persist(Scanned("ann", PAGE * 5))
 
 
 async def test_endless_tags_are_refused():

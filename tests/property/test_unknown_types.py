@@ -40,6 +40,7 @@ class Program:
         found = getattr(self._replicator, name)
 
         async def call(*arguments, **named):
+            arguments = [BIDS[self._number] if each is BIDS[3] else each for each in arguments]
             with release(self._number):
                 return await found(*arguments, **named)
 

@@ -12,6 +12,7 @@ from calliope.web.documents.document import Versioning
 from calliope.web.documents.shelf import DELETED, NOBODY, PRESENCE_SECONDS, STATE, Entry, parts_of
 from calliope.web.documents.stored import StoredDocuments
 from crdts import ORSet
+from replication.errors import UnreadableKeyError
 from replication.node import Node
 
 __all__ = ["NodeDocuments"]
@@ -70,7 +71,13 @@ class KeyShelf:
     async def names(self, prefix: str) -> list[str]:
         """See `Shelf`."""
         keys = await self._replicator.keys(prefix).run_collect()
-        return [key for key in keys if all(entry.kind != DELETED for entry in await self.read(key))]
+        return [key for key in keys if not await self._is_deleted(key)]
+
+    async def _is_deleted(self, list_id: str) -> bool:
+        try:
+            return any(entry.kind == DELETED for entry in await self.read(list_id))
+        except UnreadableKeyError:  # it is listed, and its readers get the error
+            return False
 
     async def exchange_presence(self, list_id: str, own: bytes, *, is_new: bool) -> list[bytes]:
         """See `Shelf`. A node without a connection writes nothing: its log would keep all until the others return."""

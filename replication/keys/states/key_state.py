@@ -164,6 +164,7 @@ class KeyState(KeyWriters):
             UnreadableKeyError: they may lack something.
         """
         if self.unread or self.opaque or self._awaited:
+            self._read_again()  # the program may have imported a type since
             for type_name, reason, is_change in self._obstacles():
                 if is_known(type_name) or self._has_uncleared(
                     type_name

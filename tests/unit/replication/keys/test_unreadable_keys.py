@@ -17,6 +17,7 @@ from replication.keys.states.endings import ANEW
 from replication.keys.states.skipped import SKIPPED
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 from tests.unit.replication.keys.replicators import EVERYTHING, names, new_store, running, send, value_of, written
+from tests.unit.replication.keys.test_expiring import Wall
 
 pytestmark = pytest.mark.anyio
 
@@ -168,6 +169,16 @@ async def test_the_readable_beginning_of_a_change_stays_if_its_writer_has_forgot
         assert await value_of(upgraded, "lot", BIDS[3]) == {7}
 
 
+async def test_a_type_that_is_imported_after_its_changes_arrived_shows_them():
+    with release(0):
+        async with running() as reader:
+            await reader.store.receive([written("lot", BIDS[3]("w~01").bid(7))])
+            with pytest.raises(UnreadableKeyError):
+                await reader.replicator.find("lot")
+            with release(3):
+                assert await value_of(reader, "lot", BIDS[3]) == {7}
+
+
 async def test_a_check_that_fails_with_any_error_sets_the_change_aside(monkeypatch):
     monkeypatch.setitem(BIDS[1]._actions, "bid", lambda amount: amount + 1)
     with release(1):
@@ -261,3 +272,22 @@ async def test_a_log_cannot_skip_its_own_change_because_it_would_use_its_counter
         async with running(writer.store) as downgraded:
             with pytest.raises(UnreadableKeyError, match="this replica's log"):
                 await downgraded.replicator.skip_unreadable("lot")
+
+
+async def test_an_expired_key_keeps_its_time_until_a_program_can_delete_it(caplog):
+    source = BIDS[2]("w~01")
+    with release(1):
+        async with running() as reader:
+            wall = Wall(reader)
+            await reader.store.receive([written("lot", source.bid(90))])
+            await reader.replicator.expire("lot", 5)
+            await reader.store.receive([written("lot", source.withdraw(90), source.bid(7), number=2)])
+            for _ in range(3):
+                await wall.advance(10)
+            assert "could not be deleted" in caplog.text
+            assert len(reader.store.commits) == 1
+    async with running(reader.store) as upgraded:
+        wall = Wall(upgraded, wall.now)
+        for _ in range(3):
+            await wall.advance(60)
+        assert not (await upgraded.replicator._keys.look("lot")).is_listed

@@ -4,7 +4,7 @@ Start reading at `server.py`.
 
 GET     /                                the routes of this API
 GET     /openapi.json                    this API in the form of OpenAPI 3.1
-GET     /health                          503 if the journal cannot be read, a log has forked or the replica is removed
+GET     /health                          503 if the journal cannot be read, or after a fork, a split or a removal
 GET     /ready                           200 while the node is healthy, has caught up and reaches its cluster, else 503
 GET     /metrics                         in Prometheus' text format
 GET     /erasures                        the views and replicas that may still have data of forgotten people

@@ -29,7 +29,13 @@ from calliope.flow.clock import Clock
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, CrdtError, LWWMap
 from replication.clocks import Clocks, agree
-from replication.errors import KeyTypeError, QuorumTimeoutError, ReplicationError, UnconfirmedExpiryError
+from replication.errors import (
+    KeyTypeError,
+    QuorumTimeoutError,
+    ReplicationError,
+    UnconfirmedExpiryError,
+    UnreadableKeyError,
+)
 from replication.keys.expiry_times import EXPIRY, Expiry, ExpiryTimes, as_expiry, expiry_in, register_of
 from replication.keys.following import Following
 from replication.keys.key_space import KeySpace
@@ -422,10 +428,14 @@ class Expiring:
     async def _promised(self, key: str) -> Expiry | None:
         """Return the newest expiry of a key, durable or not. `_registers` can be behind, most of all after a start."""
         found: list[Expiry | None] = [None]
-        with suppress(KeyTypeError):  # another program may have written the register
+        try:
             await self._updating.with_function(
                 register_of(key), LWWMap.type_name, lambda register: found.append(expiry_in(register, key))
             )
+        except UnreadableKeyError:
+            raise  # the part that cannot be read may be a new time
+        except KeyTypeError:
+            return None  # another program has written the register
         return found[-1]
 
 

@@ -6,8 +6,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from crdts import Operation, ORSet
+from crdts import LWWMap, Operation, ORSet
 from replication.keys import expiring
+from replication.keys.expiry_times import register_of
 from tests.unit.replication.keys.replicators import Peers, names, new_store, running, value_of, written
 from tests.unit.replication.keys.test_expiring import START, Cluster, Wall, add, store_with_an_expiring_cart, stored
 
@@ -60,3 +61,16 @@ async def test_a_stored_roll_call_confirms_the_times_that_had_passed_before_it(s
         for pause in (seconds, expiring.RETRY_SECONDS):
             await wall.advance(pause)
         assert await stored(b) == ([] if is_deleted else ["cart"])
+
+
+async def test_a_key_is_not_deleted_while_a_change_of_the_times_cannot_be_read(caplog):
+    async with running() as a:
+        wall = Wall(a)
+        await add(a, "cart")
+        await a.replicator.expire("cart", 10)
+        unknown = LWWMap("b~01").assign("cart", None)
+        unknown = Operation.from_bytes(unknown.to_bytes().replace(b"assign", b"future"))
+        await a.store.receive([written(register_of("cart"), unknown)])
+        await wall.advance(11)
+        assert await stored(a) == ["cart"]
+        assert "'cart' has expired and could not be deleted" in caplog.text

@@ -69,6 +69,7 @@ class Intake:
             problem = self._scrutiny.problem(entry)
             if problem:
                 effects.refuse.append(Refuse(link.peer, problem))
+                link.miss()  # more messages can arrive before the connection is closed, and may build on this entry
                 break
             if not self._forks.accepts_entry(link, entry, effects):
                 break

@@ -111,3 +111,8 @@ def test_entries_before_a_false_one_are_kept(anna):
 def test_a_claim_about_the_log_of_a_third_replica_is_accepted(anna):
     anna.hear("ben", digest("ben", VersionVector({"carla~1": 9})))
     assert anna.refused == []
+
+
+def test_entries_after_a_refused_one_are_not_taken_while_the_connection_closes(anna):
+    anna.hear("ben", Entries((entry("anna~1", 2),)), Entries((entry("ben~1", 3),)))
+    assert anna.held == vector(anna=1, ben=2)

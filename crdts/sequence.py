@@ -60,12 +60,13 @@ class _Sequence(Crdt):
     join that are older than that.
     """
 
-    __slots__ = ("_inserted", "_inserted_by", "_past", "_past_size", "_runs", "_stable")
+    __slots__ = ("_inserted", "_inserted_by", "_past", "_past_size", "_runs", "_side", "_stable")
 
     def _bottom(self) -> None:
         self._runs = RunSequence(self._clock.table.replica_ids)
         self._inserted_by = 0  # the counter of the last operation that inserted something here
         self._inserted = 0  # how many elements it inserted: inside a map, one operation can insert repeatedly
+        self._side: bool | None = None  # what `_announce` has chosen for the next insertion
         self._past = NOTHING_SEEN
         self._past_size = 0
         self._stable: Covers | None = None  # says which dots are stable but not settled yet
@@ -107,13 +108,29 @@ class _Sequence(Crdt):
     ) -> tuple[int, Any]:
         """Insert elements for an operation made here; return the first of them and the argument of the insertion."""
         counter = operation.counter
-        offset = self._inserted if counter == self._inserted_by else 0
+        offset = 0
+        if counter == self._inserted_by:
+            offset, hangs_right, self._side = self._inserted, self._side if hangs_right is None else hangs_right, None
         self._inserted_by, self._inserted = counter, offset + len(content)
         start = identity(counter << INDEX_BITS, offset)
         place = self._runs.insert(
             index, content, start, _step(content, offset), self._age(operation), hangs_right=hangs_right
         )
         return start, insertion(content, offset, place, self._runs.replica_ids)
+
+    def _announce(self, counter: int, offset: int, *, hangs_right: bool) -> None:
+        """Choose the side and the least offset of the next insertion, which the operation with a counter makes."""
+        least = self._inserted if counter == self._inserted_by else 0
+        self._inserted_by, self._inserted, self._side = counter, max(offset, least), hangs_right
+
+    def _delete_again(self, trace: int) -> Operation:
+        """Delete an element that is deleted already. This changes no value, but later insertions are newer."""
+        operation = self._clock.draft(self.type_name)
+        elements = Range(trace, OFFSET_STEP, 1)
+        self._settle()
+        self._runs.delete_range(elements, (operation.counter << INDEX_BITS, 0))
+        self._clock.finish(operation, "delete", deletion([elements], self._runs.replica_ids))
+        return operation
 
     def _delete(self, index: int, count: int) -> Operation:
         if self._stable is not None:

@@ -142,6 +142,8 @@ class Text(_Sequence):
     def index_of(self, cursor: Cursor | list[Any]) -> int | None:
         """Return the index at which a cursor is now: directly after its left neighbour, or where that one was.
 
+        If an undo on any replica has brought the neighbour back, the cursor follows it.
+
         Args:
             cursor: A cursor, or the list that JSON or msgpack made of one.
 

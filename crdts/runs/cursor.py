@@ -3,6 +3,7 @@
 from typing import NamedTuple, TypeAlias
 
 from crdts.dots import INDEX_BITS, INDEX_MASK
+from crdts.runs.returning import Homes
 from crdts.runs.run import OFFSET_MASK, counter_of, identity, offset_of
 from crdts.runs.store import RunStore
 from crdts.shortening import shortened
@@ -39,12 +40,19 @@ def index_of_cursor(runs: RunStore, cursor: object) -> int | None:
     cursor = Cursor(*sides)
     if cursor.left is None:
         return 0
-    if (left := element_in(runs, cursor.left)) is not None:
-        return runs.index_of(left) + runs.is_visible(left)
+    homes = Homes(runs)
+    if (left := latest_in(runs, homes, cursor.left)) is not None:
+        return homes.index_of(left) + runs.is_visible(left)
     if cursor.right is None:
         return len(runs)
-    right = element_in(runs, cursor.right)
-    return None if right is None else runs.index_of(right)
+    right = latest_in(runs, homes, cursor.right)
+    return None if right is None else homes.index_of(right)
+
+
+def latest_in(runs: RunStore, homes: Homes, element: Element) -> int | None:
+    """Return what stands for an element in a sequence: itself, or what an undo has inserted for it; None if unknown."""
+    own = element_in(runs, element, must_exist=False)
+    return None if own is None else homes.latest(own)
 
 
 def portable(element: int, replica_ids: list[str]) -> Element:

@@ -2,5 +2,6 @@
 
 Start reading at `history.py`. A *step* is the difference between two pictures of a value. Undoing it makes ordinary
 operations, so other replicas need to know nothing about undo. `parts.py` takes pictures of any value; `cells.py` is for
-sets, registers and counters, and `sequences.py` for texts and lists. `names.py` has what they share.
+sets, registers and counters, and `sequences.py` with `places.py` for texts and lists. `names.py` has what they
+share.
 """

@@ -11,11 +11,13 @@ from crdts.counters.embedded import _EmbeddedPNCounter
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.maps import ORMap, shown_at
 from crdts.or_list import ITEMS, ORDER, THERE, ORList
+from crdts.runs.cursor import Element, element_in
 from crdts.sequence import RGA
 from crdts.text import Text
 from crdts.undo.cells import CELL_TYPES, Amounts, Cells
 from crdts.undo.names import Change, Name, Path, Picture, Recording, Reverting
-from crdts.undo.sequences import Edits, Elements, Places
+from crdts.undo.places import Places
+from crdts.undo.sequences import Edits, Elements
 
 REVERSIBLE = (Text, RGA, ORList, ORMap, *CELL_TYPES)
 """The types that have undo. So has a `PNCounter` inside a map or list."""
@@ -152,14 +154,21 @@ class _ItemPlaces(Places):
     def path_at(self, index: int, path: Path) -> Path:
         return (*path, self.value._names()[index])
 
-    def insert(self, index: int, contents: list[Any], path: Path, reverting: Reverting) -> None:
-        for place, name in enumerate(contents, index):
-            type_name, change = self._deleted[name]
-            # The item begins empty, because its new name is part of the path to its content.
-            self.value.insert(place, crdt_type(type_name), lambda _: None)
-            if change is not None:
-                update = partial(self.value.update, place, crdt_type(type_name))
-                _updated(update, change, self.path_at(place, path), reverting)
+    def insert_one(self, index: int, content: Any, path: Path, reverting: Reverting) -> None:
+        type_name, change = self._deleted[content]
+        # The item begins empty, because its new name is part of the path to its content.
+        self.value.insert(index, crdt_type(type_name), lambda _: None)
+        if change is not None:
+            update = partial(self.value.update, index, crdt_type(type_name))
+            _updated(update, change, self.path_at(index, path), reverting)
+
+    def announce(self, tag: int, *, hangs_right: bool) -> None:
+        if ORDER in self.value._parts:  # otherwise `sequence` is a stand-in that all empty lists share
+            super().announce(tag, hangs_right=hangs_right)
+
+    def delete_again(self, trace: Element) -> None:
+        own = element_in(self.sequence._runs, trace)
+        self.value._change(lambda parts, _: parts.update(ORDER, RGA, lambda order: order._delete_again(own)))
 
 
 class _Items(NamedTuple):

@@ -2,6 +2,7 @@
 
 import json
 from datetime import date
+from pathlib import Path
 
 import pytest
 
@@ -167,6 +168,63 @@ def test_a_cursor_keeps_its_place_on_every_replica():
     ben.delete(7)
     ben.stabilize(ben.version)
     assert ben.index_of(cursor) is None
+
+
+@pytest.mark.parametrize("is_tidied", [False, True])
+def test_cursors_follow_an_undo_on_every_replica_and_in_a_saved_text(is_tidied):
+    ana, ben, history = pair(Text, lambda text: text.insert(0, "send the invoice today"))
+    cursors = [ben.cursor(index) for index in range(len(ben) + 1)]
+    with history.step():
+        ana.delete(9, 7)
+    for take_back in (history.undo, history.redo, history.undo):
+        if is_tidied:
+            ana.stabilize(ana.version)
+        take_back()
+    ben.merge(ana)
+    for text in (ana, ben, Text.from_bytes(ana.to_bytes(), "cai")):
+        assert [text.index_of(cursor) for cursor in cursors] == list(range(len(cursors)))
+
+
+def test_cursors_follow_an_undo_in_a_stored_text():
+    sample = json.loads((Path(__file__).parents[2] / "data" / "stored" / "returned-text-1.json").read_text())
+    text = Text.from_bytes(bytes.fromhex(sample["text"]), "ben")
+    assert text.value == "send the invoice today"
+    assert [text.index_of(cursor) for cursor in sample["cursors"]] == [9, 10, 11, 12, 16]
+
+
+def test_a_cursor_does_not_follow_text_that_is_typed_again():
+    ana, _, _ = pair(Text, lambda text: text.insert(0, "a word"))
+    cursor = ana.cursor(6)
+    ana.delete(2, 4)
+    ana.insert(0, "word")
+    assert ana.index_of(cursor) == len("worda ")
+
+
+def test_text_that_two_people_have_deleted_and_undone_is_there_twice_and_whole():
+    ana, ben, history = pair(Text, lambda text: text.insert(0, "a word."))
+    bens = UndoHistory(ben)
+    for text, own in ((ana, history), (ben, bens)):
+        with own.step():
+            text.delete(2, 4)
+    bens.undo()
+    ana.merge(ben)
+    history.undo()
+    assert ana.value == "a wordword."
+
+
+@pytest.mark.parametrize("first", [0, 1])
+@pytest.mark.parametrize("mover", [0, 1])
+def test_an_item_moves_back_beside_an_item_that_another_person_brings_back(first, mover):
+    ana, ben, history = pair(RGA, lambda items: items.extend("abcd"))
+    people = [(ana, history), (ben, UndoHistory(ben))]
+    for number, (items, own) in enumerate(people):
+        with own.step():
+            items.move(len(items) - 1, 0) if number == mover else items.delete(len(items) - 1)
+        people[1 - number][0].merge(items)
+    for number in (first, 1 - first):
+        people[number][1].undo()
+        people[1 - number][0].merge(people[number][0])
+    assert ana.value == ben.value == list("abcd")
 
 
 @pytest.mark.parametrize("wrong", [5, [None], "ab", [1, 2], Cursor(("a", -1, 0), None), Cursor(None, ("a", 1))])

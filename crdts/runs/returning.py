@@ -1,0 +1,192 @@
+"""How every replica knows that an element is a deleted one that has returned, and where a deleted element belongs.
+
+An undo inserts new elements. It cannot hang them on their traces: another replica may forget a trace at any time, and
+would then put them elsewhere. So they hang on a visible neighbour, on the far side of all other traces in between.
+
+The link to the trace is in the new element's identity. An insertion can begin at any offset, and an undo chooses the
+*tag* of the deleted element: a hash of its identity, above all ordinary offsets. The tag of a returned element is its
+offset, so it stays the same through any number of undos, and after the trace is forgotten. Tags never decide where an
+operation takes effect. If two are equal by chance, replicas still agree.
+"""
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import cached_property
+from hashlib import blake2b
+from itertools import groupby
+from math import inf
+from typing import Final, TypeAlias
+
+from crdts.dots import INDEX_MASK
+from crdts.runs.run import COUNTER_STEP, OFFSET_STEP, START, Run, counter_of, offset_of
+from crdts.runs.store import RunStore
+
+TAG_MIN: Final = 1 << 31
+_HASHES: Final = 1 << 30
+_NUMBERS: Final = 1 << 29  # leaves room above the highest tag for the rest of an insertion
+
+Key: TypeAlias = tuple[int, ...]
+
+
+def tag_of(element: int, step: int, replica_ids: list[str]) -> int:
+    """Return the tag of an element in a run with a step. The elements of a run have consecutive tags."""
+    offset, counter = offset_of(element), counter_of(element)
+    if offset >= TAG_MIN:
+        return offset
+    series, number = (0, counter) if step == COUNTER_STEP else (counter, offset)
+    digest = blake2b(f"{series} {replica_ids[element & INDEX_MASK]}".encode(), digest_size=4).digest()
+    return TAG_MIN + int.from_bytes(digest) % _HASHES + number % _NUMBERS
+
+
+class Homes:
+    """The order that a sequence would have if each element had returned to its first trace, its *home*.
+
+    An element that hangs on a returned one goes with it. The sequence must not change while this object is in use.
+    """
+
+    def __init__(self, sequence: RunStore) -> None:
+        self._sequence = sequence
+        self._prefixes: dict[Run, Key] = {}
+
+    def latest(self, element: int) -> int | None:
+        """Return the element that stands for an element now, a visible one if possible; None if none is known."""
+        run = self._sequence.run_of(element)
+        if run is not None and run.visible:
+            return element
+        steps = (run.step,) if run else (OFFSET_STEP,) if offset_of(element) else (OFFSET_STEP, COUNTER_STEP)
+        twins = [twin for step in steps for twin in self._returned.with_tag(self._tag(element, step))]
+        if shown := [twin for holder, twin in twins if holder.visible]:
+            return min(shown, key=self._sequence.index_of)
+        return element if run else min((twin for _, twin in twins), key=self._sequence.index_of, default=None)
+
+    def index_of(self, element: int) -> int:
+        """Return how many visible elements belong before an element of the sequence, which may be deleted."""
+        sequence = self._sequence
+        index = start = sequence.index_of(element)
+        if sequence.is_visible(element) or not self._returned:
+            return index
+        key = self._key(element)
+        while index and self._key_at(index - 1) > key:
+            run = self._run_of(sequence.element_at(index - 1))
+            index -= run.length - (count := self._count_before(run, key))
+            if count:
+                break
+        while start <= index < len(sequence) and self._key_at(index) < key:
+            run = self._run_of(sequence.element_at(index))
+            index += (count := self._count_before(run, key))
+            if count < run.length:
+                break
+        return index
+
+    def deleters_around(self, trace: int, index: int) -> tuple[int, int]:
+        """Return how often the deleting replica changes before and after a trace, among the traces at an index."""
+        keys, deleters = self._traces
+        first = bisect_left(keys, (*self._key_at(index - 1), 0)) if index else 0
+        stop = bisect_left(keys, self._key_at(index)) if index < len(self._sequence) else len(keys)
+        own = bisect_left(keys, (*self._key(trace), 0)) - 1
+        if not first <= own < stop:
+            return 0, 0
+        before, after = (sum(1 for _ in groupby(side)) - 1 for side in (deleters[first : own + 1], deleters[own:stop]))
+        return before, after
+
+    def _count_before(self, run: Run, key: Key) -> int:
+        return bisect_left(range(run.start, run.end, run.step), key, key=self._key)
+
+    def _key_at(self, index: int) -> Key:
+        return self._key(self._sequence.element_at(index))
+
+    def _key(self, element: int) -> Key:
+        """Return the sort key of an element."""
+        home = self._home(element)
+        run = self._run_of(home)
+        return *self._prefix(run), self._ranks[run], home, 0
+
+    def _home(self, element: int) -> int:
+        if offset_of(element) < TAG_MIN:
+            return element
+        age = _age(self._run_of(element))
+        older = [(_age(run), twin) for run, twin in self._deleted.with_tag(offset_of(element)) if _age(run) < age]
+        return min(older)[1] if older else element
+
+    def _run_of(self, element: int) -> Run:
+        run = self._sequence.run_of(element)
+        assert run is not None
+        return run
+
+    def _tag(self, element: int, step: int) -> int:
+        return tag_of(element, step, self._sequence.replica_ids)
+
+    def _prefix(self, run: Run) -> Key:
+        """Return what sorts a run below a returned element beside that element's home, the newest nearest."""
+        prefixes, open_runs = self._prefixes, [run]
+        while run not in prefixes:  # without recursion, because the tree can be as deep as the text is long
+            child = open_runs[-1]
+            holder = self._sequence.run_of(child.parent) if child.clock >= self._first_return else None
+            if holder is None or child.parent == START or _age(holder) >= _age(child):
+                prefixes[open_runs.pop()] = ()
+                continue
+            home = self._home(child.parent)
+            above = self._run_of(home)
+            if above not in prefixes:
+                open_runs.append(above)
+                continue
+            side = 1 if child.hangs_right else -1
+            beside = () if home == child.parent else (self._ranks[above], home, side, -side * child.clock)
+            prefixes[open_runs.pop()] = prefixes[above] + beside
+        return prefixes[run]
+
+    @cached_property
+    def _first_return(self) -> float:
+        """The clock of the oldest returned element. No older run can be below one."""
+        return min((run.clock for run in self._returned.runs), default=inf)
+
+    @cached_property
+    def _ranks(self) -> dict[Run, int]:
+        return {run: rank for rank, run in enumerate(self._sequence.runs())}
+
+    @cached_property
+    def _traces(self) -> tuple[list[Key], list[str]]:
+        """The keys of the deleted runs in order, and for each one a replica that has deleted it."""
+        ids = self._sequence.replica_ids
+        deleted = (run for run in self._sequence.runs() if not run.visible)
+        found = sorted(
+            (self._key(run.start), min(ids[dot & INDEX_MASK] for dot, _ in run.deletions)) for run in deleted
+        )
+        return [key for key, _ in found], [deleter for _, deleter in found]
+
+    @cached_property
+    def _returned(self) -> "_ByTag":
+        runs = [run for run in self._sequence.runs() if run.start & TAG_MIN * OFFSET_STEP]
+        return _ByTag(runs, self._sequence.replica_ids)
+
+    @cached_property
+    def _deleted(self) -> "_ByTag":
+        return _ByTag([run for run in self._sequence.runs() if not run.visible], self._sequence.replica_ids)
+
+
+class _ByTag:
+    """Finds the elements of some runs by their tags. A run is in one or two buckets that are at least as long as it."""
+
+    def __init__(self, runs: list[Run], replica_ids: list[str]) -> None:
+        self.runs = runs
+        self._buckets: defaultdict[tuple[int, int], list[tuple[int, Run]]] = defaultdict(list)
+        for run in runs:
+            first, bits = tag_of(run.start, run.step, replica_ids), run.length.bit_length()
+            for bucket in {first >> bits, (first + run.length) >> bits}:
+                self._buckets[bits, bucket].append((first, run))
+        self._sizes = sorted({bits for bits, _ in self._buckets})
+
+    def __bool__(self) -> bool:
+        return bool(self.runs)
+
+    def with_tag(self, tag: int) -> Iterator[tuple[Run, int]]:
+        """Yield the elements with a tag, each after its run."""
+        for bits in self._sizes:
+            for first, run in self._buckets.get((bits, tag >> bits), ()):
+                if 0 <= tag - first < run.length:
+                    yield run, run.start + (tag - first) * run.step
+
+
+def _age(run: Run) -> tuple[int, int]:
+    return run.clock, run.start

@@ -1,0 +1,179 @@
+"""Several people delete and undo in one text or list. The model is a plain list in which nothing ever moves."""
+
+from random import Random
+from typing import Any
+
+import pytest
+
+from crdts import RGA, LWWRegister, ORList, ORMap, Text, UndoHistory
+from tests.scale import scaled
+
+STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
+KINDS = [(crdt_type, is_nested) for crdt_type in (Text, RGA, ORList) for is_nested in (False, True)]
+
+
+def letters(first: int, count: int) -> list[str]:
+    return [chr(0x4E00 + number) for number in range(first, first + count)]
+
+
+class Person:
+    def __init__(self, name: str, crdt_type: type[Any], is_nested: bool) -> None:
+        self.type, self.is_nested = crdt_type, is_nested
+        self.value = (ORMap if is_nested else crdt_type)(name)
+        self.history = UndoHistory(self.value)
+        self.log: list[Any] = []
+        self.value.listen(self.log.append)
+
+    @property
+    def shown(self) -> list[str]:
+        return list(self.value.value.get("k", ()) if self.is_nested else self.value.value)
+
+    def edit(self, change) -> None:
+        self.value.update("k", self.type, change) if self.is_nested else change(self.value)
+
+    def insert(self, index: int, new: list[str]) -> None:
+        def change(value):
+            if self.type is Text:
+                value.insert(index, "".join(new))
+                return
+            for place, letter in enumerate(new, index):
+                fill = (LWWRegister, lambda item, letter=letter: item.assign(letter))
+                value.insert(place, *(fill if self.type is ORList else [letter]))
+
+        self.edit(change)
+
+    def delete(self, doomed: list[str]) -> None:
+        with self.history.step():
+            for letter in doomed:
+                self.edit(lambda value, index=self.shown.index(letter): value.delete(index))  # noqa: B008 - bound now
+
+    def hear(self, other: "Person") -> None:
+        for operation in other.log:
+            if operation.counter > self.value.version[operation.replica_id]:
+                self.value.apply(operation)
+                self.log.append(operation)
+
+
+def meet(people: list[Person]) -> None:
+    for person in people:
+        people[0].hear(person)
+    for person in people:
+        person.hear(people[0])
+
+
+def written(random: Random, count: int, kind: Any, length: int) -> tuple[list[Person], list[str]]:
+    """Return people who have written a text together, in words and single letters at any place, and the text."""
+    people = [Person(name, *kind) for name in random.sample(["ana", "ben", "cai", "dov"], count)]
+    text: list[str] = []
+    while len(text) < length:
+        index, new = random.choice([len(text), random.randint(0, len(text))]), letters(len(text), random.randint(1, 4))
+        random.choice(people).insert(index, new)
+        text[index:index] = new
+        meet(people)
+    return people, text
+
+
+def neighbouring_ranges(random: Random, text: list[str], count: int) -> list[list[str]]:
+    cuts = sorted(random.sample(range(len(text) + 1), count + 1))
+    return random.sample([text[cuts[number] : cuts[number + 1]] for number in range(count)], count)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_deletions_that_arrive_in_any_order_are_undone_and_redone_in_any_order(kind, stories):
+    for random in map(Random, range(stories)):
+        people, text = written(random, 3, kind, 8)
+        for doomed in neighbouring_ranges(random, text, 5):
+            random.choice(people).delete(doomed)
+            random.choice(people).hear(random.choice(people))
+        for kind_of_step in [*random.choices(["undo", "redo"], k=8), *["undo"] * 5]:
+            for person in random.sample(people, 3):
+                meet(people)
+                getattr(person.history, kind_of_step)()
+                assert person.shown == [letter for letter in text if letter in person.shown]
+        meet(people)
+        assert [person.shown for person in people] == [text] * 3
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_two_people_undo_inside_a_text_with_any_delivery(kind, stories):
+    for random in map(Random, range(stories)):
+        people, text = written(random, 2, kind, 6)
+        ranges = dict(zip(people, neighbouring_ranges(random, text[:-1], 2), strict=True))
+        for person in random.sample(people * 2, 4):
+            person.delete(ranges.pop(person)) if person in ranges else person.history.undo()
+            for _ in range(random.randrange(3)):
+                person.insert(len(person.shown), ["."])
+            if random.random() < 0.5:
+                random.choice(people).hear(person)
+        meet(people)
+        assert people[0].shown == people[1].shown
+        assert people[0].shown[: len(text)] == text
+
+
+@pytest.mark.parametrize("crdt_type", [Text, RGA, ORList])
+@pytest.mark.parametrize("stories", STORIES)
+def test_people_who_have_seen_the_same_undo_at_the_same_time(crdt_type, stories):
+    for random in map(Random, range(stories)):
+        people, text = written(random, random.randint(2, 4), (crdt_type, False), 5)
+        for person, doomed in zip(people, neighbouring_ranges(random, text, len(people)), strict=True):
+            person.delete(doomed)
+            random.choice(people).hear(person)
+        meet(people)
+        for person in people:
+            person.history.undo()
+        meet(people)
+        assert [person.shown for person in people] == [text] * len(people)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_letters_and_cursors_keep_their_order_while_people_type_delete_and_undo(kind, stories):
+    for random in map(Random, range(stories)):
+        people, text = written(random, 3, kind, 6)
+        pairs, cursors, used = set(), [], len(text)
+        for _ in range(30):
+            person, action = random.choice(people), random.choice(["type", "delete", "delete", "undo", "undo", "redo"])
+            shown = person.shown
+            pairs |= {(left, right) for index, left in enumerate(shown) for right in shown[index + 1 :]}
+            index = random.randint(0, len(shown))
+            if kind == (Text, False) and index:
+                cursors.append((person.value.cursor(index), shown[index - 1]))
+            if action == "type":
+                person.insert(index, letters(used, 2))
+                used += 2
+            elif action == "delete":
+                person.delete(random.choice([shown[index : index + 3], shown[index : index + 5 : 2]]))
+            else:
+                getattr(person.history, action)()
+            meet(people)
+            shown = person.shown
+            assert len(set(shown)) == len(shown)
+            assert not pairs & {(right, left) for index, left in enumerate(shown) for right in shown[index + 1 :]}
+            for cursor, letter in cursors:
+                place = people[0].value.index_of(cursor)
+                assert not any((letter, other) in pairs for other in shown[:place])
+                assert not any((other, letter) in pairs for other in shown[place:])
+                assert letter not in shown or shown[place - 1] == letter
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_with_any_delivery_and_tidying_every_letter_returns_between_the_letters_that_stayed(kind, stories):
+    for random in map(Random, range(stories)):
+        people, text = written(random, 3, kind, 8)
+        for person, doomed in zip(people, neighbouring_ranges(random, text[1:-1], 3), strict=True):
+            person.delete(doomed)
+        meet(people)
+        stayed, version = people[0].shown, people[0].value.version
+        for person in people:
+            random.choice([lambda _: None, person.value.tidy, person.value.stabilize])(version)
+        for person in random.sample(people, 3):
+            person.hear(random.choice(people))
+            person.history.undo()
+        meet(people)
+        shown = people[0].shown
+        assert [person.shown for person in people] == [shown] * 3
+        assert sorted(shown) == sorted(text)
+        assert [shown.index(letter) for letter in stayed] == [text.index(letter) for letter in stayed]

@@ -1,0 +1,32 @@
+"""Neighbouring deletions and cursors with the keys of two nodes."""
+
+import pytest
+
+from crdts import Text
+from replication import KeyHistory
+from tests.unit.replication.keys.replicators import exchange, two_replicas
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.mark.parametrize("are_concurrent", [False, True])
+async def test_two_nodes_undo_neighbouring_deletions_and_the_cursors_of_both_follow(are_concurrent):
+    async with two_replicas() as (a, b):
+        await a.replicator.update("note", Text, lambda text: text.insert(0, "pay Ana not Ben"))
+        await exchange(a, b)
+        note = await b.replicator.get("note", Text)
+        cursors = [note.cursor(index) for index in range(len(note) + 1)]
+        anas, bens = (KeyHistory(each.replicator, "note", Text) for each in (a, b))
+        await bens.update(lambda text: text.delete(12, 3))
+        await exchange(a, b)
+        await anas.update(lambda text: text.delete(8, 4))
+        await exchange(a, b)
+        await bens.undo()
+        if not are_concurrent:
+            await exchange(a, b)
+        await anas.undo()
+        await exchange(a, b)
+        for each in (a, b):
+            note = await each.replicator.get("note", Text)
+            assert note.value == "pay Ana not Ben"
+            assert [note.index_of(cursor) for cursor in cursors] == list(range(len(cursors)))

@@ -5,6 +5,7 @@ CalliopeError
     ├── ProjectionParkedError     an event could not be handled: repair the handler and retry, or skip the event
     ├── ProjectionStoppedError    the projection was stopped before it reached the awaited position
     ├── ProjectionTimeoutError    the projection did not reach the position in time, but may do so later
+    ├── ProjectionOrderError      the view has concurrent events in the wrong order, and cannot be repaired
     ├── ProjectionOutdatedError   newer code has built the view, so this worker must not write to it
     ├── ForeignViewError          the view belongs to another journal, or includes more than this one contains
     └── OffsetMovedError          another process runs the same projection with the same view
@@ -54,7 +55,8 @@ class ProjectionStoppedError(ProjectionError):
     def __init__(self, name: str, wanted: int, seen: int) -> None:
         self.wanted = wanted
         self.seen = seen
-        super().__init__(name, f"was stopped at position {seen}, before {wanted}")
+        goal = wanted if seen < wanted else "its view was in the agreed order"
+        super().__init__(name, f"was stopped at position {seen}, before {goal}")
 
 
 class ProjectionTimeoutError(ProjectionError, TimeoutError):
@@ -64,7 +66,18 @@ class ProjectionTimeoutError(ProjectionError, TimeoutError):
         self.wanted = wanted
         self.seen = seen
         self.seconds = seconds
-        super().__init__(name, f"did not reach position {wanted} within {seconds} seconds; it is at {seen}")
+        goal = f"reach position {wanted}" if seen < wanted else "put its view in the agreed order"
+        super().__init__(name, f"did not {goal} within {seconds} seconds; it is at {seen}")
+
+
+class ProjectionOrderError(ProjectionError):
+    """A view has handled concurrent events in the order of their arrival, and the agreed order cannot be restored.
+
+    The view stays in use and gets new events, but it may differ from the views of other replicas.
+    """
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(name, f"has concurrent events in the wrong order, so its view may be wrong: {reason}")
 
 
 class OffsetMovedError(ProjectionError):

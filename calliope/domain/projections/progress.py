@@ -4,7 +4,8 @@ Invariant: while a view is in use, the reached position never decreases.
 Invariant: no task polls; each update wakes the tasks whose position was reached.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -92,6 +93,8 @@ class Progress:
         is_live: whether it has handled everything that was stored when it started.
         is_fed: whether a run has opened the view for events, and is not parked.
         needs: changes whenever the view may need other work than before: a rebuild, or an erasure of its files.
+        replay_at: the position of the last replay that has begun in a view without rollback. Until that position is
+            reached, the view may lack events of one stream.
     """
 
     def __init__(self, name: str) -> None:
@@ -101,6 +104,9 @@ class Progress:
         self.is_live = False
         self.is_fed = False
         self.needs = Changes()
+        self.replay_at = 0
+        self._order_waiter_count = 0
+        self._order_wanted = Changes()
         self._moves = Changes()
         self.state = ProjectionState.STOPPED
         self.parked: Parked | None = None
@@ -122,6 +128,21 @@ class Progress:
         """Return when the projection is at another position than this one."""
         while self.seen == position:
             await self._moves.next().wait()
+
+    @contextmanager
+    def wanting_order(self) -> Iterator[None]:
+        """Count a task that waits for the common order while the block runs."""
+        self._order_waiter_count += 1
+        self._order_wanted.announce()
+        try:
+            yield
+        finally:
+            self._order_waiter_count -= 1
+
+    async def wait_until_order_is_wanted(self) -> None:
+        """Return when a task waits for the common order."""
+        while not self._order_waiter_count:
+            await self._order_wanted.next().wait()
 
     def park(self, parked: Parked) -> None:
         """Note that the projection is parked. Tasks that wait for this event or a later one get the reason."""

@@ -157,7 +157,8 @@ class Rebuild(Generic[View]):
             await view.disown()
         goal = parts.journal.head if up_to_head else partial(view.target.offset, view.name)
         beside = StoredView(view.name, view.version, rebuilt, parts.selection)
-        feed = await parts.feed(beside, self._stop, in_order_until=await goal())
+        in_order_until = await goal()
+        feed = await parts.feed(beside, self._stop, in_order_until=in_order_until)
         parked: Parked | None = None
 
         async def finish(offset: int) -> bool:
@@ -172,6 +173,7 @@ class Rebuild(Generic[View]):
             if parked is None and not self._stop.requested:
                 async with view.lane:
                     if await self._switch(rebuilt, finish):
+                        beside.ordered_until = max(beside.ordered_until, in_order_until)
                         await view.take_over(beside)
                         return None
         return parked and replace(parked, is_rebuild=True)

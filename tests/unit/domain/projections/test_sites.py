@@ -16,6 +16,7 @@ from calliope.domain import (
     JournalOffsets,
     ParkedEvents,
     Projection,
+    ProjectionOrderError,
     ProjectionParkedError,
     Repository,
 )
@@ -232,9 +233,11 @@ async def test_a_view_that_cannot_be_rebuilt_serves_on(
         async with projection.running():
             await anyio.wait_all_tasks_blocked()
             await repositories[0].execute("account-1", Withdraw(1))
-            await projection.wait_for((await journals[0].records().run_collect())[-1].position)
+            with pytest.raises(ProjectionOrderError, match="it was handled before"):
+                await projection.wait_for((await journals[0].records().run_collect())[-1].position)
     else:
-        await projection.catch_up()
+        with pytest.raises(ProjectionOrderError, match="it was handled before"):
+            await projection.catch_up()
 
     assert "it was handled before" in caplog.text
     assert len(target.view) == (8 if runs else 7)
@@ -245,7 +248,8 @@ async def test_a_view_that_is_always_the_same_object_counts_every_event_once(sit
     journals, repositories = sites
     bookings: Bookings = []
     await withdraw_at_the_same_time(journals, repositories)
-    await booking(journals[0], InMemory(lambda: bookings)).catch_up()
+    with pytest.raises(ProjectionOrderError, match="`make` returned the view that is in use"):
+        await booking(journals[0], InMemory(lambda: bookings)).catch_up()
 
     assert len(bookings) == 8
 

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import cached_property
 from hashlib import blake2b
-from itertools import groupby
+from itertools import accumulate, pairwise
 from math import inf
 from typing import Final, TypeAlias
 
@@ -81,14 +81,13 @@ class Homes:
 
     def deleters_around(self, trace: int, index: int) -> tuple[int, int]:
         """Return how often the deleting replica changes before and after a trace, among the traces at an index."""
-        keys, deleters = self._traces
+        keys, changes = self._traces
         first = bisect_left(keys, (*self._key_at(index - 1), 0)) if index else 0
         stop = bisect_left(keys, self._key_at(index)) if index < len(self._sequence) else len(keys)
         own = bisect_left(keys, (*self._key(trace), 0)) - 1
         if not first <= own < stop:
             return 0, 0
-        before, after = (sum(1 for _ in groupby(side)) - 1 for side in (deleters[first : own + 1], deleters[own:stop]))
-        return before, after
+        return changes[own] - changes[first], changes[stop - 1] - changes[own]
 
     def _count_before(self, run: Run, key: Key) -> int:
         return bisect_left(range(run.start, run.end, run.step), key, key=self._key)
@@ -146,14 +145,15 @@ class Homes:
         return {run: rank for rank, run in enumerate(self._sequence.runs())}
 
     @cached_property
-    def _traces(self) -> tuple[list[Key], list[str]]:
-        """The keys of the deleted runs in order, and for each one a replica that has deleted it."""
+    def _traces(self) -> tuple[list[Key], list[int]]:
+        """The keys of the deleted runs in order, and for each one how often the deleting replica has changed."""
         ids = self._sequence.replica_ids
         deleted = (run for run in self._sequence.runs() if not run.visible)
         found = sorted(
             (self._key(run.start), min(ids[dot & INDEX_MASK] for dot, _ in run.deletions)) for run in deleted
         )
-        return [key for key, _ in found], [deleter for _, deleter in found]
+        changes = (one[1] != other[1] for one, other in pairwise(found))
+        return [key for key, _ in found], list(accumulate(changes, initial=0))
 
     @cached_property
     def _returned(self) -> "_ByTag":

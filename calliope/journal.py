@@ -9,7 +9,6 @@ from typing import Any, Self
 from uuid import UUID
 
 import anyio
-from anyio import to_thread
 from typing_extensions import TypeForm, TypeVar
 
 from calliope.errors import JournalClosedError, KeyStoreError
@@ -27,11 +26,9 @@ from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
 from calliope.retention.stream_ends import last_record
-from calliope.shared_keys.forgotten import Forgotten
+from calliope.shared_keys.opening import open_keys
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import STREAM_ID as KEYS_STREAM_ID
-from calliope.shared_keys.stream import KeyStream
-from calliope.shared_keys.writing import WritingKeys
 from calliope.stores.opening import NOT_OPEN, Durability, if_open, opener
 from calliope.stores.opening import path_of as path_of  # this module is its public import path
 from calliope.stores.protocol import EventStore, StreamSummary, head_of
@@ -45,6 +42,7 @@ from calliope.streams.conditional.matching import Matcher
 from calliope.streams.conditional.query import Condition, Query, Seen
 from calliope.streams.conditional.writing import JointWriter
 from calliope.streams.event_stream import EventStream, MicrosecondClock, system_clock
+from calliope.streams.following import Follows, LostEditWarning
 from calliope.streams.reading import live_source, stored_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.streams.selecting import selection_of, streams_source
@@ -101,6 +99,7 @@ class Journal:
         self._opened: EventStore | None = None
         self._replica_store: ReplicaStore | None = None
         self._codecs = Codecs(keyring)
+        self._lost_edits = LostEditWarning()
 
     @classmethod
     def open(
@@ -166,7 +165,9 @@ class Journal:
                 self._reader.archive = Archive(store, self._opened)
                 await self._reader.archive.check(await ledger_of(self._opened))
             if self.keyring is not None:
-                await self._open_keys(self.keyring)
+                self.erasures, self.shared_keys = await open_keys(
+                    self.keyring, self._opened, self._codecs, self._clock, self.event_stream
+                )
         except BaseException:
             await self.__aexit__(None, None, None)
             raise
@@ -363,7 +364,7 @@ class Journal:
         return EventStream(self._store, stream_id, self._codecs.plain(event_type), self._clock, reader, self._joint)
 
     def replicated_event_stream(
-        self, stream_id: str, event_type: TypeForm[E], *, replica_id: str
+        self, stream_id: str, event_type: TypeForm[E], *, replica_id: str, follows: Follows | None = None
     ) -> ReplicatedEventStream[E]:
         """Return a handle on a stream that several replicas write concurrently, in one journal or in several.
 
@@ -371,12 +372,15 @@ class Journal:
 
         Args:
             stream_id: 1 to 512 bytes in UTF-8, without NUL.
-            event_type: as for `event_stream`.
+            event_type: as for `event_stream`. With `UnknownEvent` in a union, events of newer code are no error.
             replica_id: identifies the writer; 1 to 255 bytes in UTF-8, without NUL and "~". Only one live handle on a
                 stream may use a replica id, across all journals.
+            follows: what a new event comes after. "journal": all events of the stream that this journal holds at the
+                write, so the last edit wins. "observed": only those that the handle has observed, so a conflict policy
+                judges it against the others. The default is like "observed", but warns if an event loses that way.
 
         Raises:
-            TypeError, ValueError: an id or the type is invalid, or the store does not support replicated streams.
+            TypeError, ValueError: an argument is invalid, or the store does not support replicated streams.
         """
         store = self._store
         if store is not self._replica_store:  # on Python 3.11, checking a protocol costs more than making the handle
@@ -385,7 +389,9 @@ class Journal:
             self._replica_store = store
         codec = self._codecs.replicated(event_type)
         reader = None if self._open_archive is None else self._reader
-        return ReplicatedEventStream(self._replica_store, stream_id, codec, self._clock, replica_id, reader, self.gate)
+        return ReplicatedEventStream(
+            self._replica_store, stream_id, codec, self._clock, replica_id, reader, self.gate, follows, self._lost_edits
+        )
 
     async def read(
         self, *queries: Query, after: int = 0, limit: int | None = None, event_type: TypeForm[R] | None = NO_TYPE
@@ -478,19 +484,6 @@ class Journal:
             after: start after this id, whether such a stream exists or not.
         """
         return streams_source(self._store, prefix, after)
-
-    async def _open_keys(self, keyring: Keyring) -> None:
-        await to_thread.run_sync(keyring.open)
-        forgotten = Forgotten(self._store, lambda stream_id: self.event_stream(stream_id, forgetting.KeysDestroyed))
-        self.erasures = forgetting.Erasures(keyring, forgotten)
-        await self.erasures.heed()
-        if isinstance(self._store, ReplicaStore):
-            shared = SharedKeys(self.erasures, KeyStream(self._store, self._clock))
-            self.shared_keys = keyring.arrivals = shared
-            self._codecs.sharing = WritingKeys(shared)
-            await shared.catch_up()
-            await shared.enrol()
-        await to_thread.run_sync(keyring.begin)
 
     @property
     def _store(self) -> EventStore:

@@ -66,7 +66,7 @@ class Tablet:
     async def report(self, site: str, minutes: int) -> None:
         """Note a visit, without a network."""
         async with self.open() as node:
-            visits = node.journal.replicated_event_stream("visits", Visited, replica_id=self.name)
+            visits = node.journal.replicated_event_stream("visits", Visited, replica_id=self.name, follows="journal")
             await visits.persist(Visited(self.name, site, minutes))
 
     async def synchronize(self, address: str, seconds: float = PATIENCE_SECONDS) -> list[str]:

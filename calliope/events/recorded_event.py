@@ -145,6 +145,11 @@ class RecordedEvent(Generic[E_co]):
         )
 
 
+def common_place(record: RecordedEvent[Any]) -> tuple[int, datetime, str, str]:
+    """Return the key that sorts the events of a replicated stream in the same way on every replica."""
+    return sum(record.version.values()), record.timestamp, record.replica_id, record.id
+
+
 class PersistReply(Generic[E_co]):
     """What `persist` returns after its events are durable. Two are equal if their records are equal.
 

@@ -92,12 +92,14 @@ class Writing(msgspec.Struct, frozen=True, gc=False):
         written_as: the writer names that it has used in the stream: one for each log that this journal has written.
             When it first uses a name, it continues the numbering of that name.
         observed: for each writer, the counter up to which this writer has observed the stream.
+        follows_journal: whether its events also follow all others that the stream has at the moment of the write.
     """
 
     replica_id: str
     token: bytes
     written_as: frozenset[str]
     observed: dict[str, int]
+    follows_journal: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from calliope.stores.versioned import REPLICA_ID_BYTES_MAX as REPLICA_ID_BYTES_M
 from calliope.stores.versioned import checked_replica_id
 from calliope.streams.conditional.writing import REPLICATED
 from calliope.streams.conflicts import ConflictInlet
+from calliope.streams.following import Follows, LostEditWarning, checked_follows
 from calliope.streams.observing import Observed, ObservingDecoder, ObservingInlet
 from calliope.streams.persisting import append_request, checked_tags
 from calliope.streams.reading import (
@@ -44,7 +45,7 @@ class ReplicatedEventStream(Generic[E]):
 
     A handle has observed the events that it persisted, that its own sources yielded, and that a reply reported. The
     version of a new event contains everything observed so far plus the new event itself. All other events of the
-    stream are concurrent to it.
+    stream are concurrent to it. With `follows="journal"`, the version also contains all that the journal holds.
 
     All replicas hold the same events, each in its own order. No order puts an event before one that its writer had
     observed. `ConcurrentVersions` computes the same state from them on every replica.
@@ -65,9 +66,13 @@ class ReplicatedEventStream(Generic[E]):
         replica_id: str,
         reader: EventStore | None = None,
         gate: WriteGate | None = None,
+        follows: Follows | None = None,
+        lost_edits: LostEditWarning | None = None,
     ) -> None:
         self.stream_id = checked_text("stream_id", stream_id, STREAM_ID_BYTES_MAX)
         self.replica_id = checked_replica_id(replica_id)
+        self._follows_journal = checked_follows(follows) == "journal"
+        self._lost_edits = lost_edits if follows is None else None
         self._store = store
         self._reader = store if reader is None else reader
         self._gate = gate or WriteGate()
@@ -99,6 +104,7 @@ class ReplicatedEventStream(Generic[E]):
 
         The reply reports the events of the stream that this handle had not observed; the write and this check are one
         atomic step. The reported events count as observed from then on. Several tasks may persist at once.
+        With `follows="journal"` the new events come after the reported ones, and a repeated request reports none.
 
         Args:
             event_or_events: an event, or a list or tuple of events.
@@ -141,7 +147,8 @@ class ReplicatedEventStream(Generic[E]):
                 metadata=metadata,
                 event_id=event_id,
             )
-            writing = Writing(self.replica_id, self._token, self._written_as, dict(self._observed.counters))
+            observed = dict(self._observed.counters)
+            writing = Writing(self.replica_id, self._token, self._written_as, observed, self._follows_journal)
             if self._codec.sharing is None:
                 request = encode()
             else:
@@ -150,6 +157,8 @@ class ReplicatedEventStream(Generic[E]):
             appended = await self._store.append_replicated(request, writing)
         if appended.written:
             self._written_as |= {appended.records[-1].writer}
+        if self._lost_edits is not None:
+            self._lost_edits.check(appended)
         keyring = self._codec.keyring
         if keyring and keyring.arrivals and any(is_sealed(record.payload) for record in appended.concurrent):
             with suppress(JournalError):  # the events are written; `concurrent_updates` reports a key that it lacks

@@ -2,6 +2,7 @@
 # ruff: noqa: D102 - the name of a test is a sentence
 
 import anyio
+import msgspec
 import pytest
 from anyio.lowlevel import checkpoint
 
@@ -109,6 +110,15 @@ class ReplicaContract(ReplicaStateContract):
         assert await everything(replica) == appended.records
         assert replica.tail.position == appended.records[-1].position
         assert replica.log_tail.after(0) == [(1, entry)]
+
+    async def test_an_event_can_follow_all_that_the_stream_has(self, replica: ReplicaStore) -> None:
+        request = append_of("s", b"1", kind="replicated")
+        unread = await replica.append_replicated(request, writing_of("lisbon"))
+        appended = await replica.append_replicated(request, msgspec.structs.replace(writing_of(), follows_journal=True))
+        assert appended.records[0].version == appended.observed == dict(await replica.stream_version("s"))
+        assert (appended.concurrent, appended.detected) == (unread.records, True)
+        assert (await whole_log(replica))[-1].changes[-1].observed == unread.records[0].version
+        assert await everything(replica) == [*unread.records, *appended.records]
 
     async def test_an_empty_page_does_not_call_the_id_of_another_kind_unused(self, replica: ReplicaStore) -> None:
         await replica.append(append_of("plain"))

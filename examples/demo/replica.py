@@ -157,7 +157,7 @@ class Replica:
         """Return the handle on a stream. Each stream has one, because a handle remembers what it has observed."""
         if stream not in self._streams:
             self._streams[stream] = self._node.journal.replicated_event_stream(
-                stream, UntypedEvent, replica_id=self._node.replica_id
+                stream, UntypedEvent, replica_id=self._node.replica_id, follows="observed"
             )
         return self._streams[stream]
 

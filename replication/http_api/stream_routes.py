@@ -12,6 +12,7 @@ from calliope.context import with_metadata
 from calliope.limits import RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import Selection, StreamKind
+from calliope.streams.following import Follows
 from calliope.streams.reading import UNDECODED, live_source
 from calliope.web.feed_ids import FeedId, Numbered, id_at, last_number, why_stale
 from crdts import VersionVector
@@ -104,7 +105,7 @@ async def append_event(request: web.Request) -> web.Response:
             raise RefusedRequestError(
                 400, f"replicas is only for replicated streams; {stream_id!r} is stored on this node only"
             )
-        stream = _stream(node, stream_id, kind)
+        stream = _stream(node, stream_id, kind, "journal" if asked.observed is None else "observed")
         event = UntypedEvent(asked.type, from_json(asked.data), asked.schema_version)
         await _check_match(request, stream)
         await _observe(stream, asked)
@@ -274,10 +275,10 @@ async def _existing(request: web.Request) -> Stream:
     return stream
 
 
-def _stream(node: Node, stream_id: str, kind: StreamKind) -> Stream:
+def _stream(node: Node, stream_id: str, kind: StreamKind, follows: Follows | None = None) -> Stream:
     if kind == "plain":
         return node.journal.event_stream(stream_id, UntypedEvent)
-    return node.journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=node.replica_id)
+    return node.journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=node.replica_id, follows=follows)
 
 
 async def _check_match(request: web.Request, stream: Stream) -> None:

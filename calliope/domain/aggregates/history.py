@@ -27,7 +27,7 @@ from typing import Any, Generic, TypeVar
 from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy
 from calliope.domain.aggregates.decider import Decider, listed_events
 from calliope.domain.unshared import is_mutable, unshared, unshared_event
-from calliope.events.recorded_event import RecordedEvent
+from calliope.events.recorded_event import RecordedEvent, common_place
 from crdts import VersionVector
 
 State = TypeVar("State")
@@ -268,7 +268,6 @@ def _execution_of(record: RecordedEvent[Any]) -> tuple[str, Any]:
 
 def _change_of(records: Sequence[RecordedEvent[Event]]) -> Change[Event]:
     first = records[0]
-    observed = sum(first.version.values())
     return Change(
         id=first.id,
         events=tuple([record.data for record in records]),
@@ -276,7 +275,7 @@ def _change_of(records: Sequence[RecordedEvent[Event]]) -> Change[Event]:
         timestamp=first.timestamp,
         metadata=first.metadata,
         version=records[-1].version,
-        place=(observed, first.timestamp, first.replica_id, first.id),
+        place=common_place(first),
     )
 
 

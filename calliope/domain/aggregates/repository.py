@@ -386,7 +386,9 @@ class Repository(Generic[State, Command, Event]):
         return ReplicatedAggregate(
             self.decider,
             self._conflict_policy,
-            lambda: journal.replicated_event_stream(stream_id, self.event_type, replica_id=replica_id),
+            lambda: journal.replicated_event_stream(
+                stream_id, self.event_type, replica_id=replica_id, follows="observed"
+            ),
             lambda: journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=replica_id),
             self._shared_snapshots,
         )

@@ -164,6 +164,8 @@ class MemoryStore(MemorySnapshots):
         versions = self._versions[request.stream_id]
         change = versions.change(request, writing, self._log.state.writer(writing.replica_id, self.log_id))
         news = unobserved(change, versions, reversed(self._of_kind(request.stream_id, "replicated")))
+        if writing.follows_journal:
+            change = versions.after_all(change)
         records = self._keep_change(change)
         versions.note(change, writing.token)
         gathering = self._log.gathering()

@@ -114,6 +114,8 @@ def staged_append(append: ReplicatedAppend, tables: StreamTables[S, R], staged: 
     change = versions.change(request, writing, staged.log.state.writer(writing.replica_id, log_id))
     newest_first = _newest_first(request.stream_id, stream.sequence_number + 1, stream, tables, staged)
     news = unobserved(change, versions, newest_first)
+    if writing.follows_journal:
+        change = versions.after_all(change)
     records = _staged_change(change, stream, tables, staged, writing.token)
     if change.event_id is not None:  # the caller's id was not found above, and one that the store chose is new
         staged.named[stream.number, change.event_id] = records

@@ -69,6 +69,18 @@ class StreamVersions:
             tuple([Item(*event.type, event.payload) for event in request.events]),
         )
 
+    def after_all(self, change: Versioned) -> Versioned:
+        """Return the change with a version that descends those of all events in the stream."""
+        observed = dict(change.observed)
+        for writer in self.missing(change.observed, change.writer):
+            last = self.writers[writer]
+            # Its writer may have observed events that this journal lacks. They count for its place in the order.
+            for other, counter in (*last.observed.items(), (writer, last.counter)):
+                if counter > observed.get(other, 0):
+                    observed[other] = counter
+        observed.pop(change.writer, None)
+        return msgspec.structs.replace(change, observed=observed)
+
     def _earlier(self, replica_id: str) -> dict[str, int]:
         """Return what a replica had written and observed under all its writer names, one for each log."""
         observed: dict[str, int] = {}

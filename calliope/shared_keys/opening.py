@@ -1,0 +1,37 @@
+"""Prepares the keys of personal data when a journal opens."""
+
+from collections.abc import Callable
+
+from anyio import to_thread
+
+from calliope.personal.forgetting import Erasures, KeysDestroyed
+from calliope.personal.keyring import Keyring
+from calliope.shared_keys.forgotten import Forgotten
+from calliope.shared_keys.shared_keys import SharedKeys
+from calliope.shared_keys.stream import KeyStream
+from calliope.shared_keys.writing import WritingKeys
+from calliope.stores.protocol import EventStore
+from calliope.stores.replica_store import ReplicaStore
+from calliope.streams.codecs import Codecs
+from calliope.streams.event_stream import EventStream, MicrosecondClock
+
+
+async def open_keys(
+    keyring: Keyring,
+    store: EventStore,
+    codecs: Codecs,
+    clock: MicrosecondClock,
+    event_stream: Callable[[str, type[KeysDestroyed]], EventStream[KeysDestroyed]],
+) -> tuple[Erasures, SharedKeys | None]:
+    """Open the keyring and complete interrupted erasures. There are shared keys if the store can be a replica."""
+    await to_thread.run_sync(keyring.open)
+    erasures = Erasures(keyring, Forgotten(store, lambda stream_id: event_stream(stream_id, KeysDestroyed)))
+    await erasures.heed()
+    shared = None
+    if isinstance(store, ReplicaStore):
+        shared = keyring.arrivals = SharedKeys(erasures, KeyStream(store, clock))
+        codecs.sharing = WritingKeys(shared)
+        await shared.catch_up()
+        await shared.enrol()
+    await to_thread.run_sync(keyring.begin)
+    return erasures, shared

@@ -109,6 +109,11 @@ class NodeCommands:
     async def reserve(self, seat: str, guest: str) -> None:
         await self._halls().execute("hall", Reserved(seat, guest))
 
+    async def edit_seat(self, seat: str, guest: str, **options: Any) -> None:
+        """Reserve a seat with a new handle that has read nothing. The options are for `replicated_event_stream`."""
+        hall = self._node.journal.replicated_event_stream("hall", Reserved, replica_id=self._node.replica_id, **options)
+        await hall.persist(Reserved(seat, guest))
+
     async def update(self, key: str, type_name: str, method: str, *arguments: Any, **quorum: Any) -> str:
         """Call a method of a key's value, and return the log that has the change."""
         token = await self._keys.update(
@@ -164,7 +169,9 @@ class NodeCommands:
         return {"keys": await self.keys(), "people": people, "hall": (await self._halls().load("hall")).state}
 
     def _people(self):
-        return self._node.journal.replicated_event_stream("people", Registered, replica_id=self._node.replica_id)
+        make = self._node.journal.replicated_event_stream
+        chosen = {"follows": "observed"} if "follows" in inspect.signature(make).parameters else {}  # else it warns
+        return make("people", Registered, replica_id=self._node.replica_id, **chosen)
 
     def _halls(self):
         node = self._node

@@ -1,0 +1,26 @@
+"""Nodes of 0.3.0 and of this release compute equal aggregates from events that follow the whole journal."""
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+
+def test_both_releases_let_the_last_edit_win_and_judge_a_decision(old, new, site):
+    berlin = site.node("berlin").start(old)
+    lisbon = site.node("lisbon", peers=[berlin]).start(new)
+
+    def halls_after_a_write_of(writer):
+        writer.do("wait_until_held", 2)
+        return [replica.do("contents")["hall"] for replica in (berlin, lisbon)]
+
+    for seat in "123":
+        berlin.do("reserve", seat, "Ada")
+    berlin.do("wait_until_held", 2)
+    lisbon.do("edit_seat", "3", "Grace", follows="journal")
+    assert halls_after_a_write_of(lisbon) == [{"1": "Ada", "2": "Ada", "3": "Grace"}] * 2
+
+    for guest in ("Ada", "Edsger"):
+        berlin.do("reserve", "4", guest)
+    berlin.do("wait_until_held", 2)
+    lisbon.do("edit_seat", "4", "Grace", follows="observed")  # the policy finds the seat taken
+    assert halls_after_a_write_of(lisbon) == [{"1": "Ada", "2": "Ada", "3": "Grace", "4": "Edsger"}] * 2

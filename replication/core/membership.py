@@ -267,9 +267,11 @@ class Membership:
             if other.peer in removed:
                 self.meet(other, now, effects)
 
-    def take_fences(self, link: Link, digest: Digest, effects: Effects) -> None:
+    def take_fences(self, link: Link, digest: Digest, now: float, effects: Effects) -> None:
         """Take the removals in a digest. Of a sender that was removed, only that removal counts."""
         own = [fence for fence in digest.fences if fence.replica_id == link.peer]
+        if own and len(self._members) == 1:  # a newcomer would be left as a cluster of one beside the real one
+            self._meet(link, digest.introductions[: self._settings.introductions_max], now, effects)
         self.fence_all(own or digest.fences, effects)
 
     def hear_removed(self, peer: str, digest: Digest, effects: Effects) -> None:

@@ -53,6 +53,7 @@ from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
 from replication.engine.persist_lane import PersistLane
 from replication.engine.progress_log import ProgressLog
+from replication.engine.splits import Splits
 from replication.engine.staging import StagingArea
 from replication.engine.twins import Twins
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError, WriteRefusedError
@@ -124,6 +125,7 @@ class Engine:
         self._dialler: Dialler | None = None
         self.complaints = Complaints(logger, clock)
         self.sent_bytes = 0
+        self.splits = Splits(core)
         self.twins = Twins(core.replica_id, self._outboxes, self._send, clock)
         self.on_removal: Callable[[], None] = lambda: None
 
@@ -172,10 +174,8 @@ class Engine:
         """
         is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
         ours = greeting_of(self.twins.run, witnesses.encoded() if witnesses.is_kept and not is_guest else b"")
-        peer, greeter = (
-            connection.replica_id,
-            Greeter(connection, self._core.settings, ours, clocks=self._replicator.clocks),
-        )
+        peer, splits = connection.replica_id, None if is_guest else self.splits
+        greeter = Greeter(connection, self._core.settings, ours, self._replicator.clocks, splits)
         if (theirs := await self._greeted(connection, greeter)) is None:
             return
         outbox = Outbox()
@@ -195,6 +195,7 @@ class Engine:
             if self._outboxes.get(peer) is outbox:
                 del self._outboxes[peer]
                 self._lane.forget(peer)
+                self.splits.hear(peer, 0)
                 self._do(self._core.disconnected(self._clock(), peer))
             with anyio.CancelScope(shield=True):
                 await connection.aclose(outbox.reason)

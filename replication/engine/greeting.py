@@ -27,6 +27,7 @@ from replication.clocks import Clocks
 from replication.core.message_fields import VERSION_MAX, Number
 from replication.core.messages import NEWEST_VERSION, OLDEST_VERSION
 from replication.core.settings import Settings
+from replication.engine.splits import Splits
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.transports.protocol import Connection
 
@@ -59,6 +60,7 @@ class Greeting(msgspec.Struct, frozen=True, omit_defaults=True):
         time: what its clock shows, in seconds since 1970 UTC; None if it does not say.
         run: the random id of this start (`replication.engine.twins`); 0 if there is none.
         witnesses: who counts for the removal of each member (`replication.core.members.witnesses`); may be empty.
+        split: how far it is from a split of its cluster (`replication.engine.splits`); 0 if it knows of none.
     """
 
     oldest: Annotated[int, Meta(ge=1, le=VERSION_MAX)]
@@ -66,6 +68,7 @@ class Greeting(msgspec.Struct, frozen=True, omit_defaults=True):
     time: Annotated[float, Meta(ge=-1e15, le=1e15)] | None = None
     run: Number = 0
     witnesses: bytes = b""
+    split: Number = 0
 
     def encoded(self) -> bytes:
         """Return the bytes to send."""
@@ -135,16 +138,23 @@ class Greeter:
         settings: says whether messages can be lost, and how often to repeat the greeting.
         ours: our greeting.
         clocks: gives the time for our greetings, and takes the times of the peer.
+        splits: does the same for what is known of a split.
     """
 
     def __init__(
-        self, connection: Connection, settings: Settings, ours: Greeting = OUR_GREETING, clocks: Clocks | None = None
+        self,
+        connection: Connection,
+        settings: Settings,
+        ours: Greeting = OUR_GREETING,
+        clocks: Clocks | None = None,
+        splits: Splits | None = None,
     ) -> None:
         self._connection = connection
         self._settings = settings
         self._ours = ours
         self._may_be_lost = not settings.ordered
         self._clocks = clocks
+        self._splits = splits
         self._told = (-inf, 0.0)  # our monotonic clock and our time in the last greeting
 
     async def greet(self) -> Greeting:
@@ -172,7 +182,8 @@ class Greeter:
 
     async def send(self, data: bytes) -> None:
         """Send a message; see `Connection.send`."""
-        if self._may_be_lost or self._is_time_outdated():
+        is_news = self._splits is not None and self._splits.distance() != self._ours.split
+        if is_news or self._may_be_lost or self._is_time_outdated():
             await self._send_greeting()
         await self._connection.send(data)
 
@@ -188,6 +199,8 @@ class Greeter:
         return data
 
     async def _send_greeting(self) -> None:
+        if self._splits is not None:
+            self._ours = msgspec.structs.replace(self._ours, split=self._splits.distance())
         ours = self._ours
         if self._clocks is not None:
             self._told = self._clocks.monotonic(), self._clocks.now()
@@ -204,6 +217,8 @@ class Greeter:
     def _hear(self, theirs: Greeting | None) -> None:
         if self._clocks is not None and theirs is not None and theirs.time is not None:
             self._clocks.hear(self._connection.replica_id, theirs.time)
+        if self._splits is not None and theirs is not None:
+            self._splits.hear(self._connection.replica_id, theirs.split)
 
     async def _next_greeting(self) -> Greeting:
         while (greeting := greeting_in(data := await self._connection.receive())) is None:

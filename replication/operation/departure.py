@@ -71,13 +71,16 @@ class Departure:
 
     @property
     def split(self) -> str:
-        """The report that this replica and others have removed each other; empty if it has met no such replica."""
-        if not (rivals := self._core.rivals):
+        """The report that two sides have removed each other; empty if no connected member has met the other side."""
+        if rivals := self._core.rivals:
+            sides = f"replica {self._core.replica_id!r} and {', '.join(map(repr, rivals[:5]))} have removed each other"
+        elif (teller := self._engine.splits.teller) is not None:
+            sides = f"member {teller!r} reports that two sides have removed each other"
+        else:
             return ""
         return (
-            f"the cluster is split: replica {self._core.replica_id!r} and {', '.join(map(repr, rivals[:5]))} have "
-            "removed each other, and exchange nothing; stop all nodes of one side, and start each with its journal and "
-            "a new replica_id, which keeps the writes of both sides"
+            f"the cluster is split: {sides}, and exchange nothing; stop all nodes of one side, and start each with its "
+            "journal and a new replica_id, which keeps the writes of both sides"
         )
 
     async def report_splits(self) -> None:

@@ -117,7 +117,7 @@ class Reception:
         link.holdings.report(digest.floor, digest.staged)
         link.hold(now, row.vector, parts.holdings.floor)
         link.knowledge.meet(digest.neighbours)
-        parts.membership.take_fences(link, digest, effects)
+        parts.membership.take_fences(link, digest, now, effects)
         if link.peer in parts.members.fences:
             return  # a fence of this digest, or an earlier one, removes the peer itself
         parts.membership.hear(link, digest, now, effects)

@@ -86,6 +86,7 @@ class Witnesses:
         if self.is_kept and member in self._members and self._of.get(member) is not (everybody := self._everybody()):
             self.has_changed |= self._of.get(member) != everybody
             self._of[member] = everybody
+            self._left.discard(member)
 
     def tick(self, now: float) -> None:
         """Note the members that were heard through other replicas."""
@@ -112,8 +113,10 @@ class Witnesses:
 
     def have_majority(self, member: str, heard: Collection[str]) -> bool:
         """Return whether most witnesses of a member are among the replicas that are heard, or have left."""
-        counted = [each for each in self._of.get(member, ()) if each in self._left or each not in self._members.fences]
-        return 2 * sum(each in heard or each in self._left for each in counted) > len(counted)
+        fences = self._members.fences
+        left = self._left & fences.keys()  # a peer may know of a removal that was withdrawn, or never counted here
+        counted = [each for each in self._of.get(member, ()) if each in left or each not in fences]
+        return 2 * sum(each in heard or each in left for each in counted) > len(counted)
 
     def _is_witness(self, replica_id: str) -> bool:
         return any(replica_id in witnesses for witnesses in self._of.values())

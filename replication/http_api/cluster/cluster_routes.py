@@ -8,7 +8,6 @@ import msgspec
 from aiohttp import web
 
 from calliope import CalliopeError
-from calliope.stores.sqlite.store import file_loss
 from replication.clocks import agree
 from replication.core.replica import MemberReport
 from replication.core.snapshots.progress import SnapshotProgress
@@ -80,8 +79,6 @@ async def show_readiness(request: web.Request) -> web.Response:
 
 async def _check_health(request: web.Request) -> None:
     node = request.app[NODE]
-    if loss := file_loss(node.journal.store):
-        raise RefusedRequestError(503, loss, **_shown_status(request, "failing"))
     try:
         with anyio.fail_after(HEALTHY_SECONDS):
             await node.journal.store.streams(prefix="", after="", limit=1)

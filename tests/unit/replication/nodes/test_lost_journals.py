@@ -24,7 +24,7 @@ def till_of(network: MemoryNetwork, path: Path) -> Node:
 
 
 @pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open")
-async def test_a_node_with_a_deleted_journal_acknowledges_nothing_and_fails_its_probes(tmp_path):
+async def test_a_node_with_a_deleted_journal_acknowledges_nothing_and_is_not_ready(tmp_path):
     path = tmp_path / "till.db"
     async with MemoryNetwork() as network, node_of(network, "office") as office, till_of(network, path) as till:
         await office.replicator.update("n", GCounter, GCounter.increment, replicas=2, timeout=60)
@@ -35,8 +35,8 @@ async def test_a_node_with_a_deleted_journal_acknowledges_nothing_and_fails_its_
             await till.replicator.update("n", GCounter, GCounter.increment)
         assert "till.db was deleted" in await till.why_not_ready()
         async with api_of(till) as api:
-            for probe in ("/health", "/ready"):
-                assert (await api.get(probe, 503))["status"] == "failing"
+            assert (await api.get("/ready", 503))["status"] == "not ready"
+            await api.get("/health", 200)  # a liveness probe must not end the process that may have the only copy
 
 
 @pytest.mark.parametrize("where", ["memory://", "office.db"])

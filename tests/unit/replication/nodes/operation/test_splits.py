@@ -38,6 +38,33 @@ async def test_both_sides_report_a_split_until_one_returns_under_a_new_id(cluste
 
 
 @in_virtual_time
+async def test_members_that_never_meet_the_other_side_report_the_split_too(cluster):
+    await cluster.form("abc")
+    await split(cluster, "ab", "c")
+    newcomers = [await cluster.start("d", "a"), await cluster.start("e", "d"), await cluster.start("f", "c")]
+    await anyio.sleep(5)
+    cluster.network.heal()
+    await anyio.sleep(30)
+    for node in newcomers:
+        assert "reports that two sides have removed each other" in await node.why_not_ready()
+    for name in "cf":
+        await cluster.stop(name)
+    await anyio.sleep(60)
+    assert [await node.why_not_ready() for node in newcomers[:2]] == ["", ""]
+
+
+@in_virtual_time
+async def test_a_newcomer_whose_only_peer_was_removed_finds_the_cluster(cluster):
+    a, _, c = await cluster.form("abc")
+    await a.remove("c")
+    await anyio.sleep(5)
+    assert "was removed" in await c.why_not_ready()
+    newcomer = await cluster.start("d", "c")
+    await anyio.sleep(30)
+    assert await elements(newcomer) == {"first"}
+
+
+@in_virtual_time
 async def test_the_report_ends_when_the_other_side_is_switched_off(cluster):
     a, _, _ = await cluster.form("abc")
     await split(cluster, "ab", "c")

@@ -180,7 +180,16 @@ class Forked:
     number: int
 
 
-Announcement = Forked | MemberChanged | Agreed | Stable | Dial
+@dataclass(frozen=True, slots=True)
+class Uncompared:
+    """A peer holds more of one of our logs, and no checksum shows whether our last entry of it is on that branch."""
+
+    peer: str
+    log_id: str
+    number: int
+
+
+Announcement = Forked | Uncompared | MemberChanged | Agreed | Stable | Dial
 
 
 class Effects(Struct):

@@ -43,11 +43,12 @@ from replication.core.effects import (
     Refuse,
     Send,
     Stable,
+    Uncompared,
 )
 from replication.core.messages import Heartbeat, Sighting, SnapshotRequest
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.agreement import CoreAgreement
-from replication.engine.fork_report import fork_report
+from replication.engine.fork_report import fork_report, uncompared_report
 from replication.engine.greeting import Greeter, Greeting, greeting_of
 from replication.engine.log_follower import LogFollower
 from replication.engine.outbox import Outbox
@@ -294,6 +295,8 @@ class Engine:
             self._tasks.start_soon(self._compact)
         elif isinstance(announcement, Forked):
             logger.error("%s", fork_report(announcement))
+        elif isinstance(announcement, Uncompared):
+            logger.warning("%s", uncompared_report(announcement))
         elif isinstance(announcement, Dial):
             if self._dialler is not None:
                 self._dialler.seek(announcement.members)

@@ -18,9 +18,9 @@ to that peer until the peer sends a digest. Then both compare again, and the rep
 
 from dataclasses import dataclass
 
-from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry
+from calliope.stores.versioned import CHECKSUM_BYTES, UNKNOWN, LogEntry, replica_of
 from crdts import VersionVector
-from replication.core.effects import Effects, Forked, Refuse
+from replication.core.effects import Effects, Forked, Refuse, Uncompared
 from replication.core.forks.checksums import Checksums, differ, each_checksum
 from replication.core.holdings import Holdings
 from replication.core.identity.farewells import ROUNDS, Farewells
@@ -73,6 +73,7 @@ class Forks:
         self._settings = settings
         self._found: dict[str, Fork] = {}
         self._visits: dict[str, Visit] = {}
+        self._uncompared: set[str] = set()
         self._alive_since: dict[str, float] = {}
 
     @property
@@ -164,7 +165,18 @@ class Forks:
                     self._cut_off(link.peer, Fork(log_id, number, self._ours(log_id, number)), effects)
                     return False
                 self._own_log.confirm(log_id, effects)
+        if chunk.cursor == Cursor():
+            self._warn_of_uncompared(link, chunk, effects)
         return all(self.accepts_entry(link, entry, effects) for entry in chunk.entries if entry.is_whole)
+
+    def _warn_of_uncompared(self, link: Link, chunk: SnapshotChunk, effects: Effects) -> None:
+        """Announce our own logs that cannot be compared. A correct restore looks the same, so this is no report."""
+        held, me = self._holdings.vector, replica_of(self._own_log.log_id)
+        for log_id in chunk.cut.beyond(held):
+            is_ours = held[log_id] and replica_of(log_id) == me and log_id not in self._uncompared
+            if is_ours and not _has_checksum(chunk, log_id, held[log_id]):
+                self._uncompared.add(log_id)
+                effects.announce.append(Uncompared(link.peer, log_id, held[log_id]))
 
     def end_doubts(self, sender: Link, chunk: SnapshotChunk) -> bool:
         """Trust the peers whose compacted entries an accepted chunk stands for; return whether any was doubted."""

@@ -8,6 +8,7 @@ import pytest
 from aiohttp import ClientSession
 
 from calliope import Journal
+from calliope.copying import back_up, restore
 from crdts import ORSet
 from replication import Node, QuorumTimeoutError, WriteRefusedError
 from replication.core.forks import checksums
@@ -128,6 +129,24 @@ async def test_a_mark_that_was_rolled_back_is_harmless_if_the_replica_catches_up
         await sell(till, "x", replicas=2)
         assert await sold(server) == await sold(till) == {"tea", *"abcx"}
         assert server.forks == till.forks == []
+
+
+@pytest.mark.parametrize("is_comparable", [True, False])
+@pytest.mark.slow
+async def test_a_node_warns_if_its_own_log_cannot_be_compared(opened, tmp_path, monkeypatch, caplog, is_comparable):
+    monkeypatch.setattr(checksums, "SEGMENT_ENTRIES", 4)
+    monkeypatch.setattr(checksums, "SEGMENTS_MAX", 64 if is_comparable else 2)
+    async with opened("server") as server, opened("till", "server") as till:
+        await sell(till, *"abc", replicas=2)
+        await back_up(tmp_path / "till" / "journal.db", tmp_path / "backup")
+        await sell(till, *range(30), replicas=2)
+        await compact(server)
+    (tmp_path / "restored").mkdir()
+    await restore(tmp_path / "backup", tmp_path / "restored" / "journal.db")
+    async with opened("server") as server, opened("till", "server", folder="restored") as till:
+        assert await sold(till, 2) == {*"abc", *range(30)}
+        assert server.forks == till.forks == []
+    assert caplog.text.count("is too far ahead to compare entry 3") == (0 if is_comparable else 1)
 
 
 async def test_a_fork_of_the_log_from_before_the_first_node_is_reported(opened, tmp_path):

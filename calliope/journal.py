@@ -430,7 +430,7 @@ class Journal:
             until: the last position to yield.
             tags: yield only records that have all of these tags.
             types: yield only records of these types, given as stored names or as classes. A class includes its
-                subclasses and its former names.
+                subclasses and its former names. `UnknownEvent` adds the replicated events of all other types.
             prefix: yield only records of streams whose ids start with this prefix.
             event_type: the class, or union of classes, to decode events to. By default, the journal uses the classes
                 that it was used with and the classes decorated with `@event`.

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import anyio
 
-from calliope import ReadOnlyJournalError, RecordedEvent, event
+from calliope import ReadOnlyJournalError, RecordedEvent, UnknownEvent, event
 from calliope.domain import Projection
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
@@ -74,8 +74,10 @@ class Tablet:
         async with self.open(address) as node:
             await node.wait_until_held(2, seconds)
             await node.replicator.find("any key", replicas=2, timeout=seconds)  # fetches all that the hub has
-            visits = node.journal.replicated_event_stream("visits", Visited, replica_id=self.name)
-            return sorted([visit.site async for visit in visits.query()])
+            visits = node.journal.replicated_event_stream("visits", Visited | UnknownEvent, replica_id=self.name)
+            return sorted(
+                [visit.site if isinstance(visit, Visited) else "(update the app)" async for visit in visits.query()]
+            )
 
 
 async def show_work(hub: Hub, customer: str) -> None:

@@ -85,7 +85,7 @@ class Gap:
         """Return whether these events may have the type, kind, prefix and time of a selection."""
         prefix = selection.prefix[:_ID_CHARACTERS]
         return (
-            (not self.type or not selection.types or self.type in selection.types)
+            (not self.type or selection.may_have_type(self.type, self.kind))
             and self.lowest_id[: len(prefix)] <= prefix <= self.highest_id
             and selection.kind in (None, self.kind)
             and self.timestamp >= (selection.since or 0)

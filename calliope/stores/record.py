@@ -8,6 +8,8 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from calliope.limits import RESERVED_TYPES
+
 StreamKind = Literal["plain", "replicated"]
 
 Decode = Callable[[bytes], Any]
@@ -172,6 +174,8 @@ class Selection:
             `EventsRemovedError`.
         since: its earliest timestamp, in microseconds since 1970 UTC.
         before: its timestamp is lower than this one. Timestamps need not grow with the positions.
+        or_replicated: if set, it has one of these type names, or is a replicated event that Calliope did not write for
+            itself. A store may ignore this condition.
     """
 
     stream_id: str | None = None
@@ -182,6 +186,7 @@ class Selection:
     skip_removed: bool = False
     since: int | None = None
     before: int | None = None
+    or_replicated: frozenset[str] | None = None
 
     @property
     def is_everything(self) -> bool:
@@ -198,7 +203,14 @@ class Selection:
             and (self.kind is None or record.kind == self.kind)
             and (self.since is None or record.timestamp >= self.since)
             and (self.before is None or record.timestamp < self.before)
+            and (self.or_replicated is None or self.may_have_type(record.type.name, record.kind))
         )
+
+    def may_have_type(self, name: str, kind: StreamKind) -> bool:
+        """Return whether a record of this type, in a stream of this kind, meets the conditions on types."""
+        if self.or_replicated is None:
+            return not self.types or name in self.types
+        return name in self.or_replicated or (kind == "replicated" and not name.startswith(RESERVED_TYPES))
 
     def among(self, records: Collection[StoredRecord]) -> list[StoredRecord]:
         """Return the records that match, in their order."""

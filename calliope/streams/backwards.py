@@ -60,7 +60,7 @@ class _BackwardInlet(Generic[T]):
     async def pull(self, limit: int, /) -> list[T]:
         while not self._undelivered and self._until:
             page = await page_backwards(self._store, self._selection, until=self._until, limit=self._page_records)
-            self._undelivered.put(RecordRun(page.records))
+            self._undelivered.put(RecordRun(self._selection.among(page.records)))
             self._until = page.searched
             self._page_records = min(self._page_records + len(page.records), PAGE_RECORDS_MAX)
         return await self._undelivered.take_with_keys(limit, for_ever=False)

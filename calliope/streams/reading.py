@@ -103,7 +103,8 @@ class Reading:
             page = await self.store.read_all(self.selection, after=self.after, limit=limit)
             self.after = max(self.after, page.through)
         self._step_behind(page.run)
-        if self.selection.since is not None or self.selection.before is not None:  # only a `SearchingStore` heeds them
+        if (self.selection.since, self.selection.before, self.selection.or_replicated) != (None, None, None):
+            # Not every store heeds these conditions.
             return Page(RecordRun(self.selection.among(page.records)), page.through, page.head)
         return page
 

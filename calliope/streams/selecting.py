@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from datetime import datetime
 
-from calliope.events.codec import stored_names
+from calliope.events.codec import UnknownEvent, event_classes, stored_names
 from calliope.flow import Source
 from calliope.limits import STREAM_ID_BYTES_MAX, TYPE_NAME_BYTES_MAX, TYPES_MAX, checked_text
 from calliope.runtime.instants import microseconds_of
@@ -21,8 +21,11 @@ def selection_of(
     before: datetime | None = None,
     *,
     skip_removed: bool = False,
+    may_select_unknown: bool = True,
 ) -> Selection:
     """Return the selection for the arguments of `Journal.records`.
+
+    Without `may_select_unknown`, `UnknownEvent` is refused as a type.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -30,13 +33,22 @@ def selection_of(
     if prefix:
         checked_text("prefix", prefix, STREAM_ID_BYTES_MAX)
     names: set[str] = set()
+    has_unknown = False
     for type_ in each_type(types):
-        names |= {checked_text("type", type_, TYPE_NAME_BYTES_MAX)} if isinstance(type_, str) else stored_names(type_)
+        if isinstance(type_, str):
+            names.add(checked_text("type", type_, TYPE_NAME_BYTES_MAX))
+        elif may_select_unknown:
+            classes = list(event_classes(type_))
+            has_unknown |= UnknownEvent in classes
+            names.update(*[stored_names(each) for each in classes if each is not UnknownEvent])
+        else:
+            names |= stored_names(type_)
     if len(names) > TYPES_MAX:
         raise ValueError(f"types may contain at most {TYPES_MAX} names, not {len(names)}")
     return Selection(
         prefix=prefix,
-        types=frozenset(names),
+        types=frozenset(() if has_unknown else names),
+        or_replicated=frozenset(names) if has_unknown else None,
         tags=frozenset(checked_tags(tags)),
         skip_removed=skip_removed,
         since=None if since is None else microseconds_of("since", since),

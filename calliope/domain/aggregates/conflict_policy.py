@@ -49,6 +49,8 @@ compensating ones.
 
 A policy must be pure, read only its arguments, never raise, and be the same on all replicas. Then all replicas with the
 same events have the same state.
+
+A policy never gets an `UnknownEvent`. These always count, so that the state shows that it is incomplete.
 """
 
 

@@ -27,6 +27,7 @@ from typing import Any, Generic, TypeVar
 from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy
 from calliope.domain.aggregates.decider import Decider, listed_events
 from calliope.domain.unshared import is_mutable, unshared, unshared_event
+from calliope.events.codec import UnknownEvent
 from calliope.events.recorded_event import RecordedEvent, common_place
 from crdts import VersionVector
 
@@ -213,7 +214,16 @@ class History(Generic[State, Event]):
         if change.version.descends(before.counting):
             return change.events
         is_twin = not all(map(change.version.descends, self._versions.get(change.id, ())))
-        return () if is_twin else listed_events(self._policy(before.state, change))
+        return () if is_twin else self._judged(before.state, change)
+
+    def _judged(self, state: State, change: Change[Event]) -> Sequence[Event]:
+        """Let the policy judge the known events. Unknown ones always count, or the state could not show them."""
+        unknown = [event for event in change.events if isinstance(event, UnknownEvent)]
+        if not unknown:
+            return listed_events(self._policy(state, change))
+        known = tuple([event for event in change.events if not isinstance(event, UnknownEvent)])
+        kept = listed_events(self._policy(state, replace(change, events=known))) if known else ()
+        return change.events if kept == known else [*kept, *unknown]
 
     def _keep(self, folded: list[_Folded[State, Event]]) -> None:
         """Remember only these changes, and update the ids: one of two twins may be dropped while the other stays."""

@@ -60,7 +60,8 @@ class Repository(Generic[State, Command, Event]):
     Args:
         journal: the open journal with the streams.
         decider: the behaviour of the aggregates.
-        event_type: the class of the events, or a union of classes, as for `Journal.event_stream`.
+        event_type: the class of the events, or a union of classes, as for `Journal.event_stream`. With
+            `UnknownEvent` in the union, `evolve` gets one for each replicated event of newer code.
         state_type: the class of the state, or the type of plain data. Snapshots need it.
         snapshot_every: the number of events after which a snapshot is saved; 0: never.
         conflict_retries: how often a command is decided again because another writer was faster.
@@ -120,7 +121,9 @@ class Repository(Generic[State, Command, Event]):
         self._tickets: dict[str, OrderedDict[Ticket[State, Event], None]] = {}
         self._shared_snapshots: SharedSnapshots[State, Event] | None = None
         if replica_id is not None and state_type is not None:
-            self._shared_snapshots = SharedSnapshots(journal, decider, conflict_policy, state_type, snapshot_every)
+            self._shared_snapshots = SharedSnapshots(
+                journal, decider, conflict_policy, event_type, state_type, snapshot_every
+            )
         generation = int if journal.keyring is None else journal.keyring.generation
         refresh = None if journal.keyring is None else journal.keyring.refresh
         self._cache = AggregateCache(

@@ -68,7 +68,7 @@ from calliope.domain.reacting.start import After, checked_after
 from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
 from calliope.domain.reacting.workers import announced
 from calliope.domain.rejection import Rejection
-from calliope.events.codec import NO_TYPE, event_classes
+from calliope.events.codec import NO_TYPE, followed_classes
 from calliope.flow import Backoff, Clock
 from calliope.flow.arguments import check_count, check_seconds
 from calliope.flow.clock import LOOP_CLOCK
@@ -187,7 +187,7 @@ class ProcessManager(Generic[State, Event]):
             journal=journal,
             name=name,
             process=process,
-            classes=tuple(event_classes(events)),
+            classes=followed_classes(events),
             events=Carrier(events, journal.keyring),
             commands=Carrier(commands, journal.keyring),
             form=StateForm(state_type, snapshot_every),

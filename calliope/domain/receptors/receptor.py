@@ -44,7 +44,7 @@ from calliope.domain.receptors.events import ReceptorParked
 from calliope.domain.receptors.places import ReceptorPlaces
 from calliope.domain.receptors.run import ReceptorRun
 from calliope.domain.rejection import Rejection
-from calliope.events.codec import event_classes
+from calliope.events.codec import followed_classes
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Backoff, Clock, Source
 from calliope.flow.arguments import check_callable, check_count, check_seconds
@@ -124,7 +124,7 @@ class Receptor(Generic[Event]):
         self._journal = journal
         self._react = react
         self._events: Any = events
-        self._classes = tuple(event_classes(events))
+        self._classes = followed_classes(events)
         self._prefix = prefix
         self._skip_removed = skip_removed
         self._carrier: Carrier[Any] = Carrier(commands, journal.keyring)

@@ -9,7 +9,7 @@ Invariant: a snapshot is only a cache. The events alone define the state, and no
 from datetime import datetime
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from calliope.event import event
 from calliope.limits import POSITION_MAX
@@ -50,6 +50,8 @@ class SharedSnapshot(Struct, frozen=True):
         state: the state.
         left_out: the number of further events that the saving replica had. The next snapshot is due after at most as
             many again.
+        types: the highest schema version of each stored type among the covered events. Code that does not know one of
+            them must not take the state, which would hide that. Earlier releases note none.
     """
 
     covered: Counters
@@ -60,3 +62,4 @@ class SharedSnapshot(Struct, frozen=True):
     recent: list[tuple[str, Counters]]
     state: SavedState
     left_out: int = 0
+    types: dict[str, int] = field(default_factory=dict)

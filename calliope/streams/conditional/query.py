@@ -44,7 +44,7 @@ class Query:
         # None would select every event, and a mapping would select by its keys alone.
         if type(tags) is not str and isinstance(tags, (NoneType, Mapping)):
             raise TypeError(f'tags must be a str such as "course:art", or a list of them, not {shortened(tags)}')
-        self._selection = selection_of(tags, types, "", skip_removed=skip_removed)
+        self._selection = selection_of(tags, types, "", skip_removed=skip_removed, may_select_unknown=False)
         self.classes = [each for each in each_type(types) if not isinstance(each, str)]
         self._family = self._present_family()
 

@@ -7,7 +7,7 @@ import msgspec
 
 from calliope import CalliopeError, Journal, RecordedEvent, UntypedEvent
 from calliope.domain import Repository
-from calliope.events.codec import stored_names
+from calliope.events.codec import event_classes, known_versions
 from replication.http_api.plain_values import as_json
 
 EVENTS_MAX = 10_000
@@ -38,7 +38,9 @@ def _has_written(repository: Repository[Any, Any, Any], record: RecordedEvent[Un
     return (
         repository.replica_id is None
         and record.stream_id.startswith(repository.prefix)
-        and (repository.event_type is UntypedEvent or record.type in stored_names(repository.event_type))
+        and (
+            repository.event_type is UntypedEvent or record.type in known_versions(event_classes(repository.event_type))
+        )
     )
 
 

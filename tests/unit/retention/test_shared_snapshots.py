@@ -44,7 +44,7 @@ async def covered(replica) -> list[int]:
 
 async def save_now(replica, policy=all_stand) -> None:
     """Save a snapshot as if the newest events had arrived just after a command."""
-    snapshots = SharedSnapshots(replica.journal, CHAT, policy, tuple[str, ...], 2)
+    snapshots = SharedSnapshots(replica.journal, CHAT, policy, Said, tuple[str, ...], 2)
     stream = replica.journal.replicated_event_stream("chat", Said, replica_id=replica.name)
     await snapshots.save(stream, await snapshots.resumed(stream), 0)
 

@@ -26,6 +26,7 @@ from crdts.elements import (
     thaw,
 )
 from crdts.elements.collecting import _Map, check_collected
+from crdts.elements.copies import OUTLINE, lent, note_assigned
 from crdts.registers import (
     Timestamp,
     Write,
@@ -190,12 +191,19 @@ class LWWMap(_Map[K, V]):
     def value(self) -> dict[K, V]:
         """The keys with their last assigned values."""
         shown = {key: write for key in in_order(self._writes) if len(write := self._latest(key)) == 2}
-        return {key: thaw(write[1]) for key, write in zip(distinct(shown), shown.values(), strict=True)}
+        values = {key: thaw(write[1]) for key, write in zip(distinct(shown), shown.values(), strict=True)}
+        if self._clock.table.copies is not None:
+            for (name, write), value in zip(shown.items(), values.values(), strict=True):
+                if value is not write[1]:
+                    lent(self, name, value)
+        return lent(self, OUTLINE, values)
 
     def __getitem__(self, key: K) -> V:
-        if key not in self:
+        name = looked_up(key)
+        if name not in self._writes or len(write := self._latest(name)) != 2:
             raise KeyError(key)
-        return thaw(self._latest(identify(key))[1])  # type: ignore[no-any-return]
+        value: V = thaw(write[1])
+        return value if value is write[1] else lent(self, name, value)
 
     def __contains__(self, key: object) -> bool:
         name = looked_up(key)
@@ -214,14 +222,16 @@ class LWWMap(_Map[K, V]):
         check_collected(self, "map[key] = value", "assign")
         self.assign(key, value)
 
-    def __ior__(self, values: Mapping[K, V] | Iterable[tuple[K, V]]) -> Self:
+    def __ior__(self, values: Mapping[K, V] | Iterable[tuple[K, V]]) -> Self:  # type: ignore[misc, override] # `|` returns a dict
         check_collected(self, "|=", "update")
         self.update(values)
         return self
 
     def update(self, values: Mapping[K, V] | Iterable[tuple[K, V]] = (), /, **named: V) -> list[Operation]:
         """Assign several values as `dict.update` does, and return the operations. An invalid one changes nothing."""
-        checked = {identify(key): freeze(value) for key, value in [*few(dict(values).items()), *named.items()]}
+        checked = {identify(key): value for key, value in [*few(dict(values).items()), *named.items()]}
+        for value in checked.values():
+            freeze(value)
         return [self.assign(key, value) for key, value in checked.items()]
 
     def setdefault(self, key: K, default: V) -> V:
@@ -233,7 +243,11 @@ class LWWMap(_Map[K, V]):
 
     def writes(self, key: K) -> list[Write]:
         """Return the writes under a key that no other write has seen, the winner first; see `LWWRegister.writes`."""
-        return concurrent_writes(self._writes.get(identify(key)) or DotValues(), self._clock.table)
+        name = identify(key)
+        writes = concurrent_writes(self._writes.get(name) or DotValues(), self._clock.table)
+        if writes:
+            lent(self, name, writes[0].value)
+        return writes
 
     def assign(self, key: K, value: V, timestamp: Timestamp | None = None) -> Operation:
         """Write a value under a key; see `LWWRegister.assign`.
@@ -248,7 +262,8 @@ class LWWMap(_Map[K, V]):
             name = identify(name)
         held: Any = self._writes.held.get(name)
         highest = held[1][0] if type(held) is tuple else highest_timestamp(held)
-        time = self._clock.time
+        clock = self._clock
+        time = clock.time
         if timestamp is None and time is None and type(highest) is int and highest < COUNTER_MAX:
             timestamp = highest + 1
         else:
@@ -256,7 +271,12 @@ class LWWMap(_Map[K, V]):
         plain: Any = value
         if not ((type(plain) is int and INT_MIN <= plain <= INT_MAX) or (type(plain) is str and plain.isascii())):
             plain = freeze(plain)
-        return self._prepare("assign", (name, timestamp, plain))
+        copies = clock.table.copies
+        if copies is None or (plain is value and not copies):
+            return self._prepare("assign", (name, timestamp, plain))
+        operation = self._prepare("assign", (name, timestamp, plain))
+        note_assigned(copies, self, name, value)
+        return operation
 
     def remove(self, key: K, timestamp: Timestamp | None = None) -> Operation:
         """Remove a key. A missing key is not an error."""

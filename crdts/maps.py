@@ -15,11 +15,17 @@ from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.elements import check_element, distinct, identify, in_order, looked_up
 from crdts.elements.collecting import _Map
+from crdts.elements.copies import OUTLINE, Copies, check_stored, lent
+from crdts.elements.results import check_result
 from crdts.errors import UpdateInterruptedError
 from crdts.shortening import shortened
 
 K = TypeVar("K", bound=Hashable, default=Any)
 C = TypeVar("C", bound=Crdt)
+
+_NOT_ASSIGNABLE = (
+    "the values of an ORMap are CRDTs, which cannot be assigned; call update(key, crdt_type, change), or use an LWWMap"
+)
 
 
 class _Entry:
@@ -92,7 +98,7 @@ class ORMap(_Map[K, Any]):
         """The keys and the values of their CRDTs, in the order of the keys."""
         entries, keys = self._entries, in_order(self._entries)
         pairs = zip(distinct(keys), keys, strict=True)
-        return {shown: entries[key][min(entries[key])].value.value for shown, key in pairs}
+        return lent(self, OUTLINE, {shown: entries[key][min(entries[key])].value.value for shown, key in pairs})
 
     def __getitem__(self, key: K) -> Any:
         """Return the value of the CRDT under a key; KeyError if there is none."""
@@ -107,10 +113,10 @@ class ORMap(_Map[K, Any]):
         return {type_name: entries[type_name].value.value for type_name in sorted(entries)}
 
     def __setitem__(self, key: object, value: object) -> NoReturn:
-        raise TypeError(
-            "the values of an ORMap are CRDTs, which cannot be assigned; call update(key, crdt_type, change), "
-            "or use an LWWMap"
-        )
+        raise TypeError(_NOT_ASSIGNABLE)
+
+    def __ior__(self, values: object) -> NoReturn:  # without it, Python would bind the name to a new dictionary
+        raise TypeError(_NOT_ASSIGNABLE)
 
     def __contains__(self, key: object) -> bool:
         return looked_up(key) in self._entries
@@ -132,6 +138,7 @@ class ORMap(_Map[K, Any]):
 
         Raises:
             TypeError: The key is not valid, or the map shows a CRDT of another type under it; nothing has changed.
+                Or `change` changed only a copy of a list or dictionary, or returned a new value.
             ValueError: The key is not valid, such as NaN, or maps are nested over 32 deep; nothing has changed.
             UpdateInterruptedError: `change` raised an error after it had changed something; these changes stay. An
                 error before the first change is raised unchanged, and nothing has changed.
@@ -158,6 +165,12 @@ class ORMap(_Map[K, Any]):
     def clear(self) -> Operation:
         """Remove all keys, with all updates that this replica has seen."""
         return self._prepare("clear", self._holds_places() or None)
+
+    def _inner(self) -> Iterator[tuple[Any, CrdtType]]:
+        """Yield the keys with their CRDTs."""
+        for shown, entries in zip(distinct(self._entries), self._entries.values(), strict=True):
+            for entry in entries.values():
+                yield shown, entry.value
 
     def _stored(self, key: Any) -> dict[str, _Entry]:
         """Return the entries of a key by their types, removed ones included."""
@@ -344,14 +357,23 @@ def run_nested(holder: Any, value: CrdtType, session: Session, change: Callable[
     """
     clock = holder._clock
     holder._clock, value._clock = holder._dormant, session
+    table = session.table
+    copies = table.copies
+    if copies is None:
+        table.copies = {}
+    is_checked_later = bool(copies) or type(copies) is Copies  # by a node, or by the function around this one
     try:
-        change(value)
+        result = change(value)
+        if result is not None and type(result) is not Operation:
+            check_result(value, result, has_changed=bool(session.actions))
+        if not is_checked_later and table.copies:
+            check_stored(value, holder)
     except BaseException as error:
         if not session.actions:
             raise
         return error
     finally:
-        holder._clock, value._clock = clock, holder._dormant
+        holder._clock, value._clock, table.copies = clock, holder._dormant, copies
     return None
 
 

@@ -28,6 +28,7 @@ from crdts.causality.wire import expect
 from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType
 from crdts.elements.collecting import _List, check_index
+from crdts.elements.copies import OUTLINE, forget_outlines, lent
 from crdts.errors import UpdateInterruptedError
 from crdts.maps import ORMap, check_clearing, run_nested, shown_at
 from crdts.sequence import RGA
@@ -75,7 +76,8 @@ class ORList(_List[V]):
     def value(self) -> list[V]:
         """The values of the items, in order."""
         items = self._part(ITEMS)
-        return [items[name] for name in self._names() if name in items]  # only a forged operation leaves one out
+        values = [items[name] for name in self._names() if name in items]  # only a forged operation leaves one out
+        return lent(self, OUTLINE, values)
 
     def __len__(self) -> int:
         return len(self._names())
@@ -146,7 +148,13 @@ class ORList(_List[V]):
 
     def clear(self) -> Operation:
         """Delete all items that this replica has seen."""
+        forget_outlines(self)
         return self._prepare("clear", True)
+
+    def _inner(self) -> Iterator[tuple[int, CrdtType]]:
+        """Yield the indexes with their CRDTs."""
+        items = self._part(ITEMS)
+        return ((index, shown_at(items, name)) for index, name in enumerate(self._names()) if name in items)
 
     def _part(self, name: str) -> Any:
         return shown_at(self._parts, name) if name in self._parts else _EMPTY[name]
@@ -185,6 +193,8 @@ class ORList(_List[V]):
         self._clock.finish(draft, "change", tuple(session.actions))
         if isinstance(interruption, UpdateInterruptedError):
             raise UpdateInterruptedError(draft) from interruption.__cause__
+        if isinstance(interruption, Exception):
+            raise UpdateInterruptedError(draft) from interruption
         if interruption is not None:
             raise interruption
         return draft

@@ -21,6 +21,7 @@ from crdts.causality.wire import encode, expect
 from crdts.crdt import Crdt
 from crdts.dots import INDEX_BITS, INDEX_MASK, Decoder, DotValues, Encoder, Join, ReplicaTable
 from crdts.elements import check_hashable, check_value, freeze, hashable, restored_item, thaw
+from crdts.elements.copies import WHOLE, lent, note_assigned
 from crdts.shortening import shortened
 
 V = TypeVar("V", default=Any)
@@ -169,7 +170,7 @@ class LWWRegister(_Writes[V]):
     def value(self) -> V | None:
         """The value of the last write, or None before the first."""
         winner = latest(self._writes, self._clock.table)
-        return thaw(winner[1]) if winner else None
+        return lent(self, WHOLE, thaw(winner[1])) if winner else None
 
     @property
     def timestamp(self) -> Timestamp | None:
@@ -180,7 +181,10 @@ class LWWRegister(_Writes[V]):
     @property
     def writes(self) -> list[Write]:
         """The writes that no other write has seen, the winner first. With more than one, there was a conflict."""
-        return concurrent_writes(self._writes, self._clock.table)
+        writes = concurrent_writes(self._writes, self._clock.table)
+        if writes:
+            lent(self, WHOLE, writes[0].value)
+        return writes
 
     def assign(self, value: V, timestamp: Timestamp | None = None) -> Operation:
         """Write a value.
@@ -194,9 +198,13 @@ class LWWRegister(_Writes[V]):
             TypeError: The value has no plain byte form; the timestamp is not a number.
             ValueError: NaN, an int beyond 64 bits; a timestamp beyond 63 bits.
         """
-        return self._prepare(
-            "assign", (next_timestamp(highest_timestamp(self._writes), timestamp, self._clock.time), freeze(value))
-        )
+        clock = self._clock
+        write = (next_timestamp(highest_timestamp(self._writes), timestamp, clock.time), freeze(value))
+        operation = self._prepare("assign", write)
+        copies = clock.table.copies
+        if copies is not None and (copies or write[1] is not value):
+            note_assigned(copies, self, WHOLE, value)
+        return operation
 
 
 class MVRegister(_Writes[V]):

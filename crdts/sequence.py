@@ -18,6 +18,8 @@ from crdts.crdt_type import Adoption, CrdtType
 from crdts.dots import INDEX_BITS, INDEX_MASK, Decoder, Encoder, Join, Seen, Stable
 from crdts.elements import check_elements, listed, restored_item, restored_items
 from crdts.elements.collecting import _List, check_collected, check_index
+from crdts.elements.copies import OUTLINE, lent
+from crdts.elements.results import harmless
 from crdts.runs.arguments import (
     check_deletion,
     check_insertion,
@@ -299,7 +301,7 @@ class RGA(_Sequence, _List[E]):
     @property
     def value(self) -> list[E]:
         """The elements in order."""
-        return restored_items(self._stored())
+        return lent(self, OUTLINE, restored_items(self._stored()))
 
     def _stored(self) -> list[Any]:
         """Return the elements in order, in their stored form."""
@@ -328,7 +330,7 @@ class RGA(_Sequence, _List[E]):
 
     def extend(self, elements: Iterable[E]) -> list[Operation]:
         """Insert elements at the end, and return the operations. If one is invalid, none is inserted."""
-        return [self.append(element) for element in few(map(listed, elements))]
+        return harmless(self, [self.append(element) for element in few(map(listed, elements))])
 
     def __iadd__(self, elements: Iterable[E]) -> Self:
         check_collected(self, "+=", "extend")

@@ -19,8 +19,10 @@ from crdts.crdt import Crdt
 from crdts.dots import Decoder, DotSets, Encoder, Join, Seen, Stable
 from crdts.elements import check_element, check_elements, distinct, identify, looked_up
 from crdts.elements.collecting import check_collected
+from crdts.elements.results import derived
 
 E = TypeVar("E", bound=Hashable, default=Any)
+T = TypeVar("T")
 
 
 class _Additions(Crdt, AbstractSet[E]):
@@ -62,6 +64,59 @@ class _Additions(Crdt, AbstractSet[E]):
     def update(self, *elements: Iterable[E]) -> list[Operation]:
         """Add all elements of some iterables, and return the operations. If one is invalid, none is added."""
         return [self.add(key) for key in few_distinct(identify(each) for some in elements for each in some)]
+
+    def union(self, *others: Iterable[T]) -> frozenset[E | T]:
+        """Return the elements that are in this set or in one of the others. The set does not change."""
+        return derived(self, self.value.union(*others))
+
+    def intersection(self, *others: Iterable[object]) -> frozenset[E]:
+        """Return the elements that are in all the others too. The set does not change."""
+        return self.value.intersection(*others)
+
+    def difference(self, *others: Iterable[object]) -> frozenset[E]:
+        """Return the elements that are in none of the others. The set does not change."""
+        return self.value.difference(*others)
+
+    def symmetric_difference(self, other: Iterable[E]) -> frozenset[E]:
+        """Return the elements that are either in this set or in the other. The set does not change."""
+        return self.value.symmetric_difference(other)
+
+    def issubset(self, other: Iterable[object]) -> bool:
+        """Return whether the other has every element of this set."""
+        return self.value.issubset(other)
+
+    def issuperset(self, other: Iterable[object]) -> bool:
+        """Return whether this set has every element of the other."""
+        return all(each in self for each in other)
+
+    def intersection_update(self, *others: Iterable[object]) -> None:
+        """Keep only the elements that are in all the others. It needs a node or a listener."""
+        kept = [set(map(looked_up, other)) for other in others]
+        removed = [each for each in self if not all(identify(each) in some for some in kept)]
+        self._change_in_place("intersection_update", removed)
+
+    def difference_update(self, *others: Iterable[object]) -> None:
+        """Remove the elements that are in one of the others. It needs a node or a listener."""
+        self._change_in_place("difference_update", [each for other in others for each in other if each in self])
+
+    def symmetric_difference_update(self, other: Iterable[E]) -> None:
+        """Remove the other's elements that this set has, and add the rest. It needs a node or a listener."""
+        self.__ixor__(other)
+
+    def pop(self) -> E:
+        """Remove any one element and return it; KeyError if there is none. It needs a node or a listener.
+
+        Replicas that pop concurrently may get the same element.
+        """
+        self._change_in_place("pop", [])
+        for key in reversed(self._adds.dots):
+            if key in self:
+                self._change_in_place("pop", [key])
+                return next(iter(distinct([key])))  # type: ignore[no-any-return]
+        raise KeyError(f"pop from an empty {self.type_name}")
+
+    def __or__(self, other: AbstractSet[T]) -> frozenset[E | T]:
+        return self.union(other) if hasattr(other, "__iter__") else NotImplemented
 
     def __ior__(self, elements: Iterable[E]) -> Self:  # type: ignore[misc, override] # `|` returns a frozenset
         check_collected(self, "|=", "update")

@@ -2,7 +2,7 @@
 
 Start reading at `forms.py`, which decides which values are the same element. `typed.py` encodes dates, dataclasses and
 similar values, and `classes.py` knows the classes of the application. `collecting.py` has what makes sets, maps and
-lists behave like those of Python.
+lists behave like those of Python. `copies.py` and `results.py` find changes that an update would not store.
 """
 
 from crdts.elements.atoms import INT_MAX, INT_MIN

@@ -13,10 +13,14 @@ from typing_extensions import TypeVar
 from crdts.causality.clock import Clock
 from crdts.causality.operation import Operation
 from crdts.crdt import Crdt
+from crdts.elements.copies import forget_outlines
+from crdts.elements.results import derived, harmless
 from crdts.shortening import shortened
 
 K = TypeVar("K", default=Any)
 V = TypeVar("V", default=Any)
+T = TypeVar("T")
+U = TypeVar("U")
 
 
 def check_collected(value: Crdt, change: str, instead: str) -> None:
@@ -38,14 +42,49 @@ class _Map(Crdt, Mapping[K, V]):
     def remove(self, key: K) -> Operation:
         """Remove a key."""
 
+    @overload
+    def get(self, key: K, /) -> V | None: ...
+    @overload
+    def get(self, key: K, /, default: V) -> V: ...
+    @overload
+    def get(self, key: K, /, default: T) -> V | T: ...
+    def get(self, key: K, default: Any = None) -> Any:
+        """Return the value of a key, or a default if there is none."""
+        try:
+            return self[key]
+        except KeyError:
+            return default if default is None else harmless(self, default)
+
     def pop(self, key: K, *default: Any) -> Any:
         """Remove a key and return its value, as `dict.pop` does. It needs a node or a listener for its operation."""
         check_collected(self, "pop", "remove")
         if default and key not in self:
-            return default[0]
+            return harmless(self, default[0])
         value = self[key]
         self.remove(key)
         return value
+
+    def popitem(self) -> tuple[K, V]:
+        """Remove the last key in the map's order, and return it with its value. It needs a node or a listener."""
+        check_collected(self, "popitem", "remove")
+        for key in reversed(self):
+            return key, self.pop(key)
+        raise KeyError(f"popitem(): this {self.type_name} is empty")
+
+    def __reversed__(self) -> Iterator[K]:
+        keys: list[K] = [*self]
+        return iter(keys[::-1])
+
+    def __or__(self, other: Mapping[T, U]) -> dict[K | T, V | U]:
+        return self._united(self.value, other)  # type: ignore[no-any-return]
+
+    def __ror__(self, other: Mapping[T, U]) -> dict[K | T, V | U]:
+        return self._united(other, self.value)  # type: ignore[no-any-return]
+
+    def _united(self, left: object, right: object) -> Any:
+        if isinstance(left, Mapping) and isinstance(right, Mapping):
+            return derived(self, {**left, **right})
+        return NotImplemented
 
     def __delitem__(self, key: K) -> None:
         check_collected(self, "del", "remove")
@@ -71,6 +110,11 @@ class _List(Crdt, Sequence[V]):
         """Return the index of the first item that equals a value; ValueError if there is none."""
         items: list[V] = self.value
         return items.index(value, start, len(items) if stop is None else stop)
+
+    def clear(self) -> Operation:
+        """Delete all items that this replica has seen."""
+        forget_outlines(self)
+        return super().clear()
 
     def remove(self, value: V) -> Operation:
         """Delete the first item that equals a value; ValueError if there is none."""

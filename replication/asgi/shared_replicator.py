@@ -24,7 +24,7 @@ from replication.keys.arguments import (
     checked_timeout,
     checked_type_name,
 )
-from replication.keys.states.plain_functions import OF_AN_UPDATE, check_has_run
+from replication.keys.states.plain_functions import run_update
 from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.commit_batch import encoded_items
@@ -92,7 +92,7 @@ class SharedReplicator:
             value.use_owners(Logs(lambda: logs, lambda: None, is_caught_up))
             value.listen(changes)
             try:
-                check_has_run(OF_AN_UPDATE.call(function, value), "the function given to update")
+                run_update(function, value, changes.operations)
             except Exception as error:
                 if len(logs) > 1 and not is_caught_up and needs_earlier_rights(error):
                     lacking.append(error)

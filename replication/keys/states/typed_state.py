@@ -23,7 +23,7 @@ from crdts.forgetting import Ending
 from replication.errors import ReplicationError
 from replication.keys.states.endings import FORGET, Endings, endings_in, forgets_itself
 from replication.keys.states.list_clocks import LIFT, lift
-from replication.keys.states.plain_functions import OF_AN_UPDATE, check_has_run
+from replication.keys.states.plain_functions import OF_AN_UPDATE, run_update
 from replication.keys.states.short_contexts import Row
 
 SILENT = ("clear", "tidy", FORGET)
@@ -121,7 +121,7 @@ class TypedState:
         """Call a function with the promised state, and return the operations that it prepared.
 
         Raises:
-            TypeError: the function is asynchronous or a generator. Nothing was changed.
+            TypeError: the function has not run, or made a change that is not stored. Nothing was changed.
             ValueError: the function applied or merged other operations. Nothing was changed.
             Exception: the error that the function raised. Nothing was changed.
         """
@@ -131,8 +131,7 @@ class TypedState:
         recorder = self._recorder
         recorder.operations = operations
         try:
-            result = OF_AN_UPDATE.call(function, promised)
-            check_has_run(result, "the function given to update")
+            run_update(function, promised, operations)
             self._check(promised, before, operations)
         except BaseException:
             self._promised = None

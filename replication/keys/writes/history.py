@@ -7,6 +7,7 @@ import anyio
 
 from calliope.errors import StorageError
 from crdts import Crdt
+from crdts.elements.results import check_result
 from crdts.undo.history import STEPS_MAX, Steps, may_be_renumbered
 from crdts.undo.parts import picture_of
 from replication.core.agreement import Replicas
@@ -64,8 +65,10 @@ class KeyHistory(Generic[C]):
         check_change(self._type, function)
 
         def record(steps: Steps, value: C) -> Steps:
-            before = picture_of(value)
-            check_has_run(function(value), "the function given to update")
+            before, version = picture_of(value), value.version
+            result = function(value)
+            check_has_run(result, "the function given to update")
+            check_result(value, result, has_changed=value.version != version)
             return steps.recorded(before, value)
 
         return (await self._change(record, replicas, timeout))[0]

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 from crdts import Crdt, Operation
 from crdts.causality.allowance import allowance
 from crdts.causality.owners import Owners
+from crdts.elements.copies import watch
 from replication.keys.writes.commit_batch import CommitBatch
 
 C = TypeVar("C", bound=Crdt)
@@ -80,7 +81,14 @@ class LocalChanges:
         except Exception as error:  # other operations took its numbers, or used up its rights
             self.lost = f"its changes no longer fit the current state ({error})"
             return
-        value.reload(renewed)
+        reload(value, renewed)
+
+
+def reload(value: Crdt, state: Crdt) -> None:
+    """Give a value from `get` another state, and go on noting the copies that it hands out."""
+    copies = value._clock.table.copies  # noqa: SLF001 - `Crdt.reload` replaces the table
+    value.reload(state)
+    watch(value, copies)
 
 
 def handed_out(state: C, key: str, time: Callable[[], float | None], owners: Owners) -> C:
@@ -89,6 +97,7 @@ def handed_out(state: C, key: str, time: Callable[[], float | None], owners: Own
     value.use_time(time)
     value.use_owners(owners)
     value.listen(LocalChanges(key, value.replica_id))
+    watch(value)
     return value
 
 
@@ -96,6 +105,7 @@ def handed_out_again(value: C, key: str) -> C:
     """Return another copy of a value from `get` that has not been changed."""
     copy: C = value.copy()
     copy.listen(LocalChanges(key, value.replica_id))
+    watch(copy)
     return copy
 
 

@@ -71,6 +71,15 @@ async def test_the_functions_of_all_workers_see_each_other(workers):
     assert [(await worker.get("number", LWWRegister)).value for worker in workers] == [40, 40]
 
 
+async def test_every_worker_refuses_a_change_that_is_not_stored(workers):
+    for worker in workers:
+        await worker.update("tags", LWWRegister, lambda tags: tags.assign(["old"]))
+        with pytest.raises(TypeError, match="the change is not stored"):
+            await worker.update("tags", LWWRegister, lambda tags: tags.value.append("new"))
+        with pytest.raises(TypeError, match="never stored"):
+            await worker.update("cart", ORSet, lambda cart: cart | {"tea"})
+
+
 async def test_changes_have_the_results_that_they_have_on_a_node(workers):
     changes = [
         ("text", Text, lambda text: (text.insert(0, "hello"), text.insert(2, "--"))),

@@ -1,0 +1,250 @@
+"""Finds changes to lists and dictionaries that no CRDT has stored.
+
+A CRDT hands out copies and stores copies, so `order["tags"].append("new")` changes nothing in it. During an update, and
+in a value from `get`, the CRDT and its parts therefore note each copy in `ReplicaTable.copies`, with what it contained.
+An assigned value counts as a copy too. `check_stored` compares them when the update ends.
+
+A changed copy is in order if the CRDT has the same content, or if its place was removed or assigned afterwards. That
+last rule holds only for the newest copy of a place: a later one lacks the change, and the new value may come from it.
+
+Changes are never stored for the user: a program may sort a copy for its own use.
+"""
+# ruff: noqa: SLF001 - this module is a part of the types
+
+import sys
+import warnings
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import fields, is_dataclass
+from operator import is_
+from typing import Any, TypeAlias, TypeVar
+
+from crdts.elements.classes import NAMES
+from crdts.shortening import shortened
+
+T = TypeVar("T")
+
+WHOLE = ...
+"""In place of a key: the value of a register."""
+
+OUTLINE = NotImplemented
+"""In place of a key: the `value` of a map or list. Its items are copies of their own places."""
+
+_ATOMS = frozenset({type(None), bool, int, float, str, bytes})
+_NUMBERS = (bool, int, float)
+_PRUNED_FROM = 8
+
+
+class Copy:
+    """A value that the program can change, and what each list and dictionary in it contained at first."""
+
+    __slots__ = ("contents", "is_assigned", "key", "owner", "value")
+
+    def __init__(self, owner: Any, key: Any, value: Any, *, is_assigned: bool = False) -> None:
+        self.owner, self.key, self.value, self.is_assigned = owner, key, value, is_assigned
+        self.contents = [(part, part.copy()) for part in ([value] if key is OUTLINE else containers_in(value))]
+
+    def changed(self) -> list[Any]:
+        """Return the lists and dictionaries that were changed."""
+        return [part for part, before in self.contents if not (_is_untouched(part, before) or same(part, before))]
+
+    def references(self) -> list[int]:
+        """Return the number of references to each list and dictionary."""
+        return [sys.getrefcount(pair[0]) for pair in self.contents]
+
+    def is_needed(self) -> bool:
+        """Return whether it was changed, or can still be."""
+        return self.is_held() or bool(self.changed())
+
+    def is_held(self) -> bool:
+        """Return whether the program still refers to one of the lists and dictionaries."""
+        own = Counter(id(item) for _, before in self.contents for item in _items_of(before) if type(item) not in _ATOMS)
+        counts = zip(self.contents, self.references(), strict=True)
+        return any(count - own[id(pair[0])] > _UNHELD for pair, count in counts)
+
+
+Places: TypeAlias = dict[tuple[int, Any], list[Copy]]
+
+
+class Copies(dict[tuple[int, Any], list[Copy]]):
+    """The copies of a node's value, by the id of their CRDT and their key. The node checks them, not `ORMap.update`."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Copies, ()  # ids mean nothing in a pickle or a deep copy
+
+
+def lent(owner: Any, key: Any, value: T) -> T:
+    """Note a copy that a CRDT hands out, and return it."""
+    places = owner._clock.table.copies
+    if places is not None and type(value) not in _ATOMS:
+        _add(places, Copy(owner, key, value))
+    return value
+
+
+def note_assigned(places: Places, owner: Any, key: Any, value: Any) -> None:
+    """Note that a place has got a new value, and drop the copies that this makes harmless."""
+    earlier = places.pop((id(owner), key), [])
+    others = [copy for copy in earlier if copy.value is not value]
+    if len(others) < len(earlier):  # in Python, the others would be the assigned object too
+        kept = [copy for copy in others if not same(copy.value, value) or not copy.changed()]
+    else:
+        may_come_from_older = any(copy.is_held() for copy in others[:-1]) and not others[-1].is_held()
+        doubtful = others if may_come_from_older else others[:-1]
+        kept = [copy for copy in doubtful if copy.changed() and not same(copy.value, value)]
+    if kept:
+        places[id(owner), key] = kept
+    if type(value) not in _ATOMS:
+        _add(places, Copy(owner, key, value, is_assigned=True))
+
+
+def forget_outlines(owner: Any) -> None:
+    """Drop the copies of a list that is cleared."""
+    places = owner._clock.table.copies
+    if places:
+        places.pop((id(owner), OUTLINE), None)
+
+
+def watch(value: Any, earlier: Places | None = None) -> None:
+    """Note the copies of a node's value from now on. Of earlier ones, keep those that the program can still change."""
+    if value._keeps_dots:  # the other types share one table
+        places = value._clock.table.copies = Copies()
+        for place, copies in (earlier or {}).items():
+            if needed := [copy for copy in copies if copy.owner is value and copy.is_needed()]:
+                places[place] = needed
+
+
+def check_stored(*roots: Any) -> None:
+    """Check that the changes to all copies of some CRDTs were stored. Each change is reported once.
+
+    Raises:
+        TypeError: A copy was changed, and the change is stored nowhere.
+    """
+    table = roots[0]._clock.table
+    places, table.copies = table.copies, None  # the comparisons read too
+    try:
+        lost = [copy for copies in (places or {}).values() for copy in _unstored(copies)]
+        if lost:
+            _report(places, lost, roots)
+    finally:
+        table.copies = places
+
+
+def containers_in(value: Any) -> list[Any]:
+    """Return the lists and dictionaries that a value is or contains, the outermost first."""
+    return [part for part in parts_of(value, _ATOMS) if isinstance(part, (list, dict))]
+
+
+def parts_of(value: Any, skipped: frozenset[type] = frozenset()) -> list[Any]:
+    """Return a value and everything in it, except items of some types."""
+    parts = [value]
+    for part in parts:
+        items = _items_of(part)
+        if not skipped.issuperset(map(type, items)):
+            parts += [item for item in items if type(item) not in skipped]
+    return parts
+
+
+def same(one: Any, other: Any) -> bool:
+    """Return whether two values are stored alike: a tuple is a list, but True is not 1."""
+    if one is other:
+        return True
+    if isinstance(one, (list, tuple)) and isinstance(other, (list, tuple)):
+        return len(one) == len(other) and all(map(same, one, other))
+    if isinstance(one, dict) and isinstance(other, dict):
+        return one.keys() == other.keys() and all(same(item, other[key]) for key, item in one.items())
+    if type(one) in _NUMBERS and type(other) in _NUMBERS and type(one) is not type(other):
+        return False
+    return bool(one == other)
+
+
+def _items_of(part: Any) -> Iterable[Any]:
+    if type(part) in NAMES and is_dataclass(part):
+        return [getattr(part, each.name) for each in fields(part)]
+    if isinstance(part, dict):
+        return part.values()
+    return part if isinstance(part, (list, tuple, frozenset)) else ()
+
+
+def _is_untouched(part: Any, before: Any) -> bool:
+    if len(part) != len(before) or not all(map(is_, part, before)):
+        return False
+    return not isinstance(part, dict) or all(map(is_, part.values(), before.values()))
+
+
+def _add(places: Places, copy: Copy) -> None:
+    if not copy.contents:
+        return
+    copies = places.setdefault((id(copy.owner), copy.key), [])
+    if len(copies) >= _PRUNED_FROM and len(copies).bit_count() == 1:  # reading in a loop must not fill the memory
+        copies[:] = [each for each in copies if each.is_needed()]
+    copies.append(copy)
+
+
+def _unstored(copies: list[Copy]) -> Iterator[Copy]:
+    """Yield the copies of one place with changes that the place lacks."""
+    for copy in copies:
+        if not copy.changed():
+            continue
+        owner, key = copy.owner, copy.key
+        if key is OUTLINE:
+            is_stored = not _unstored_keys(copy) if isinstance(owner, Mapping) else same(copy.value, owner.value)
+        else:
+            stored = owner.value if key is WHOLE else owner.get(key)
+            is_stored = copy is copies[-1] if stored is None else same(copy.value, stored)
+        if not is_stored:
+            yield copy
+
+
+def _unstored_keys(outline: Copy) -> list[Any]:
+    (now, before), absent = outline.contents[0], object()
+    changed = [key for key in before | now if not same(now.get(key, absent), before.get(key, absent))]
+    return [key for key in changed if not same(now.get(key, absent), outline.owner.get(key, absent))]
+
+
+def _report(places: Places, lost: list[Copy], roots: Iterable[Any]) -> None:
+    paths = {id(owner): path for root in roots for owner, path in _paths(root, "value")}
+    lost = [copy for copy in lost if id(copy.owner) in paths]  # the others were removed with their CRDT
+    assigned = [copy for copies in places.values() for copy in copies if copy.is_assigned and not copy.changed()]
+    elsewhere = {id(part) for copy in assigned for part, _ in copy.contents}
+    for copy in lost:
+        places[id(copy.owner), copy.key].remove(copy)
+    for copy in lost:
+        if not elsewhere.issuperset(map(id, copy.changed())):
+            raise TypeError(_explanation(copy, paths[id(copy.owner)], "the change is not stored"))
+    for copy in lost:
+        message = _explanation(copy, paths[id(copy.owner)], "the change is stored only at another place")
+        warnings.warn(message, RuntimeWarning, stacklevel=1)
+
+
+def _paths(value: Any, path: str) -> Iterator[tuple[Any, str]]:
+    yield value, path
+    for key, inner in value._inner() if hasattr(value, "_inner") else ():
+        yield from _paths(inner, f"{path}[{shortened(key, 100)}]")
+
+
+def _explanation(copy: Copy, path: str, outcome: str) -> str:
+    owner, key = copy.owner, copy.key
+    if key is OUTLINE and isinstance(owner, Mapping):
+        key = _unstored_keys(copy)[0]
+    if key is OUTLINE:
+        place, call = path, "append, insert, delete or move"
+    elif key is WHOLE:
+        place, call = path, "assign(changed)"
+    else:
+        name = shortened(key, 100)
+        place = f"{path}[{name}]"
+        call = f"assign({name}, changed)" if hasattr(owner, "assign") else f"update({name}, crdt_type, function)"
+    what = (
+        f"what was assigned to {place} was changed afterwards" if copy.is_assigned else f"a copy of {place} was changed"
+    )
+    where = "" if path == "value" else f" at {path}, in a function given to `update` of the map or list around it"
+    return (
+        f"{what}, and {outcome}. To store it, call {call} on the {owner.type_name}{where}. "
+        "To change it only for your own use, make a copy first, with `sorted` or `copy.deepcopy`"
+    )
+
+
+_UNHELD = Copy(None, WHOLE, []).references()[0]
+"""The number of references to a list that only its `Copy` knows."""

@@ -1,0 +1,278 @@
+"""An update stores a change inside a value, or raises. Correct functions are not disturbed."""
+
+import copy
+import pickle
+from dataclasses import dataclass
+
+import pytest
+
+from crdts import (
+    RGA,
+    BoundedCounter,
+    EWFlag,
+    GSet,
+    LWWMap,
+    LWWRegister,
+    MVRegister,
+    ORList,
+    ORMap,
+    ORSet,
+    PNCounter,
+    RWSet,
+    Text,
+    TwoPhaseSet,
+    UpdateInterruptedError,
+    storable,
+)
+from replication import Node
+from replication.keys.states.typed_state import TypedState
+from replication.keys.writes.history import KeyHistory
+
+
+@storable(name="test_changed_copies.Box")
+@dataclass(frozen=True)
+class Box:
+    items: list[int]
+
+
+FORM = {"t": [2, 1], "d": {"x": [1]}, "n": 1, "box": Box([1])}
+FILLED = {
+    LWWMap: lambda v: v.update(FORM),
+    ORMap: lambda v: v.update("c", LWWMap, lambda c: c.update(FORM)),
+    ORList: lambda v: v.append(LWWMap, lambda c: c.update(FORM)),
+    LWWRegister: lambda v: v.assign({"x": [1]}),
+    MVRegister: lambda v: v.assign(1),
+    RGA: lambda v: v.extend([2, 1]),
+    ORSet: lambda v: v.add("milk"),
+    PNCounter: lambda v: v.increment(3),
+    BoundedCounter: lambda v: (v.increment(3), v.transfer(1, "b")),
+    Text: lambda v: v.insert(0, "ab"),
+    EWFlag: lambda v: v.enable(),
+}
+
+
+def function_of(code):
+    """Return a function of `v` with some statements as its body."""
+    names = globals() | {"copy": copy}
+    exec(f"def function(v): {code}", names)
+    return names["function"]
+
+
+def filled(crdt_type):
+    state = TypedState(crdt_type("a"))
+    state.prepare(FILLED[crdt_type])
+    return state
+
+
+CORRECT = [
+    (LWWMap, "t = v['t']; t.append(3); v['t'] = t", FORM | {"t": [2, 1, 3]}),
+    (LWWMap, "v['t'] += [3]", FORM | {"t": [2, 1, 3]}),
+    (LWWMap, "v.get('t'); t = v['t']; t.append(3); v['t'] = sorted(t)", FORM | {"t": [1, 2, 3]}),
+    (LWWMap, "old = v['t']; t = v['t']; t.append(3); v['t'] = t[1:]; return old", FORM | {"t": [1, 3]}),
+    (LWWMap, "t = v['t']; t.append(3); t != v['t'] and v.assign('t', t)", FORM | {"t": [2, 1, 3]}),
+    (LWWMap, "t = v['t']; t.append(3); v['t'] = t; t.append(4); v['t'] = t", FORM | {"t": [2, 1, 3, 4]}),
+    (LWWMap, "t = v.setdefault('u', []); t.append(3); v['u'] = t", FORM | {"u": [3]}),
+    (LWWMap, "t = v.pop('t'); t.append(3); v['t'] = 0", FORM | {"t": 0}),
+    (LWWMap, "t = v['t']; t.clear(); v.clear()", {}),
+    (LWWMap, "d = v.value; d['n'] = 2; d['t'].pop(); v.update(d)", FORM | {"n": 2, "t": [2]}),
+    (LWWMap, "d = dict(v); d['n'] = 2; copy.deepcopy(v['d'])['x'].pop()", FORM),
+    (LWWMap, "t = v['t']; t.append(3); t.pop()", FORM),
+    (LWWMap, "return v['d']", FORM),
+    (LWWMap, "return v.value", FORM),
+    (LWWMap, "return v.get('none', {})", FORM),
+    (LWWMap, "return v.pop('none', {})", FORM),
+    (LWWMap, "return v.setdefault('d', {})", FORM),
+    (ORMap, "t = v['c']['t']; t.pop(); v.update('c', LWWMap, lambda c: c.assign('t', t))", {"c": FORM | {"t": [2]}}),
+    (ORMap, "c = v['c']; c['n'] = 2; v.update('c', LWWMap, lambda d: d.update(c))", {"c": FORM | {"n": 2}}),
+    (ORMap, "c = v.pop('c'); c['n'] = 2; c['t'].pop(); return c", {}),
+    (ORMap, "return v['c']", {"c": FORM}),
+    (ORList, "c = v.pop(); c['n'] = 2", []),
+    (ORList, "return v[0]['t']", [FORM]),
+    (LWWRegister, "d = v.value; d['x'].pop(); return v.assign(d)", {"x": []}),
+    (LWWRegister, "return v.value['x']", {"x": [1]}),
+    (LWWRegister, "return False", {"x": [1]}),
+    (RGA, "items = v.value; items.sort(); v.clear(); return v.extend(items[:1])", [1]),
+    (RGA, "v[:].sort(); list(v).clear(); return v.extend([])", [2, 1]),
+    (RGA, "return v.pop()", [2]),
+    (ORSet, "return v.update([])", {"milk"}),
+    (ORSet, "return 'tea' in v and v.remove('tea')", {"milk"}),
+    (ORSet, "before = v.value; v.clear(); return before", set()),
+    (ORSet, "return v", {"milk"}),
+    (PNCounter, "return v.value", 3),
+    (PNCounter, "return True", 3),
+    (PNCounter, "before = v.value; v.increment(); return before", 4),
+    (BoundedCounter, "return v.rights()", 3),
+    (LWWRegister, "return v.timestamp", {"x": [1]}),
+    (Text, "return len(v)", "ab"),
+    (EWFlag, "return v.value", True),
+]
+
+MISTAKES = [
+    (LWWMap, "v['t'].append(3)", r"copy of value\['t'\].*assign\('t', changed\)"),
+    (LWWMap, "v.get('d')['x'][0] = True; v['n'] = 2", r"value\['d'\]"),
+    (LWWMap, "v['box'].items.append(2)", r"value\['box'\]"),
+    (LWWMap, "v.setdefault('u', []).append(3)", r"value\['u'\]"),
+    (LWWMap, "v.value['n'] = 2", r"value\['n'\]"),
+    (LWWMap, "list(v.values())[-1].sort()", r"value\['t'\]"),
+    (LWWMap, "dict(v.items())['d'].clear()", r"value\['d'\]"),
+    (LWWMap, "v.writes('t')[0].value.clear()", r"value\['t'\]"),
+    (LWWMap, "v['u'] = u = []; u.append(1)", r"assigned to value\['u'\]"),
+    (LWWMap, "u = []; v.update(u=[u]); u.append(1)", r"assigned to value\['u'\]"),
+    (LWWMap, "v['t'].append(3); v['t'] += [4]", r"value\['t'\]"),
+    (LWWMap, "v['t'].append(3); v['t'] = v['t'] + [4]", r"value\['t'\]"),
+    (LWWMap, "t = v['t']; v['t'].append(3); v['t'] = t + [4]", r"value\['t'\]"),
+    (LWWMap, "v['t'].append(3); v['u'] = v.pop('t')", r"value\['t'\]"),
+    (LWWMap, "x = v['d']['x']; [v['d'] for _ in range(99)]; x.pop()", r"value\['d'\]"),
+    (LWWMap, "return {**v, 'n': 2}", "assign, update or remove"),
+    (LWWMap, "v['n'] = 3; return v | {'n': 2}", "never stored"),
+    (ORMap, "v['c']['n'] = 2", r"value\['c'\]\['n'\].*LWWMap at value\['c'\]"),
+    (ORMap, "v['c']['n'] = 2; v.update('c', LWWMap, lambda c: c.assign('m', 1))", r"value\['c'\]\['n'\]"),
+    (ORMap, "v.update('c', LWWMap, lambda c: c['t'].pop())", r"\['t'\]"),
+    (ORMap, "v.update('k', PNCounter, lambda k: k.value + 1)", "increment"),
+    (ORMap, "v.value['k'] = 1", r"update\('k', crdt_type"),
+    (ORMap, "v |= {'k': 1}", "cannot be assigned"),
+    (ORList, "v[0]['t'].pop()", r"value\[0\]\['t'\]"),
+    (ORList, "v[:1][0]['n'] = 2", r"value\[0\]\['n'\]"),
+    (ORList, "next(iter(v)).clear()", r"value\[0\]"),
+    (LWWRegister, "v.value['x'].pop()", r"assign\(changed\)"),
+    (LWWRegister, "return v.value | {'y': 1}", "call assign"),
+    (MVRegister, "return 2", "call assign"),
+    (RGA, "v.value.append(3)", "append, insert"),
+    (RGA, "return [*v, 3]", "append, insert"),
+    (ORSet, "return v | {'tea'}", "add, update"),
+    (ORSet, "return v - {'milk'}", "add, update"),
+    (ORSet, "v.add('jam'); return v.union(['tea'])", "add, update"),
+    (PNCounter, "return v.value + 1", "increment"),
+    (Text, "return v.value + 'c'", "insert"),
+]
+
+
+@pytest.mark.parametrize(("crdt_type", "code", "expected"), CORRECT)
+def test_a_correct_function_works_on_a_node_and_in_a_map(crdt_type, code, expected):
+    state, outer = filled(crdt_type), ORMap("a")
+    state.prepare(function_of(code))
+    outer.update("k", crdt_type, FILLED[crdt_type])
+    outer.update("k", crdt_type, function_of(code))
+    assert state.promised.value == outer["k"] == expected
+
+
+@pytest.mark.parametrize(("crdt_type", "code", "message"), MISTAKES)
+def test_a_change_that_is_not_stored_is_refused(crdt_type, code, message):
+    state = filled(crdt_type)
+    before = state.promised.copy()
+    with pytest.raises(TypeError, match=message):
+        state.prepare(function_of(code))
+    assert state.promised == before
+
+
+@pytest.mark.parametrize(("crdt_type", "code"), [mistake[:2] for mistake in MISTAKES])
+def test_a_map_without_a_node_refuses_it_too(crdt_type, code):
+    outer = ORMap("a")
+    outer.update("k", crdt_type, FILLED[crdt_type])
+    with pytest.raises((TypeError, UpdateInterruptedError)) as raised:
+        outer.update("k", crdt_type, function_of(code))
+    assert isinstance(raised.value.__cause__ or raised.value, TypeError)
+
+
+@pytest.mark.parametrize(
+    ("crdt_type", "code", "expected"),
+    [
+        (LWWMap, "t = v['t']; t.append(3); v['u'] = t", FORM | {"u": [2, 1, 3]}),
+        (LWWMap, "t = [1]; v['t'] = t; t.append(2); v['u'] = t", FORM | {"t": [1], "u": [1, 2]}),
+        (EWFlag, "return not v.value", True),
+        (RGA, "return [each for each in v if each > 2]", [2, 1]),
+    ],
+)
+def test_what_may_well_be_correct_works_with_a_warning(crdt_type, code, expected):
+    state = filled(crdt_type)
+    with pytest.warns(RuntimeWarning, match="To (store|change)"):
+        state.prepare(function_of(code))
+    assert state.promised.value == expected
+
+
+@pytest.mark.anyio
+async def test_a_value_from_get_is_checked_when_it_is_submitted():
+    async with Node.open("memory://", replica_id="a") as node:
+        await node.replicator.update("k", LWWMap, FILLED[LWWMap])
+        value = await node.replicator.get("k", LWWMap)
+        tags = value["t"]
+        for _ in range(2):
+            value["n"] += 1
+            tags.append(3)
+            before = await node.replicator.get("k", LWWMap)
+            with pytest.raises(TypeError, match=r"value\['t'\]"):
+                await node.replicator.update("k", value)
+            assert await node.replicator.get("k", LWWMap) == before
+            value["t"] = tags
+            await node.replicator.update("k", value)
+        assert (await node.replicator.get("k", LWWMap)).value == FORM | {"n": 3, "t": [2, 1, 3, 3]}
+
+
+@pytest.mark.anyio
+async def test_reading_a_value_again_and_again_keeps_few_copies():
+    async with Node.open("memory://", replica_id="a") as node:
+        await node.replicator.update("k", LWWMap, FILLED[LWWMap])
+        value = await node.replicator.get("k", LWWMap)
+    for _ in range(200):
+        assert value.value == FORM
+    assert max(map(len, value._clock.table.copies.values())) <= 16
+    assert not pickle.loads(pickle.dumps(value._clock.table.copies))
+
+
+@pytest.mark.anyio
+async def test_a_history_refuses_a_returned_value():
+    async with Node.open("memory://", replica_id="a") as node:
+        with pytest.raises(TypeError, match="never stored"):
+            await KeyHistory(node.replicator, "k", Text).update(lambda text: text.value + "a")
+
+
+@pytest.mark.parametrize("crdt_type", [ORSet, RWSet, TwoPhaseSet])
+@pytest.mark.parametrize(
+    "method",
+    [
+        "union",
+        "intersection",
+        "difference",
+        "symmetric_difference",
+        "issubset",
+        "issuperset",
+        "intersection_update",
+        "difference_update",
+        "symmetric_difference_update",
+    ],
+)
+def test_a_set_has_the_methods_of_python(crdt_type, method):
+    here, there, plain, sent = crdt_type("a"), crdt_type("b"), {1, 2}, []
+    here.listen(sent.append)
+    here.update(plain)
+    assert getattr(here, method)(iter([2, 3])) == getattr(plain, method)([2, 3])
+    for operation in sent:
+        there.apply(operation)
+    assert here.value == there.value == plain
+
+
+def test_pop_removes_only_the_addition_that_it_has_seen():
+    here, there = ORSet("a"), ORSet("b")
+    here.add("tea")
+    there.add("tea")
+    with pytest.raises(TypeError, match="no listener"):
+        here.pop()
+    here.listen(lambda _: None)
+    assert here.pop() == "tea"
+    with pytest.raises(KeyError):
+        here.pop()
+    here.merge(there)
+    assert here.value == {"tea"}
+    with pytest.raises(TypeError, match="only grows"):
+        GSet("a").pop()
+
+
+def test_a_map_has_the_methods_of_python():
+    form, sent = LWWMap("a"), []
+    form.update(a=1, b=2)
+    assert (form | {"b": 3}, {"b": 3, "c": 4} | form) == ({"a": 1, "b": 3}, {"a": 1, "b": 2, "c": 4})
+    form.listen(sent.append)
+    assert [form.popitem(), form.popitem()] == [("b", 2), ("a", 1)]
+    assert [operation.action for operation in sent] == ["remove", "remove"]
+    with pytest.raises(KeyError):
+        form.popitem()

@@ -21,6 +21,8 @@ from calliope.flow import Clock
 
 View = TypeVar("View")
 
+_MISSED_PREFIX = "calliope:missed-replay:"
+
 
 class Transaction(Generic[View]):
     """One batch of events that is being applied to a view.
@@ -251,6 +253,14 @@ class AtLeastOnce(Generic[View]):
     async def lineage(self, name: str) -> str | None:
         """Return which journal the offset belongs to, if the offset store knows that."""
         return await self.offsets.load_lineage(name) if isinstance(self.offsets, LineageStore) else None
+
+    async def note_missed_replay(self, whole: str, position: int) -> None:
+        """Record that a projection handles a concurrent event as it arrives. Not every offset store keeps a lineage."""
+        await self.offsets.save_offset(_MISSED_PREFIX + whole, position)
+
+    async def has_missed_replay(self, whole: str) -> bool:
+        """Return whether a replay was missed in any partition of a projection."""
+        return await self.offsets.load_offset(_MISSED_PREFIX + whole) > 0
 
     @asynccontextmanager
     async def queued(self, name: str, clock: Clock) -> AsyncIterator[Turn | None]:

@@ -9,7 +9,9 @@
     async def test_a_product_is_listed():
         await AsyncScenario(ProjectionSubject(products)).given(ProductCreated("lamp")).then("lamp")
 
-Events are persisted to the stream `stream-1`; use `In("product-7", event)` for another stream.
+Events are persisted to the stream `stream-1`; use `In("product-7", event)` for another stream. With a
+replica id, as in `In("product-7", event, replica_id="ana")`, the stream is replicated. In `when`, the events of
+different replicas are concurrent. The scenario then also checks that a rebuild gives the same rows.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,6 +20,8 @@ from inspect import isawaitable
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.projections.projection import Projection
+from calliope.domain.projections.target import can_rebuild
+from calliope.events.codec import UntypedEvent
 from calliope.journal import Journal
 
 Row = TypeVar("Row")
@@ -36,10 +40,13 @@ class In:
     Attributes:
         stream_id: the stream.
         event: the event.
+        replica_id: its writer, if the stream is replicated. In `given` a writer knows all earlier events; in `when` it
+            knows those of `given` and its own.
     """
 
     stream_id: str
     event: Any
+    replica_id: str | None = None
 
 
 class ProjectionSubject(Generic[Row]):
@@ -60,13 +67,50 @@ class ProjectionSubject(Generic[Row]):
 
         Raises:
             ProjectionParkedError: an event cannot be handled.
+            AssertionError: after concurrent events, a rebuild gives other rows.
         """
         async with Journal.open("memory://") as journal:
             projection, rows = self._make(journal)
-            for events in (given, when):
-                for each in events:
-                    placed = each if isinstance(each, In) else In(STREAM_ID, each)
-                    await journal.event_stream(placed.stream_id, type(placed.event)).persist(placed.event)
-                await projection.catch_up()
-            found = rows()
-            return await found if isawaitable(found) else found
+            for each in _placed(given):
+                await _persist(journal, each, await journal.head())
+            await projection.catch_up()
+            known = await journal.head()
+            for each in _placed(when):
+                await _persist(journal, each, known)
+            await projection.catch_up()
+            found = await _read(rows)
+            if can_rebuild(projection.target) and len({each.replica_id for each in _placed(when)} - {None}) > 1:
+                await projection.rebuild()
+                _check_same(found, await _read(rows))
+            return found
+
+
+def _placed(events: Sequence[Any]) -> list[In]:
+    return [each if isinstance(each, In) else In(STREAM_ID, each) for each in events]
+
+
+async def _persist(journal: Journal, placed: In, known: int) -> None:
+    """Persist an event. A replica has observed its own events, and all up to the position `known`."""
+    stream_id, event_class, writer = placed.stream_id, type(placed.event), placed.replica_id
+    if writer is None:
+        await journal.event_stream(stream_id, event_class).persist(placed.event)
+        return
+    stream = journal.replicated_event_stream(stream_id, event_class, replica_id=writer, follows="observed")
+    async for record in journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=writer).records():
+        if record.position <= known or record.replica_id == writer:
+            stream.observe(record)
+    await stream.persist(placed.event)
+
+
+async def _read(rows: Rows[Row]) -> Sequence[Row]:
+    found = rows()
+    return await found if isawaitable(found) else found
+
+
+def _check_same(replayed: Sequence[Row], rebuilt: Sequence[Row]) -> None:
+    """Compare rows in any order, because a replay may move those of its stream to the end."""
+    if len(replayed) != len(rebuilt) or any(replayed.count(row) != rebuilt.count(row) for row in replayed):
+        raise AssertionError(
+            f"after concurrent events the view has {replayed!r}, but a rebuild gives {rebuilt!r}. The function of"
+            " on_replay must remove all that a stream has stored; if several streams change one row, leave it out"
+        )

@@ -1,0 +1,75 @@
+"""Views of concurrent events are equal in 0.3.0, which rebuilds them, and in this release, which replays streams."""
+
+import json
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.releases.driver import PATIENCE_SECONDS, eventually
+
+pytestmark = pytest.mark.slow
+
+SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "failed-ordering-1.tar.gz"
+"""`berlin.db` of the first test, and the `view.db` that `view_worker.py` leaves of it in the mode `breaks`."""
+
+SEATS = [["1", "Ada"], ["2", "Ada"], ["3", "Grace"]]
+
+
+def work(release: Path, journal: Path, view: Path, mode: str = "works") -> dict[str, Any]:
+    command = [sys.executable, Path(__file__).with_name("view_worker.py"), journal, view, mode]
+    environment = os.environ | {"PYTHONPATH": str(release)}
+    ended = subprocess.run(command, env=environment, capture_output=True, timeout=PATIENCE_SECONDS, check=False)
+    assert ended.returncode == (9 if mode == "dies" else 0), ended.stderr.decode()
+    assert b"does not belong" not in ended.stderr
+    return json.loads(ended.stdout or "{}")
+
+
+@pytest.fixture
+def sample(tmp_path: Path) -> tuple[Path, Path]:
+    with tarfile.open(SAMPLE) as archive:
+        archive.extractall(tmp_path, filter="data")
+    return tmp_path / "berlin.db", tmp_path / "view.db"
+
+
+def test_nodes_of_both_releases_have_equal_views(old, new, site, tmp_path):
+    berlin = site.node("berlin").start(new)
+    lisbon = site.node("lisbon", peers=[berlin]).start(old)
+    lisbon.do("wait_until_held", 2)
+    lisbon.go_offline(old)
+    for replica, guest, seats in ((berlin, "Ada", "12"), (lisbon, "Grace", "13")):
+        for seat in seats:
+            replica.do("reserve", seat, guest)
+    lisbon.restart(old)
+
+    def check():
+        assert [replica.do("contents")["hall"] for replica in (berlin, lisbon)] == [dict(SEATS)] * 2
+
+    eventually(check)
+    lisbon.stop()
+    berlin.stop()
+    work(new, tmp_path / "berlin.db", tmp_path / "berlin.view", "dies")
+
+    assert work(new, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 5, "error": ""}
+    assert work(old, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 7, "error": ""}
+    assert work(old, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 0, "error": ""}
+    assert work(new, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 0, "error": ""}
+
+
+def test_a_failed_rebuild_is_stored_and_either_release_repairs_it(releases, new, sample):
+    assert work(new, *sample, "waits")["error"] == "ProjectionOrderError"
+    work(releases[0], *sample)
+
+    assert work(new, *sample, "waits") == {"rows": SEATS, "handled": 0, "error": ""}
+
+
+def test_a_view_that_the_old_release_leaves_out_of_order_does_not_pass_for_good(old, new, sample):
+    journal, view = sample[0], sample[1].with_name("other.db")
+    assert work(old, journal, view, "breaks")["rows"] != SEATS
+
+    assert work(new, journal, view, "waits")["error"] == "ProjectionTimeoutError"
+    assert work(new, journal, view)["rows"] == SEATS

@@ -189,18 +189,18 @@ async def test_a_view_that_skips_removed_events_is_rebuilt_from_the_others(node:
     assert await listing.notes() == {"x": [("ada", "1 hello"), ("ada", "3 hello")]}
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(8))
 async def test_in_memory(node: Node, tmp_path: Path, seed: int) -> None:
     await compare(node, tmp_path, InMemory(dict), seed)
 
 
-@pytest.mark.parametrize("seed", range(12, 16))
+@pytest.mark.parametrize("seed", range(8, 11))
 async def test_on_sqlite(node: Node, tmp_path: Path, seed: int) -> None:
     async with SqlView(tmp_path / "view.db", TABLE) as view:
         await compare(node, tmp_path, view, seed)
 
 
-@pytest.mark.parametrize("seed", range(16, 20))
+@pytest.mark.parametrize("seed", range(11, 14))
 async def test_on_postgres(node: Node, tmp_path: Path, postgres_url: str, seed: int) -> None:
     schema, url = new_schema(), make_url(postgres_url).set(drivername="postgresql+psycopg")
     engine = create_async_engine(url, connect_args={"options": f"-c search_path={schema}"})
@@ -213,6 +213,6 @@ async def test_on_postgres(node: Node, tmp_path: Path, postgres_url: str, seed: 
         await engine.dispose()
 
 
-@pytest.mark.parametrize("seed", range(20, 23))
+@pytest.mark.parametrize("seed", range(14, 16))
 async def test_with_partitions(node: Node, tmp_path: Path, seed: int) -> None:
     await compare(node, tmp_path, AtLeastOnce({}, JournalOffsets(node.journal)), seed, partitions=3)

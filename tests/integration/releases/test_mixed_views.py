@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.releases.driver import PATIENCE_SECONDS, eventually
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "failed-ordering-1.tar.gz"
 """`berlin.db` of the first test, and the `view.db` that `view_worker.py` leaves of it in the mode `breaks`."""

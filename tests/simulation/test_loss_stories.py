@@ -21,7 +21,7 @@ KINDS = {
     "types": TypeStory,
 }
 
-QUICK_SEEDS = {"leaving": 3, "expiry": 3, "disks": 3, "types": 6}
+QUICK_SEEDS = {"leaving": 3, "removal": 6, "expiry": 3, "disks": 3, "types": 6}
 SOAK_SEEDS = 130
 
 
@@ -32,13 +32,13 @@ def tell_all(kind: type[LossStory], seeds: Iterable[int]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", QUICK_SEEDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_the_first_stories_lose_nothing(kind):
     tell_all(KINDS[kind], range(QUICK_SEEDS[kind]))
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("kind", QUICK_SEEDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_many_more_stories_lose_nothing(kind):
     new_seeds = [secrets.randbelow(10**9) for _ in range(20 if FULL else 0)]
     first = QUICK_SEEDS[kind]

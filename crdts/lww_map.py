@@ -1,12 +1,13 @@
 """A map of last-writer-wins registers."""
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, ClassVar, Self
 
 from typing_extensions import TypeVar
 
 from crdts.causality.allowance import few
+from crdts.causality.encoded_value import EncodedValue
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import EVERYTHING, Seen
 from crdts.causality.version_vector import COUNTER_MAX
@@ -20,13 +21,13 @@ from crdts.elements import (
     check_value,
     distinct,
     freeze,
-    identify,
     in_order,
-    looked_up,
     thaw,
+    written,
 )
 from crdts.elements.collecting import _Map, check_collected
 from crdts.elements.copies import OUTLINE, lent, note_assigned
+from crdts.elements.equal import Keyed
 from crdts.registers import (
     Timestamp,
     Write,
@@ -168,7 +169,7 @@ def _store(held: tuple[int, Any] | DotValues | None) -> DotValues:
     return values
 
 
-class LWWMap(_Map[K, V]):
+class LWWMap(_Map[K, V], Keyed):
     """A map in which each key behaves like an `LWWRegister`. Removing a key is a write too.
 
     So if an assignment and a removal are concurrent, the one with the higher (timestamp, replica id) wins: on a node,
@@ -180,12 +181,19 @@ class LWWMap(_Map[K, V]):
     Shapiro et al. (2011), section 3.2.1, for each key.
     """
 
-    __slots__ = ("_writes",)
+    __slots__ = ("_equals", "_writes")
 
     _actions: ClassVar = {"assign": _check_assignment, "remove": _check_removal, "tidy": check_elements}
 
     def _bottom(self) -> None:
         self._writes = KeyedValues()
+        self._equals = None
+
+    def _stores(self) -> tuple[Collection[Any], ...]:
+        return (self._writes.held,)
+
+    def _has(self, key: Any) -> bool:
+        return key in self._writes.held and len(self._latest(key)) == 2
 
     @property
     def value(self) -> dict[K, V]:
@@ -199,15 +207,14 @@ class LWWMap(_Map[K, V]):
         return lent(self, OUTLINE, values)
 
     def __getitem__(self, key: K) -> V:
-        name = looked_up(key)
+        name = key if type(key) is str else self._found(key)
         if name not in self._writes or len(write := self._latest(name)) != 2:
             raise KeyError(key)
         value: V = thaw(write[1])
         return value if value is write[1] else lent(self, name, value)
 
     def __contains__(self, key: object) -> bool:
-        name = looked_up(key)
-        return name in self._writes and len(self._latest(name)) == 2
+        return self._has(key if type(key) is str else self._found(key))
 
     def __iter__(self) -> Iterator[K]:
         return iter(distinct([key for key in in_order(self._writes) if len(self._latest(key)) == 2]))
@@ -229,8 +236,9 @@ class LWWMap(_Map[K, V]):
 
     def update(self, values: Mapping[K, V] | Iterable[tuple[K, V]] = (), /, **named: V) -> list[Operation]:
         """Assign several values as `dict.update` does, and return the operations. An invalid one changes nothing."""
-        checked = {identify(key): value for key, value in [*few(dict(values).items()), *named.items()]}
-        for value in checked.values():
+        checked: dict[Any, V] = dict([*few(dict(values).items()), *named.items()])
+        for key, value in checked.items():
+            written(key)
             freeze(value)
         return [self.assign(key, value) for key, value in checked.items()]
 
@@ -243,7 +251,7 @@ class LWWMap(_Map[K, V]):
 
     def writes(self, key: K) -> list[Write]:
         """Return the writes under a key that no other write has seen, the winner first; see `LWWRegister.writes`."""
-        name = identify(key)
+        name = self._named(key)
         writes = concurrent_writes(self._writes.get(name) or DotValues(), self._clock.table)
         if writes:
             lent(self, name, writes[0].value)
@@ -259,7 +267,7 @@ class LWWMap(_Map[K, V]):
         # The usual cases of `identify`, `next_timestamp` and `freeze` are written out: calls would take 15 % longer.
         name: Any = key
         if type(name) is not str or not name.isascii():
-            name = identify(name)
+            name = self._named(name, is_added=True)
         held: Any = self._writes.held.get(name)
         highest = held[1][0] if type(held) is tuple else highest_timestamp(held)
         clock = self._clock
@@ -280,7 +288,7 @@ class LWWMap(_Map[K, V]):
 
     def remove(self, key: K, timestamp: Timestamp | None = None) -> Operation:
         """Remove a key. A missing key is not an error."""
-        name = identify(key)
+        name = self._named_for_removal(key)
         highest = highest_timestamp(self._writes.get(name))
         return self._prepare("remove", (name, next_timestamp(highest, timestamp, self._clock.time)))
 
@@ -291,12 +299,15 @@ class LWWMap(_Map[K, V]):
             self._writes.held[argument[0]] = (table.dot, write)
         else:
             self._writes.put(argument[0], table.dot, write, table.seen)
+        if self._equals is not None and type(argument[0]) is EncodedValue:
+            self._note(argument[0])
 
     def _reset(self, operation: Operation) -> None:
         self._writes.drop_all(self._clock.table.seen)
 
     def _join(self, other: Self, join: Join) -> None:
         self._writes.join(other._writes, join)
+        self._equals = other._equals if join.is_copy else None
 
     def _fold(self, stable: Stable) -> bool:
         gone = [
@@ -326,6 +337,7 @@ class LWWMap(_Map[K, V]):
 
     def _load(self, plain: Any, decoder: Decoder) -> None:
         self._writes.load(plain, decoder, check_element, _check_write_or_removal)
+        self._equals = None
 
     def _latest(self, key: Any) -> tuple[Any, ...]:
         held = self._writes.held[key]

@@ -1,21 +1,23 @@
 """A map from keys to CRDTs of any type, maps included."""
 # ruff: noqa: SLF001 - a map drives the CRDTs in it by the parts that their authors write
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 from itertools import chain
 from typing import Any, ClassVar, NoReturn, Self, get_origin
 
 from typing_extensions import TypeVar
 
 from crdts.causality.clock import Dormant, Session
+from crdts.causality.encoded_value import EncodedValue
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Decoder, Dots, Encoder, Join, Seen, Stable, as_dots, unseen, with_dot
 from crdts.causality.wire import MAPS_DEEP_MAX, expect
 from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType, crdt_type
-from crdts.elements import check_element, distinct, identify, in_order, looked_up
+from crdts.elements import check_element, distinct, in_order
 from crdts.elements.collecting import _Map
 from crdts.elements.copies import OUTLINE, Copies, check_stored, lent
+from crdts.elements.equal import Keyed
 from crdts.elements.results import check_result
 from crdts.errors import UpdateInterruptedError
 from crdts.shortening import shortened
@@ -62,7 +64,7 @@ def check_clearing(argument: Any) -> None:
     expect(argument is None or argument is True, "whether places are kept")
 
 
-class ORMap(_Map[K, Any]):
+class ORMap(_Map[K, Any], Keyed):
     """A map from keys to CRDTs of any type, in which an update beats a concurrent removal.
 
     A key is in the map if and only if some update of it has no removal after it. Its value is a CRDT, the result of the
@@ -77,7 +79,7 @@ class ORMap(_Map[K, Any]):
     as in Brown et al., "Riak DT Map" (2014): a value may be empty and its key still there.
     """
 
-    __slots__ = ("_dormant", "_entries", "_removed")
+    __slots__ = ("_dormant", "_entries", "_equals", "_removed")
 
     # "delete" is a removal after which lists and texts keep their places; after "remove" nothing stays.
     _actions: ClassVar = {
@@ -92,6 +94,13 @@ class ORMap(_Map[K, Any]):
         self._entries: dict[Any, dict[str, _Entry]] = {}
         self._removed: dict[Any, dict[str, _Entry]] = {}  # entries without dots that still hold places
         self._dormant = Dormant(self._clock.table, self._clock.depth + 1)
+        self._equals = None
+
+    def _stores(self) -> tuple[Collection[Any], ...]:
+        return (self._entries,)
+
+    def _has(self, key: Any) -> bool:
+        return key in self._entries
 
     @property
     def value(self) -> dict[K, Any]:
@@ -109,7 +118,7 @@ class ORMap(_Map[K, Any]):
 
         There are several if replicas concurrently gave the key different types, and none if there is no such key.
         """
-        entries = self._entries.get(identify(key), {})
+        entries = self._entries.get(self._named(key), {})
         return {type_name: entries[type_name].value.value for type_name in sorted(entries)}
 
     def __setitem__(self, key: object, value: object) -> NoReturn:
@@ -119,7 +128,7 @@ class ORMap(_Map[K, Any]):
         raise TypeError(_NOT_ASSIGNABLE)
 
     def __contains__(self, key: object) -> bool:
-        return looked_up(key) in self._entries
+        return (key if type(key) is str else self._found(key)) in self._entries
 
     def __iter__(self) -> Iterator[K]:
         return iter(distinct(in_order(self._entries)))
@@ -143,7 +152,7 @@ class ORMap(_Map[K, Any]):
             UpdateInterruptedError: `change` raised an error after it had changed something; these changes stay. An
                 error before the first change is raised unchanged, and nothing has changed.
         """
-        name = identify(key)
+        name = self._named(key, is_added=True)
         entry = self._entry_for(name, crdt_type)
         draft = self._clock.draft(self.type_name)
         session = Session(self._clock.table, self._dormant.depth, draft, self._clock.time)
@@ -158,7 +167,7 @@ class ORMap(_Map[K, Any]):
 
     def remove(self, key: K) -> Operation:
         """Remove a key with all updates that this replica has seen. A missing key is not an error."""
-        name = identify(key)
+        name = self._named_for_removal(key)
         holds_places = any(entry.value._holds_places() for entry in self._stored(name).values())
         return self._prepare("delete" if holds_places else "remove", name)
 
@@ -205,6 +214,8 @@ class ORMap(_Map[K, Any]):
         is_new, entry.dots = not entry.dots, with_dot(entry.dots, table.dot, table.seen)
         if is_new:
             self._entries.setdefault(key, {})[entry.value.type_name] = entry
+            if type(key) is EncodedValue:
+                self._note(key)
             if key in self._removed:
                 self._put(key, self._stored(key))
 
@@ -242,6 +253,7 @@ class ORMap(_Map[K, Any]):
             for type_name in mine.keys() | theirs.keys():
                 self._join_entry(mine, theirs, type_name, join)
             self._put(key, mine)
+        self._equals = other._equals if join.is_copy else None
 
     def _join_entry(self, mine: dict[str, _Entry], theirs: dict[str, _Entry], type_name: str, join: Join) -> None:
         form = crdt_type(type_name)
@@ -299,6 +311,7 @@ class ORMap(_Map[K, Any]):
 
     def _load(self, plain: Any, decoder: Decoder) -> None:
         expect(type(plain) is dict and self._clock.depth <= MAPS_DEEP_MAX, "a map from keys to values")
+        self._equals = None
         for key, entries in plain.items():
             check_element(key)
             expect(type(entries) is dict and len(entries) > 0, "a map from types to values")
@@ -379,7 +392,7 @@ def run_nested(holder: Any, value: CrdtType, session: Session, change: Callable[
 
 def shown_at(crdt_map: ORMap[Any], key: Any) -> CrdtType:
     """Return the CRDT that a map shows under a key; KeyError if there is none."""
-    entries = crdt_map._entries.get(looked_up(key))
+    entries = crdt_map._entries.get(key if type(key) is str else crdt_map._found(key))
     if entries is None:
         raise KeyError(key)
     return entries[min(entries)].value

@@ -275,7 +275,7 @@ class RGA(_Sequence, _List[E]):
 
     An element stays between the neighbours between which it was inserted. If several replicas insert runs of elements
     at one place concurrently, forwards or backwards, the runs do not interleave. Elements are the values that a
-    set accepts; equal elements may occur repeatedly.
+    set accepts, but they keep their types; equal elements may occur repeatedly.
 
     If replicas move an element concurrently, it is at the place that one of the moves gave it, and never twice in the
     list. If one replica moves an element and another one deletes it concurrently, the element stays, because the

@@ -4,7 +4,7 @@ For each element, they keep the dots of the additions and removals that still co
 an element, and which values are the same one.
 """
 
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Collection, Hashable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from itertools import islice
 from typing import Any, ClassVar, Self
@@ -12,29 +12,38 @@ from typing import Any, ClassVar, Self
 from typing_extensions import TypeVar
 
 from crdts.causality.allowance import few_distinct
+from crdts.causality.encoded_value import EncodedValue
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import EVERYTHING, FIRST, as_dots, as_tuple
 from crdts.causality.wire import expect
 from crdts.crdt import Crdt
 from crdts.dots import Decoder, DotSets, Encoder, Join, Seen, Stable
-from crdts.elements import check_element, check_elements, distinct, identify, looked_up
+from crdts.elements import check_element, check_elements, distinct, written
 from crdts.elements.collecting import check_collected
+from crdts.elements.equal import Keyed
 from crdts.elements.results import derived
 
 E = TypeVar("E", bound=Hashable, default=Any)
 T = TypeVar("T")
 
 
-class _Additions(Crdt, AbstractSet[E]):
+class _Additions(Crdt, Keyed, AbstractSet[E]):
     """What all sets have in common: `add` adds elements, and `remove` removes them if the set has this action."""
 
-    __slots__ = ("_adds",)
+    __slots__ = ("_adds", "_equals")
 
     _actions: ClassVar = {"add": check_element}
     _loads_pairs: ClassVar = True
 
     def _bottom(self) -> None:
         self._adds = DotSets()
+        self._equals = None
+
+    def _stores(self) -> tuple[Collection[Any], ...]:
+        return (self._adds.dots,)
+
+    def _has(self, key: Any) -> bool:
+        return key in self._adds.dots
 
     @property
     def value(self) -> frozenset[E]:
@@ -42,7 +51,7 @@ class _Additions(Crdt, AbstractSet[E]):
         return frozenset(distinct(self._adds.dots))
 
     def add(self, element: E) -> Operation:
-        """Add an element.
+        """Add an element. If the set has an equal one, that one stays.
 
         Raises:
             TypeError: The value cannot be an element.
@@ -50,7 +59,7 @@ class _Additions(Crdt, AbstractSet[E]):
         """
         key: Any = element
         if type(key) is not str or not key.isascii():  # the usual case of `identify`, without the time of a call
-            key = identify(key)
+            key = self._named(key, is_added=True)
         clock: Any = self._clock
         if clock.past is None or type(self) not in _WITHOUT_HOOKS:
             return self._prepare("add", key)
@@ -59,11 +68,13 @@ class _Additions(Crdt, AbstractSet[E]):
         if clock.listener is not None:
             clock.listener(operation)
         self._adds.dots[key] = counter * FIRST
+        if self._equals is not None and type(key) is EncodedValue:
+            self._note(key)
         return operation
 
     def update(self, *elements: Iterable[E]) -> list[Operation]:
         """Add all elements of some iterables, and return the operations. If one is invalid, none is added."""
-        return [self.add(key) for key in few_distinct(identify(each) for some in elements for each in some)]
+        return [self.add(element) for element in few_distinct(_checked(each) for some in elements for each in some)]
 
     def union(self, *others: Iterable[T]) -> frozenset[E | T]:
         """Return the elements that are in this set or in one of the others. The set does not change."""
@@ -91,8 +102,8 @@ class _Additions(Crdt, AbstractSet[E]):
 
     def intersection_update(self, *others: Iterable[object]) -> None:
         """Keep only the elements that are in all the others. It needs a node or a listener."""
-        kept = [set(map(looked_up, other)) for other in others]
-        removed = [each for each in self if not all(identify(each) in some for some in kept)]
+        kept = [set(map(self._found, other)) for other in others]
+        removed = [each for each in self if not all(self._found(each) in some for some in kept)]
         self._change_in_place("intersection_update", removed)
 
     def difference_update(self, *others: Iterable[object]) -> None:
@@ -129,11 +140,11 @@ class _Additions(Crdt, AbstractSet[E]):
         return self._change_in_place("-=", [each for each in elements if each in self])
 
     def __iand__(self, elements: Iterable[Any]) -> Self:
-        kept = set(map(looked_up, elements))
-        return self._change_in_place("&=", [each for each in self if identify(each) not in kept])
+        kept = set(map(self._found, elements))
+        return self._change_in_place("&=", [each for each in self if self._found(each) not in kept])
 
     def __ixor__(self, elements: Iterable[E]) -> Self:  # type: ignore[misc, override]
-        keys = list(map(identify, elements))
+        keys = list(map(_checked, elements))
         return self._change_in_place(
             "^=", [key for key in keys if key in self], [key for key in keys if key not in self]
         )
@@ -143,8 +154,8 @@ class _Additions(Crdt, AbstractSet[E]):
         if remove is None:
             raise TypeError(f"a {self.type_name} only grows, so it has no {operator}; use an ORSet")
         check_collected(self, operator, "remove")
-        for element in removed:
-            remove(element)
+        for key in dict.fromkeys(map(self._found, removed)):
+            remove(key)
         self.update(added)
         return self
 
@@ -154,7 +165,7 @@ class _Additions(Crdt, AbstractSet[E]):
         return frozenset(elements)
 
     def __contains__(self, element: object) -> bool:
-        return looked_up(element) in self._adds
+        return (element if type(element) is str else self._found(element)) in self._adds.dots
 
     def __iter__(self) -> Iterator[E]:
         return iter(self.value)
@@ -170,12 +181,15 @@ class _Additions(Crdt, AbstractSet[E]):
             self._adds.dots[argument] = table.dot
         else:
             self._adds.put(argument, table.dot, table.seen)
+        if self._equals is not None and type(argument) is EncodedValue:
+            self._note(argument)
 
     def _reset(self, operation: Operation) -> None:
         self._adds.drop_all(self._clock.table.seen)
 
     def _join(self, other: Self, join: Join) -> None:
         self._adds.join(other._adds, join)
+        self._equals = other._equals if join.is_copy else None
 
     def _fold(self, stable: Stable) -> bool:
         return self._adds.fold(stable)
@@ -185,6 +199,12 @@ class _Additions(Crdt, AbstractSet[E]):
 
     def _load(self, plain: Any, decoder: Decoder) -> None:
         self._adds.load(plain, decoder, check_element)
+        self._equals = None
+
+
+def _checked(element: E) -> E:
+    written(element)
+    return element
 
 
 class GSet(_Additions[E]):
@@ -211,7 +231,7 @@ class ORSet(_Additions[E]):
 
     def remove(self, element: E) -> Operation:
         """Remove an element with all additions that this replica has seen. A missing element is not an error."""
-        return self._prepare("remove", identify(element))
+        return self._prepare("remove", self._named_for_removal(element))
 
     def discard(self, element: E) -> Operation:
         """The same as `remove`."""
@@ -239,15 +259,20 @@ class _Removals(_Additions[E]):
 
     def remove(self, element: E) -> Operation:
         """Remove an element, whether or not this replica has seen it."""
-        return self._prepare("remove", identify(element))
+        return self._prepare("remove", self._named_for_removal(element))
 
     def discard(self, element: E) -> Operation:
         """The same as `remove`."""
         return self.remove(element)
 
     def __contains__(self, element: object) -> bool:
-        key = looked_up(element)
-        return key in self._adds and key not in self._removes
+        return self._has(element if type(element) is str else self._found(element))
+
+    def _stores(self) -> tuple[Collection[Any], ...]:
+        return (self._adds.dots, self._removes.dots)
+
+    def _has(self, key: Any) -> bool:
+        return key in self._adds.dots and key not in self._removes.dots
 
     def __len__(self) -> int:
         return len(self._adds.dots.keys() - self._removes.dots.keys())
@@ -284,6 +309,7 @@ class _Removals(_Additions[E]):
         expect(type(plain) is tuple and len(plain) == 2, "additions and removals")
         self._adds.load(plain[0], decoder, check_element)
         self._removes.load(plain[1], decoder, check_element)
+        self._equals = None
 
 
 class TwoPhaseSet(_Removals[E]):
@@ -295,6 +321,9 @@ class TwoPhaseSet(_Removals[E]):
     """
 
     __slots__ = ()
+
+    def _absent(self, value: Any, key: Any) -> Any:
+        return next((form for form in self._other_forms(value) if form in self._removes), key)  # it never comes back
 
     def _fold(self, stable: Stable) -> bool:
         folded = [super()._fold(stable), self._removes.fold(stable)]

@@ -1,8 +1,9 @@
 """What CRDTs can contain: elements of sets and lists, keys of maps, and values of registers.
 
 Start reading at `forms.py`, which decides which values are the same element. `typed.py` encodes dates, dataclasses and
-similar values, and `classes.py` knows the classes of the application. `collecting.py` has what makes sets, maps and
-lists behave like those of Python. `copies.py` and `results.py` find changes that an update would not store.
+similar values, and `classes.py` knows the classes of the application. `numbering.py` and `noted.py` keep the members
+of enums and the types of numbers. `equal.py` and `collecting.py` have what makes sets, maps and lists behave like those
+of Python. `copies.py` and `results.py` find changes that an update would not store.
 """
 
 from crdts.elements.atoms import INT_MAX, INT_MIN
@@ -21,6 +22,7 @@ from crdts.elements.forms import (
     restored_item,
     restored_items,
     thaw,
+    written,
 )
 
 __all__ = [
@@ -40,4 +42,5 @@ __all__ = [
     "restored_item",
     "restored_items",
     "thaw",
+    "written",
 ]

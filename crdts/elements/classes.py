@@ -9,6 +9,7 @@ from dataclasses import is_dataclass
 from enum import Enum
 from typing import Any, TypeVar, overload
 
+from crdts.elements.numbering import is_numbered_by_order
 from crdts.shortening import shortened
 
 T = TypeVar("T", bound=type)
@@ -19,6 +20,8 @@ RESERVED = SCALARS | {"tuple", "list", "frozenset"}
 
 CLASSES: dict[str, type] = {}
 NAMES: dict[type, str] = {}
+NUMBERED_BY_ORDER: set[type] = set()
+"""The storable enums that `auto()` has numbered."""
 
 
 @overload
@@ -30,6 +33,9 @@ def storable(cls: Any = None, /, *, name: str | None = None) -> Any:
 
     A stored dataclass comes back without a call of `__init__` or `__post_init__`. A program without
     this declaration shows an `EncodedValue` instead, and keeps it unchanged.
+
+    Write out the numbers of an enum whose members are elements of sets or keys of maps. These store only the number,
+    so they warn about `auto()`.
 
     Args:
         cls: The class.
@@ -56,6 +62,8 @@ def storable(cls: Any = None, /, *, name: str | None = None) -> Any:
     if NAMES.setdefault(cls, name) != name:
         raise ValueError(f"{_path(cls)} is already storable as {NAMES[cls]!r}, so it cannot be {name!r}")
     CLASSES[name] = cls
+    if issubclass(cls, Enum) and is_numbered_by_order(cls):
+        NUMBERED_BY_ORDER.add(cls)
     return cls
 
 

@@ -12,31 +12,39 @@ set and every key of a map is first converted to one canonical form:
 * dates, times, `Decimal`, `UUID`, and storable enums and dataclasses become an `EncodedValue`, whose bytes decide.
   Equal decimals are one element, and so are equal instants in different time zones.
 
-Values of registers are not compared, so they keep their type; see `freeze` and `thaw`.
+Some equal values still have different forms, as 1 and `Decimal(1)` do; `equal.py` finds one by the other.
+
+Items of lists and values of registers are not compared, so they keep their type; see `listed`, `freeze` and `thaw`.
 """
 
 from collections.abc import Collection
+from datetime import date, timedelta
 from math import isnan
-from operator import attrgetter
 from typing import Any
+from uuid import UUID
 
 from crdts.causality.allowance import check_size
 from crdts.causality.bounded import TooLargeError
 from crdts.causality.encoded_value import EncodedValue, has_encoded
 from crdts.causality.wire import VALUES_DEEP_MAX, encode, expect
 from crdts.elements.atoms import ATOMS, INT_MAX, INT_MIN, canonical_atom, is_int64, kept_atom, text_key
-from crdts.elements.classes import CLASSES, NAMES, SCALARS
+from crdts.elements.classes import CLASSES, NAMES, NUMBERED_BY_ORDER, SCALARS
+from crdts.elements.noted import with_type
+from crdts.elements.numbering import warn_of_number
 from crdts.elements.typed import Role, encoded, named, restored
 from crdts.shortening import shortened
 
-_ELEMENT = Role("an element", is_canonical=True, is_hashable=True)
+_ELEMENT = Role("an element", is_canonical=True, is_hashable=True, has_notes=False, is_written=False)
+_NEW_ELEMENT = _ELEMENT._replace(is_written=True)
 _ITEM = Role("an element", is_canonical=False, is_hashable=True)
 _HASHABLE = Role("a value of a set", is_canonical=False, is_hashable=True)
 _VALUE = Role("a value", is_canonical=False, is_hashable=False)
-_ABSENT = object()
+_UNNOTED = _VALUE._replace(has_notes=False, is_written=False)
+ABSENT = object()
 _ATOMS = frozenset({type(None), bool, int, str, bytes})
 _TEXT = frozenset({str})
 _COLLECTIONS = (list, tuple, dict)
+_OF_ONE_FORM = (str, bytes, type(None), date, timedelta, UUID, EncodedValue)
 
 
 def identify(value: Any) -> Any:
@@ -53,6 +61,16 @@ def identify(value: Any) -> Any:
     return _rebuild(value, _ELEMENT)
 
 
+def written(value: Any) -> Any:
+    """Return the same as `identify` for an element that is added, and warn if its meaning can change."""
+    return _rebuild(value, _NEW_ELEMENT)
+
+
+def has_one_form(value: Any) -> bool:
+    """Return whether all values that equal a value have its canonical form."""
+    return isinstance(value, _OF_ONE_FORM)
+
+
 def looked_up(value: Any) -> Any:
     """Return what to look for among elements. Other values are never found; TypeError if they have no hash."""
     if type(value) is str:  # text that `identify` rejects is no element either
@@ -60,19 +78,21 @@ def looked_up(value: Any) -> Any:
     try:
         return identify(value)
     except TooLargeError:  # its hash could take as long as a copy
-        return _ABSENT
+        return ABSENT
     except (TypeError, ValueError):
         hash(value)
-        return _ABSENT
+        return ABSENT
 
 
 def listed(value: Any) -> Any:
-    """Return the stored form of an item of a list; see `identify`. A decimal keeps its zeros, and a time its offset."""
+    """Return the stored form of an item of a list; see `identify`. It keeps its type, its zeros and its offset."""
     kind = type(value)
     if (kind is str and value.isascii()) or (kind is int and INT_MIN <= value <= INT_MAX):
         return value
     kept = _rebuild(value, _ITEM)
-    return kept if type(kept) is EncodedValue else identify(kept)
+    if _is_element(kept, 0):
+        return kept
+    return named("tuple", kept) if type(kept) is tuple else named("decimal", with_type(kept))  # True or 2.0
 
 
 def restored_item(item: Any) -> Any:
@@ -95,14 +115,14 @@ def restored_items(items: list[Any]) -> list[Any]:
 def distinct(elements: Collection[Any]) -> Collection[Any]:
     """Return what users see of the elements of a set or the keys of a map, in the same order.
 
-    Two elements can be equal in Python, as 1 and `Decimal(1)` are. The second one then stays encoded, so that a set or
-    dictionary of the result loses none.
+    Replicas can concurrently add elements that are equal in Python, as 1 and `Decimal(1)` are. The second one then
+    stays encoded, so that a set or dictionary of the result loses none.
     """
     if not has_encoded(elements):
         return elements
     taken, shown = set(elements), {}
-    for element in sorted((each for each in elements if type(each) is EncodedValue), key=attrgetter("data")):
-        value = _restored_exactly(element)
+    candidates = [(*_restored_element(each), each) for each in elements if type(each) is EncodedValue]
+    for value, _, element in sorted(candidates, key=lambda each: (not each[1], each[2].data)):  # as a lookup prefers
         if value not in taken:
             taken.add(value)
             shown[element] = value
@@ -150,7 +170,8 @@ def from_parts(name: str, content: Any) -> Any:
     stored = named(kept_atom(name), dict(sorted(content.items())) if type(content) is dict else content)
     value = restored(stored)
     if name not in SCALARS:
-        return value if name in CLASSES and freeze(value) == stored else stored  # else it would name another element
+        is_exact = name in CLASSES and encoded(value, _UNNOTED) == stored
+        return value if is_exact else stored  # else it would name another element
     if value is stored:
         raise ValueError(f"{shortened(content, 100)} is not a {name}")
     return value
@@ -218,7 +239,7 @@ def _rebuild(value: Any, role: Role) -> Any:
     So a look at the type of an element tells whether it must be restored.
     """
     if isinstance(value, tuple) or type(value) in NAMES:
-        check_size(value, is_stored=role is not _ELEMENT)  # an element may only be looked for
+        check_size(value, is_stored=not role.is_canonical)  # an element may only be looked for
     typed: list[EncodedValue] = []
     stored = _part(value, role, 0, typed)
     return named("tuple", stored) if typed and type(stored) is tuple else stored
@@ -229,13 +250,17 @@ def _part(value: Any, role: Role, depth: int, typed: list[EncodedValue]) -> Any:
     if (kind is str and value.isascii()) or (kind is int and INT_MIN <= value <= INT_MAX):  # the usual items of a tuple
         return value
     if kind is not tuple and _is_plain(value, ATOMS, role):
+        if role.is_written and kind in NUMBERED_BY_ORDER:
+            warn_of_number(value)
         return canonical_atom(value) if role.is_canonical else kept_atom(value)
     if _is_plain(value, tuple, role):
         if depth == VALUES_DEEP_MAX:
             raise ValueError(f"{role.name} is nested over {VALUES_DEEP_MAX} tuples deep")
         return tuple([_part(item, role, depth + 1, typed) for item in value])
-    typed.append(encoded(value, role, depth))
-    return typed[-1]
+    stored = encoded(value, role, depth)
+    if type(stored) is EncodedValue:
+        typed.append(stored)
+    return stored
 
 
 def _is_plain(value: Any, kinds: Any, role: Role) -> bool:
@@ -256,10 +281,11 @@ def _freeze(value: Any, depth: int) -> Any:
     return tuple([_freeze(item, depth + 1) for item in value])
 
 
-def _restored_exactly(element: EncodedValue) -> Any:
-    """Return the object of an element if storing it gives the same element. Otherwise no removal could name it."""
+def _restored_element(element: EncodedValue) -> tuple[Any, bool]:
+    """Return the object of an element, and whether it has this form. It stays encoded if no removal could name it."""
     value = restored(element)
     try:
-        return value if identify(value) == element else element
+        is_exact = identify(value) == element
     except (TypeError, ValueError):  # it cannot be an element, as a list cannot
-        return element
+        return element, True
+    return (value, is_exact) if is_exact or not has_one_form(value) else (element, True)

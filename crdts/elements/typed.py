@@ -6,7 +6,7 @@ Its data is the msgpack array [name, content]:
     timedelta                [days, seconds, microseconds]
     decimal, uuid            text
     tuple, list, frozenset   an array of the items, those of a frozenset in the order of their bytes
-    a storable enum          the value of the member
+    a storable enum          the value of the member; `noted.py` adds its name to a number from `auto()`
     a storable dataclass     a map from the names of the fields, in alphabetical order, to their values
 
 In a content, an array is a tuple and a map is a dictionary. Any other value that is not plain is an `EncodedValue`
@@ -18,6 +18,7 @@ from dataclasses import MISSING, fields, is_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
+from numbers import Integral
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -26,7 +27,9 @@ import msgspec
 from crdts.causality.encoded_value import EncodedValue
 from crdts.causality.wire import VALUES_DEEP_MAX, decode_plain, encode
 from crdts.elements.atoms import ATOMS, canonical_atom, kept_atom, text_key
-from crdts.elements.classes import CLASSES, NAMES
+from crdts.elements.classes import CLASSES, NAMES, NUMBERED_BY_ORDER
+from crdts.elements.noted import as_noted, note_of, with_note
+from crdts.elements.numbering import warn_of_number
 from crdts.shortening import shortened
 
 ZEROS_MAX = 30
@@ -40,11 +43,15 @@ class Role(NamedTuple):
         name: How errors call it.
         is_canonical: Whether equal values must have equal bytes.
         is_hashable: Whether it must be free of lists and dictionaries.
+        has_notes: Whether a member of an enum may be stored with its name.
+        is_written: Whether it is stored now, and not only looked for.
     """
 
     name: str
     is_canonical: bool
     is_hashable: bool
+    has_notes: bool = True
+    is_written: bool = True
 
 
 def encoded(value: Any, role: Role, depth: int = 0) -> Any:
@@ -58,6 +65,8 @@ def encoded(value: Any, role: Role, depth: int = 0) -> Any:
         return value
     if isinstance(value, ATOMS) and not isinstance(value, Enum):
         return canonical_atom(value) if role.is_canonical and type(value) is not bool else kept_atom(value)
+    if role.is_canonical and isinstance(value, Integral) and not issubclass(type(value), int):  # as those of NumPy are
+        return kept_atom(int(value))
     if depth >= VALUES_DEEP_MAX:
         raise ValueError(f"{role.name} is nested over {VALUES_DEEP_MAX} deep")
     if type(value) in NAMES:
@@ -79,7 +88,22 @@ def named(name: str, content: Any) -> EncodedValue:
 
 
 def opened(value: EncodedValue) -> tuple[str, Any]:
-    """Return the name and the plain content of a value; ValueError if its data is damaged."""
+    """Return the name and the plain content of a value, without a note; ValueError if its data is damaged."""
+    name, content = _parts(value)
+    member = _noted_member(content)
+    return name, content if member is None else member[1]
+
+
+def _noted_member(content: Any) -> tuple[str, int] | None:
+    """Return the name and the number of a member, if the content of an enum has both."""
+    if type(content) is not EncodedValue:
+        return None
+    kind, text = _parts(content)
+    note = note_of(text) if kind == "decimal" and type(text) is str else ""
+    return (note, int(text)) if note else None
+
+
+def _parts(value: EncodedValue) -> tuple[str, Any]:
     parts = decode_plain(msgspec.Raw(value.data))
     if type(parts) is not tuple or len(parts) != 2 or type(parts[0]) is not str:
         raise ValueError(f"expected a name and a content, not {shortened(parts, 100)}")
@@ -96,6 +120,11 @@ def restored(value: EncodedValue) -> Any:
 
 def _content_of_object(value: Any, role: Role, depth: int) -> Any:
     if isinstance(value, Enum):
+        if type(value) in NUMBERED_BY_ORDER and type(value.value) is int:
+            if role.has_notes and value.name in type(value).__members__:  # 0.3.0 combines flags only from an int
+                return named("decimal", with_note(kept_atom(value.value), value.name))
+            if role.is_written:
+                warn_of_number(value)
         return encoded(value.value, role._replace(is_canonical=False), depth)
     return {name: encoded(getattr(value, name), role, depth) for name in sorted(each.name for each in fields(value))}
 
@@ -158,7 +187,7 @@ _FROM_CONTENT: dict[str, tuple[type, Callable[[Any], Any]]] = {
     "datetime": (str, datetime.fromisoformat),
     "time": (str, time.fromisoformat),
     "timedelta": (tuple, lambda parts: timedelta(*parts)),
-    "decimal": (str, _decimal),
+    "decimal": (str, lambda text: as_noted(_decimal(text), note_of(text))),
     "uuid": (str, UUID),
     "tuple": (tuple, tuple),
     "list": (tuple, list),
@@ -173,7 +202,7 @@ def _restored(part: Any, depth: int) -> Any:
         raise ValueError(f"a value is nested over {VALUES_DEEP_MAX} deep")
     if type(part) is not EncodedValue:
         return _restored_content(part, depth)
-    name, content = opened(part)
+    name, content = _parts(part)
     if name in _FROM_CONTENT:
         kind, build = _FROM_CONTENT[name]
         if type(content) is not kind:
@@ -181,7 +210,8 @@ def _restored(part: Any, depth: int) -> Any:
         return build(_restored_content(content, depth))
     cls = CLASSES[name]
     if issubclass(cls, Enum):
-        return _member(cls, _restored(content, depth + 1))
+        noted = _noted_member(content)
+        return _member(cls, _restored(content, depth + 1)) if noted is None else _named_member(cls, *noted)
     return _instance(cls, _restored_content(content, depth))
 
 
@@ -191,6 +221,13 @@ def _restored_content(content: Any, depth: int) -> Any:
     if type(content) is dict:
         return {text_key(key): _restored(item, depth + 1) for key, item in content.items()}
     return content
+
+
+def _named_member(cls: type[Enum], name: str, number: int) -> Enum:
+    """Return the member with a name. If it is gone, trust its number only if the class now writes its numbers out."""
+    if name in cls.__members__ or cls in NUMBERED_BY_ORDER:
+        return cls.__members__[name]
+    return _member(cls, number)
 
 
 def _member(cls: type[Enum], content: Any) -> Enum:

@@ -5,6 +5,7 @@ addition adds one, so the changes of others stay.
 """
 # ruff: noqa: SLF001 - this package is a part of the types
 
+from collections.abc import Container
 from typing import Any, NamedTuple, Self
 
 from crdts.causality.packed_dots import INDEX_BITS, INDEX_MASK, ReplicaTable, as_tuple
@@ -79,7 +80,8 @@ class _CellChange(NamedTuple):
             return False
         rivals = _writes(value, self.key)[1:]  # they were concurrent to the step, and would have won without it
         content = rivals[0].content if rivals else self.content
-        if cell is None and content is _ABSENT:
+        has_equal_key = isinstance(value, Container) and self.key in value
+        if cell is None and (content is _ABSENT or has_equal_key):
             return False
         _put(value, self.key, content)
         if self.before is not None and not rivals:
@@ -108,7 +110,7 @@ def _cell(value: Any, key: Any) -> Any:
     if isinstance(value, _FLAGS):
         return value._enables.dots[key] if value.value else None
     if isinstance(value, (ORSet, RWSet)):
-        return value._adds.dots[key] if key in value else None
+        return value._adds.dots[key] if value._has(key) else None
     writes = _writes(value, key)
     return writes[0] if writes and writes[0].content is not _ABSENT else None
 

@@ -114,7 +114,7 @@ class _EntryChange(NamedTuple):
     def revert(self, value: Any, path: Path, reverting: Reverting) -> bool:
         entries, path = value._entries.get(self.key), (*path, (self.key, self.type_name))
         update = partial(value.update, self.key, crdt_type(self.type_name))
-        if not entries and self.is_removed:
+        if not entries and self.is_removed and self.key not in value:  # it may have an equal key now
             update(partial(_refill, self.inner, path, reverting))
             return True
         if not entries or min(entries) != self.type_name:

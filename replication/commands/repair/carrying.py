@@ -33,7 +33,7 @@ from crdts import (
     TwoPhaseSet,
 )
 from crdts.crdt_type import crdt_type
-from crdts.elements import identify
+from crdts.elements import restored_item
 from crdts.maps import shown_at
 from crdts.or_list import ITEMS
 from crdts.runs.difference import edits_between
@@ -166,7 +166,7 @@ class Carrier:
 
     def _fields(self, part: Part) -> None:
         target, source, rivals = part.target, part.source, _by_cell(part.theirs, lambda argument: argument[0])
-        keys = map(identify, [*target, *source]) if part.is_replaced else [each[0] for _, each in part.ours or ()]
+        keys = [*target, *source] if part.is_replaced else [each[0] for _, each in part.ours or ()]
         for key in dict.fromkeys(keys):
             changes = partial(target.assign, key), partial(target.remove, key)
             self._cell(_at(part.path, key), target.writes(key), source.writes(key), rivals(key), *changes)
@@ -206,7 +206,7 @@ class Carrier:
         target, source = part.target, part.source
         ours, theirs = _by_entry(None if part.is_replaced else part.ours), _by_entry(part.theirs)
         named = [each[0] if action == "update" else each for action, each in part.ours or ()]
-        for key in dict.fromkeys(map(identify, [*target, *source]) if part.is_replaced else named):
+        for key in dict.fromkeys([*target, *source] if part.is_replaced else named):
             path, shown = _at(part.path, key), shown_at(source, key) if key in source else None
             if key in source and len(source.by_type(key)) > 1:
                 self._leave(path, "it has values of several types")
@@ -292,8 +292,8 @@ def _by_cell(actions: Actions | None, cell_of: Callable[[Any], Any]) -> Callable
         return lambda _: None
     cells = defaultdict[Any, Actions](list)
     for action, argument in actions:
-        cells[cell_of(argument)].append((action, argument))
-    return lambda cell: cells[identify(cell)]
+        cells[restored_item(cell_of(argument))].append((action, argument))
+    return lambda cell: cells[restored_item(cell)]
 
 
 def _by_entry(actions: Actions | None) -> Callable[[Any], Actions | None]:
@@ -303,10 +303,10 @@ def _by_entry(actions: Actions | None) -> Callable[[Any], Actions | None]:
     entries = defaultdict[Any, Actions](list)
     for action, argument in actions:
         if action == "update":
-            entries[argument[0]] += argument[2]
+            entries[restored_item(argument[0])] += argument[2]
         else:
-            entries[argument].append(_CLEAR)
-    return entries.__getitem__
+            entries[restored_item(argument)].append(_CLEAR)
+    return lambda key: entries[restored_item(key)]
 
 
 _CARRIERS: dict[str, Callable[[Carrier, Part], None]] = {

@@ -112,10 +112,10 @@ def test_lists_and_registers_keep_zeros_offsets_and_storable_text_enums():
     assert repr(items.value) == repr(register.value) == repr(values)
 
 
-def test_keys_that_only_python_calls_equal_both_stay():
+def test_concurrent_keys_that_only_python_calls_equal_both_stay():
     form = LWWMap("a")
     form.assign(Decimal(1), "decimal")
-    form.assign(1, "int")
+    form.apply(LWWMap("b").assign(1, "int"))
     assert form.value == dict(form) == {1: "int", identify(Decimal(1)): "decimal"}
     assert form[Decimal(1)] == "decimal"
 
@@ -138,7 +138,9 @@ def test_a_value_gets_the_default_of_a_new_field_and_loses_no_unknown_field():
     register.assign([older, newer])
     elements.add(older)
     assert register.value == [Spot(1), newer]
-    assert elements.value == {older}  # `remove(Spot(1))` would not name it
+    assert elements.value == {Spot(1)}
+    elements.remove(Spot(1))
+    assert not elements
 
 
 def test_reading_runs_no_constructor():

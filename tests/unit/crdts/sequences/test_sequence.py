@@ -38,10 +38,10 @@ def test_equal_elements_keep_separate_identities():
     assert sequence.value == ["x", "x"]
 
 
-def test_elements_come_back_in_canonical_form():
+def test_elements_come_back_with_their_types():
     sequence = listed(1, True, 2.0, "x", None, b"y", (1, (2.0, "z")))
     read = RGA.from_bytes(sequence.to_bytes(), "b")
-    assert repr(read.value) == repr(sequence.value) == repr([1, 1, 2, "x", None, b"y", (1, (2, "z"))])
+    assert repr(read.value) == repr(sequence.value) == repr([1, True, 2.0, "x", None, b"y", (1, (2.0, "z"))])
 
 
 @pytest.mark.parametrize(

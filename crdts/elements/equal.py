@@ -1,0 +1,188 @@
+"""Finds the element or key that Python calls equal to a value, although its canonical form is another one.
+
+1 equals `Decimal(1)`, and two dataclasses can be equal with fields of other types. Their canonical forms differ, and
+must stay as they are: all releases decide by them which elements are one. So a set or map looks for an equal element
+before it makes an operation, and the operation names the element that it found. This adds no byte form, and a replica
+of 0.3.0 applies the operation with the same result.
+
+Replicas that concurrently add equal values of different forms end with both; see `forms.distinct`.
+"""
+# ruff: noqa: SLF001 - `EncodedValue._was_created` is read as in `has_encoded`, without the time of a call
+
+import warnings
+from abc import abstractmethod
+from collections.abc import Collection, Iterator
+from numbers import Integral
+from typing import Any
+
+from crdts.causality.allowance import check_size
+from crdts.causality.clock import Clock
+from crdts.causality.encoded_value import EncodedValue, has_encoded
+from crdts.elements.atoms import INT_MAX, INT_MIN
+from crdts.elements.classes import NAMES
+from crdts.elements.forms import ABSENT, has_one_form, identify, looked_up, restored_item, written
+from crdts.shortening import shortened
+
+_SPARE = 64
+"""How many removed elements an index may have, besides one for each element that is there."""
+
+
+class Index:
+    """The encoded elements of a set or map and of its copies, by their objects. It may still have removed ones."""
+
+    __slots__ = ("classes", "forms", "size")
+
+    def __init__(self, stores: tuple[Collection[Any], ...]) -> None:
+        self.classes, self.size = len(NAMES), 0
+        self.forms: dict[Any, list[EncodedValue]] = {}
+        for store in filter(has_encoded, stores):
+            for element in store:
+                if type(element) is EncodedValue:
+                    self.add(element)
+
+    def add(self, element: EncodedValue) -> None:
+        """Add an element, unless the index has it."""
+        value = restored_item(element)
+        forms = self.forms.get(value, [])
+        if element not in forms:
+            self.size += 1
+            self.forms[value] = sorted([*forms, element], key=lambda form: form.data)
+
+
+class _Probe:
+    """Stands for a value in a lookup, and keeps the key that was equal. A dictionary does not return its keys."""
+
+    __slots__ = ("found", "value")
+
+    def __init__(self, value: Any) -> None:
+        self.value, self.found = value, ABSENT
+
+    def __hash__(self) -> int:
+        return hash(self.value)
+
+    def __eq__(self, key: object) -> bool:
+        if key != self.value:
+            return False
+        self.found = key
+        return True
+
+
+class Keyed:
+    """What sets and maps have in common: they find their elements or keys as Python does.
+
+    A subclass has the slot `_equals`. It sets it to None when it is emptied, loaded or joined; a copy takes the
+    original's. It calls `_note` for each `EncodedValue` that becomes a key in another way. The index is built when a
+    lookup first needs it.
+    """
+
+    __slots__ = ()
+
+    _equals: Index | None
+
+    @abstractmethod
+    def _stores(self) -> tuple[Collection[Any], ...]:
+        """Return the dictionaries whose keys are the stored elements. They may have removed ones too."""
+
+    @abstractmethod
+    def _has(self, key: Any) -> bool:
+        """Return whether an element is there, given its stored form."""
+
+    def _found(self, value: Any) -> Any:
+        """Return the stored form of the element that equals a value, or else one that is not there.
+
+        Raises:
+            TypeError: The value has no hash.
+        """
+        if type(value) is int and (not EncodedValue._was_created or not (self._equals or self._index()).size):
+            return value
+        key = looked_up(value)
+        if self._has(key) or self._is_only_form(key):
+            return key
+        return next(filter(self._has, self._other_forms(value)), ABSENT)
+
+    def _named(self, value: Any, *, is_added: bool = False) -> Any:
+        """Return what an operation calls a value: the equal element, or else its canonical form; see `identify`."""
+        kind = type(value)
+        if kind is int:
+            if INT_MIN <= value <= INT_MAX and not (EncodedValue._was_created and (self._equals or self._index()).size):
+                return value
+        elif kind is str and value.isascii():
+            return value
+        try:
+            key = written(value) if is_added else identify(value)
+        except TypeError:  # a Fraction cannot be stored, but it can equal an element
+            if is_added or not _has_hash(value) or not self._has(key := self._found(value)):
+                raise
+        if self._is_only_form(key) or self._has(key):
+            return key
+        found = next(filter(self._has, self._other_forms(value)), ABSENT)
+        return self._absent(value, key) if found is ABSENT else found
+
+    def _absent(self, value: Any, key: Any) -> Any:
+        """Return what an operation calls a value that equals no element, given its canonical form."""
+        return key
+
+    def _named_for_removal(self: Any, value: Any) -> Any:
+        """Return what a removal calls a value. If several elements equal it, first remove all but that one."""
+        kind = type(value)
+        if kind is int:
+            if INT_MIN <= value <= INT_MAX and not (EncodedValue._was_created and (self._equals or self._index()).size):
+                return value
+        elif kind is str and value.isascii():
+            return value
+        key = self._named(value)
+        if self._is_only_form(key):
+            return key
+        key, *others = list(filter(self._has, self._other_forms(value))) or [key]
+        if others and isinstance(self._clock, Clock) and self._clock.listener is None:
+            warnings.warn(
+                f"{len(others) + 1} elements of this {self.type_name} equal {shortened(value, 100)}, and remove can "
+                "return only one operation. Call it again for the others, or call listen first",
+                RuntimeWarning,
+                stacklevel=3,
+            )
+            return key
+        for other in others:
+            self.remove(other)
+        return key
+
+    def _is_only_form(self, key: Any) -> bool:
+        """Return whether it is sure, without a search, that no other element equals the one with a canonical form."""
+        return key is not ABSENT and type(key) is not EncodedValue and self._lacks_encoded()
+
+    def _other_forms(self, value: Any) -> Iterator[Any]:
+        """Yield stored forms that equal a value, plain ones first. Their elements may have been removed."""
+        if has_one_form(value) or not _has_hash(value):
+            return
+        if isinstance(value, Integral):  # a Decimal cannot compare itself with an integer of NumPy
+            value = int(value)
+        probe = _Probe(value)
+        if any(probe in store for store in self._stores()):
+            yield probe.found
+        if not self._lacks_encoded():
+            yield from self._index().forms.get(value, ())
+
+    def _lacks_encoded(self) -> bool:
+        return not (EncodedValue._was_created and (self._equals or self._index()).size)
+
+    def _index(self) -> Index:
+        if self._equals is None or self._equals.classes != len(NAMES):  # a new class makes more elements readable
+            self._equals = Index(self._stores())  # type: ignore[misc] # the subclass has the slot
+        return self._equals
+
+    def _note(self, key: EncodedValue) -> None:
+        index = self._equals
+        if index is not None and index.size > 2 * sum(map(len, self._stores())) + _SPARE:
+            self._equals = None  # type: ignore[misc] # the subclass has the slot
+        elif index is not None:
+            index.add(key)
+
+
+def _has_hash(value: Any) -> bool:
+    try:
+        if isinstance(value, tuple) or type(value) in NAMES:
+            check_size(value, is_stored=False)  # the hash of far too large a value could take as long as a copy
+        hash(value)
+    except (TypeError, ValueError):
+        return False
+    return True

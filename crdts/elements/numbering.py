@@ -1,0 +1,61 @@
+"""Finds the enums whose numbers depend on the order of their members, so that a new member changes them.
+
+Python keeps no trace of `auto()` in a class. So this module looks for the name in the compiled body of the class.
+"""
+
+import inspect
+import sys
+import warnings
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import Enum, Flag, auto
+from types import CodeType
+
+from crdts.shortening import shortened
+
+
+def is_numbered_by_order(cls: type[Enum]) -> bool:
+    """Return whether `auto()` has numbered members. Without a body, as in `Enum("Role", "A B")`, the numbers decide."""
+    numbers = [member.value for member in cls]
+    if int not in map(type, numbers):
+        return False
+    module = sys.modules.get(cls.__module__)
+    names = {"auto", *(name for name, value in getattr(module, "__dict__", {}).items() if value is auto)}
+    for code in _code_around(cls):
+        if bodies := list(_bodies(code, cls)):
+            return any(names.intersection(body.co_names) for body in bodies)
+    return numbers == [2**index if issubclass(cls, Flag) else index + 1 for index in range(len(numbers))]
+
+
+def warn_of_number(member: Enum) -> None:
+    """Warn that a member is stored by a number that a new member can change."""
+    cls = type(member)
+    numbers = ", ".join(f"{each.name} = {each.value!r}" for each in cls)
+    warnings.warn(
+        f"the storable enum {cls.__name__} is numbered by auto() or by the order of its names, but an element, a key "
+        "or a combination of flags stores only the number. If you add, remove or move a member, stored members become "
+        f"other members. Write today's numbers into the class, which changes no stored data: {shortened(numbers, 300)}",
+        RuntimeWarning,
+        stacklevel=1,  # one place, so Python shows it once for each class
+    )
+
+
+def _code_around(cls: type) -> Iterator[CodeType]:
+    """Yield code that may define a class: what runs now in its module, and then the whole module."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_globals.get("__name__") == cls.__module__:
+            yield frame.f_code
+        frame = frame.f_back
+    with suppress(LookupError, AttributeError, ImportError, OSError, SyntaxError):  # the module has no readable code
+        loader = sys.modules[cls.__module__].__dict__["__loader__"]
+        if code := loader.get_code(cls.__module__):
+            yield code
+
+
+def _bodies(code: CodeType, cls: type[Enum]) -> Iterator[CodeType]:
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            if inner.co_qualname == cls.__qualname__ and not cls.__members__.keys().isdisjoint(inner.co_names):
+                yield inner
+            yield from _bodies(inner, cls)

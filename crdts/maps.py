@@ -16,7 +16,7 @@ from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.elements import check_element, distinct, in_order
 from crdts.elements.collecting import _Map
-from crdts.elements.copies import OUTLINE, Copies, check_stored, lent
+from crdts.elements.copies import OUTLINE, Copies, check_stored, lent, unwatched
 from crdts.elements.equal import Keyed
 from crdts.elements.results import check_result
 from crdts.errors import UpdateInterruptedError
@@ -170,6 +170,13 @@ class ORMap(_Map[K, Any], Keyed):
         name = self._named_for_removal(key)
         holds_places = any(entry.value._holds_places() for entry in self._stored(name).values())
         return self._prepare("delete" if holds_places else "remove", name)
+
+    def pop(self, key: K, *default: Any) -> Any:
+        """Remove a key and return its value, as `dict.pop` does. It needs a node or a listener for its operation."""
+        if key not in self:
+            return super().pop(key, *default)
+        with unwatched(self):  # the value leaves the map, so it is the caller's to change
+            return super().pop(key)
 
     def clear(self) -> Operation:
         """Remove all keys, with all updates that this replica has seen."""

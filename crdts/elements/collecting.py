@@ -13,7 +13,7 @@ from typing_extensions import TypeVar
 from crdts.causality.clock import Clock
 from crdts.causality.operation import Operation
 from crdts.crdt import Crdt
-from crdts.elements.copies import forget_outlines
+from crdts.elements.copies import forget_outlines, unwatched
 from crdts.elements.results import derived, harmless
 from crdts.shortening import shortened
 
@@ -124,7 +124,8 @@ class _List(Crdt, Sequence[V]):
         """Delete an item and return it, as `list.pop` does. It needs a node or a listener for its operation."""
         check_collected(self, "pop", "delete")
         index = self._from_start(index, "delete at")
-        item = self._item_at(index)
+        with unwatched(self):  # the item leaves the list, so it is the caller's to change
+            item = self._item_at(index)
         self.delete(index)
         return item
 

@@ -15,6 +15,7 @@ import sys
 import warnings
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import fields, is_dataclass
 from operator import is_
 from typing import Any, TypeAlias, TypeVar
@@ -99,6 +100,17 @@ def note_assigned(places: Places, owner: Any, key: Any, value: Any) -> None:
         _add(places, Copy(owner, key, value, is_assigned=True))
 
 
+@contextmanager
+def unwatched(owner: Any) -> Iterator[None]:
+    """Note no copies of a CRDT or of the one that it is a part of."""
+    table = owner._clock.table
+    places, table.copies = table.copies, None
+    try:
+        yield
+    finally:
+        table.copies = places
+
+
 def forget_outlines(owner: Any) -> None:
     """Drop the copies of a list that is cleared."""
     places = owner._clock.table.copies
@@ -121,28 +133,37 @@ def check_stored(*roots: Any) -> None:
     Raises:
         TypeError: A copy was changed, and the change is stored nowhere.
     """
-    table = roots[0]._clock.table
-    places, table.copies = table.copies, None  # the comparisons read too
-    try:
-        lost = [copy for copies in (places or {}).values() for copy in _unstored(copies)]
-        if lost:
+    places = roots[0]._clock.table.copies
+    if not places:
+        return
+    with unwatched(roots[0]):  # the comparisons read too
+        if lost := [copy for copies in places.values() for copy in _unstored(copies)]:
             _report(places, lost, roots)
-    finally:
-        table.copies = places
 
 
 def containers_in(value: Any) -> list[Any]:
     """Return the lists and dictionaries that a value is or contains, the outermost first."""
-    return [part for part in parts_of(value, _ATOMS) if isinstance(part, (list, dict))]
-
-
-def parts_of(value: Any, skipped: frozenset[type] = frozenset()) -> list[Any]:
-    """Return a value and everything in it, except items of some types."""
+    found: list[Any] = []
     parts = [value]
     for part in parts:
-        items = _items_of(part)
-        if not skipped.issuperset(map(type, items)):
-            parts += [item for item in items if type(item) not in skipped]
+        if isinstance(part, dict):
+            found.append(part)
+            items: Iterable[Any] = part.values()
+        elif isinstance(part, list):
+            found.append(part)
+            items = part
+        else:
+            items = _items_of(part)
+        if not _ATOMS.issuperset(map(type, items)):
+            parts += [item for item in items if type(item) not in _ATOMS]
+    return found
+
+
+def parts_of(value: Any) -> list[Any]:
+    """Return a value and everything in it."""
+    parts = [value]
+    for part in parts:
+        parts.extend(_items_of(part))
     return parts
 
 

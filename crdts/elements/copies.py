@@ -127,8 +127,10 @@ def watch(value: Any, earlier: Places | None = None) -> None:
                 places[place] = needed
 
 
-def check_stored(*roots: Any) -> None:
+def check_stored(*roots: Any, may_keep_copies: bool = False) -> None:
     """Check that the changes to all copies of some CRDTs were stored. Each change is reported once.
+
+    With `may_keep_copies`, a copy that the program has read from a root, and still holds, causes only a warning.
 
     Raises:
         TypeError: A copy was changed, and the change is stored nowhere.
@@ -138,7 +140,7 @@ def check_stored(*roots: Any) -> None:
         return
     with unwatched(roots[0]):  # the comparisons read too
         if lost := [copy for copies in places.values() for copy in _unstored(copies)]:
-            _report(places, lost, roots)
+            _report(places, lost, roots, may_keep_copies=may_keep_copies)
 
 
 def containers_in(value: Any) -> list[Any]:
@@ -224,18 +226,21 @@ def _unstored_keys(outline: Copy) -> list[Any]:
     return [key for key in changed if not same(now.get(key, absent), outline.owner.get(key, absent))]
 
 
-def _report(places: Places, lost: list[Copy], roots: Iterable[Any]) -> None:
+def _report(places: Places, lost: list[Copy], roots: Iterable[Any], *, may_keep_copies: bool) -> None:
     paths = {id(owner): path for root in roots for owner, path in _paths(root, "value")}
     lost = [copy for copy in lost if id(copy.owner) in paths]  # the others were removed with their CRDT
     assigned = [copy for copies in places.values() for copy in copies if copy.is_assigned and not copy.changed()]
     elsewhere = {id(part) for copy in assigned for part, _ in copy.contents}
     for copy in lost:
         places[id(copy.owner), copy.key].remove(copy)
+    doubts = []
     for copy in lost:
-        if not elsewhere.issuperset(map(id, copy.changed())):
-            raise TypeError(_explanation(copy, paths[id(copy.owner)], "the change is not stored"))
-    for copy in lost:
-        message = _explanation(copy, paths[id(copy.owner)], "the change is stored only at another place")
+        path, is_moved = paths[id(copy.owner)], elsewhere.issuperset(map(id, copy.changed()))
+        outcome = "the change is stored only at another place" if is_moved else "the change is not stored"
+        if not (is_moved or (may_keep_copies and path == "value" and not copy.is_assigned and copy.is_held())):
+            raise TypeError(_explanation(copy, path, outcome))
+        doubts.append(_explanation(copy, path, outcome))
+    for message in doubts:
         warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 

@@ -102,7 +102,7 @@ class Updating:
             return receipt
         self._check_current(changes)
         state.check_type(value.type_name)
-        check_stored(value)
+        check_stored(value, may_keep_copies=bool(changes.operations))  # it may have sorted a copy to show it
         self._submit(state, value, changes)
         try:
             # Another task may have submitted the changes already.

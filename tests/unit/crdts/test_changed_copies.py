@@ -197,7 +197,6 @@ async def test_a_value_from_get_is_checked_when_it_is_submitted():
         value = await node.replicator.get("k", LWWMap)
         tags = value["t"]
         for _ in range(2):
-            value["n"] += 1
             tags.append(3)
             before = await node.replicator.get("k", LWWMap)
             with pytest.raises(TypeError, match=r"value\['t'\]"):
@@ -205,7 +204,24 @@ async def test_a_value_from_get_is_checked_when_it_is_submitted():
             assert await node.replicator.get("k", LWWMap) == before
             value["t"] = tags
             await node.replicator.update("k", value)
-        assert (await node.replicator.get("k", LWWMap)).value == FORM | {"n": 3, "t": [2, 1, 3, 3]}
+        assert (await node.replicator.get("k", LWWMap)).value == FORM | {"t": [2, 1, 3, 3]}
+
+
+@pytest.mark.anyio
+async def test_a_copy_that_the_program_keeps_does_not_stop_other_changes_of_a_value_from_get():
+    async with Node.open("memory://", replica_id="a") as node:
+        await node.replicator.update("k", LWWMap, FILLED[LWWMap])
+        value = await node.replicator.get("k", LWWMap)
+        shown = value["t"]
+        shown.sort()
+        value["n"] += 1
+        with pytest.warns(RuntimeWarning, match=r"value\['t'\] was changed, and the change is not stored"):
+            await node.replicator.update("k", value)
+        assert (await node.replicator.get("k", LWWMap)).value == FORM | {"n": 2}
+        value["t"].append(3)
+        value["n"] += 1
+        with pytest.raises(TypeError, match="the change is not stored"):
+            await node.replicator.update("k", value)
 
 
 @pytest.mark.anyio

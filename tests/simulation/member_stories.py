@@ -179,6 +179,15 @@ class RemovalStory(MemberStory):
         self.founders: list[Machine] = []
         self.removes_by_hand = False
 
+    async def check_sides(self) -> None:
+        """Check the sides, unless they cannot meet: a founder was their only bridge, and says that it was removed.
+
+        A founder that has removed the other side reports a split instead, unless a restore has undone its removals.
+        """
+        bridges = [each for each in self.founders[:1] if self.removes_by_hand and each in self.machines]
+        if not (bridges and "was removed" in await self.at(bridges[0]).why_not_ready()):
+            await super().check_sides()
+
     def weights(self) -> dict[Step, float]:
         weights = super().weights() | {self.join: 4, self.outwait: 3, self.give_up: 2}
         return {step: weight for step, weight in weights.items() if step not in (self.cut, self.heal)}

@@ -30,7 +30,7 @@ from crdts.causality.wire import VALUES_DEEP_MAX, encode, expect
 from crdts.elements.atoms import ATOMS, INT_MAX, INT_MIN, canonical_atom, is_int64, kept_atom, text_key
 from crdts.elements.classes import CLASSES, NAMES, NUMBERED_BY_ORDER, SCALARS
 from crdts.elements.noted import with_type
-from crdts.elements.numbering import warn_of_number
+from crdts.elements.numbering import refuse_number
 from crdts.elements.typed import Role, encoded, named, restored
 from crdts.shortening import shortened
 
@@ -62,7 +62,7 @@ def identify(value: Any) -> Any:
 
 
 def written(value: Any) -> Any:
-    """Return the same as `identify` for an element that is added, and warn if its meaning can change."""
+    """Return the same as `identify` for an element that is added, and refuse it if its meaning can change."""
     return _rebuild(value, _NEW_ELEMENT)
 
 
@@ -251,7 +251,7 @@ def _part(value: Any, role: Role, depth: int, typed: list[EncodedValue]) -> Any:
         return value
     if kind is not tuple and _is_plain(value, ATOMS, role):
         if role.is_written and kind in NUMBERED_BY_ORDER:
-            warn_of_number(value)
+            refuse_number(value)
         return canonical_atom(value) if role.is_canonical else kept_atom(value)
     if _is_plain(value, tuple, role):
         if depth == VALUES_DEEP_MAX:

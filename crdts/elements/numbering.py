@@ -5,11 +5,11 @@ Python keeps no trace of `auto()` in a class. So this module looks for the name 
 
 import inspect
 import sys
-import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum, Flag, auto
 from types import CodeType
+from typing import NoReturn
 
 from crdts.shortening import shortened
 
@@ -27,16 +27,14 @@ def is_numbered_by_order(cls: type[Enum]) -> bool:
     return numbers == [2**index if issubclass(cls, Flag) else index + 1 for index in range(len(numbers))]
 
 
-def warn_of_number(member: Enum) -> None:
-    """Warn that a member is stored by a number that a new member can change."""
+def refuse_number(member: Enum) -> NoReturn:
+    """Raise `TypeError`, because a member would be stored by a number that a new member can change."""
     cls = type(member)
     numbers = ", ".join(f"{each.name} = {each.value!r}" for each in cls)
-    warnings.warn(
+    raise TypeError(
         f"the storable enum {cls.__name__} is numbered by auto() or by the order of its names, but an element, a key "
         "or a combination of flags stores only the number. If you add, remove or move a member, stored members become "
-        f"other members. Write today's numbers into the class, which changes no stored data: {shortened(numbers, 300)}",
-        RuntimeWarning,
-        stacklevel=1,  # one place, so Python shows it once for each class
+        f"other members. Write today's numbers into the class, which changes no stored data: {shortened(numbers, 300)}"
     )
 
 

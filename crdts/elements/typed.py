@@ -29,7 +29,7 @@ from crdts.causality.wire import VALUES_DEEP_MAX, decode_plain, encode
 from crdts.elements.atoms import ATOMS, canonical_atom, kept_atom, text_key
 from crdts.elements.classes import CLASSES, NAMES, NUMBERED_BY_ORDER
 from crdts.elements.noted import as_noted, note_of, with_note
-from crdts.elements.numbering import warn_of_number
+from crdts.elements.numbering import refuse_number
 from crdts.shortening import shortened
 
 ZEROS_MAX = 30
@@ -124,7 +124,7 @@ def _content_of_object(value: Any, role: Role, depth: int) -> Any:
             if role.has_notes and value.name in type(value).__members__:  # 0.3.0 combines flags only from an int
                 return named("decimal", with_note(kept_atom(value.value), value.name))
             if role.is_written:
-                warn_of_number(value)
+                refuse_number(value)
         return encoded(value.value, role._replace(is_canonical=False), depth)
     return {name: encoded(getattr(value, name), role, depth) for name in sorted(each.name for each in fields(value))}
 

@@ -206,21 +206,24 @@ def test_a_member_that_is_gone_is_no_other_member_unless_the_class_says_so():
 
 
 @pytest.mark.parametrize("base", ["Enum", "IntEnum"])
-def test_an_element_warns_of_auto_and_the_remedy_keeps_it(base):
+def test_an_element_refuses_auto_and_the_remedy_keeps_it(base):
     elements, role = ORSet("a"), numbered("ADMIN GUEST", base)
-    with pytest.warns(RuntimeWarning, match="ADMIN = 1, GUEST = 2"):
+    with pytest.raises(TypeError, match="ADMIN = 1, GUEST = 2"):
         elements.add(role.GUEST)
-    assert elements.value == {role.GUEST}
+    assert not elements.version
+    elements.add(declared("ADMIN = 1; GUEST = 2", base).GUEST)  # the bytes that 0.3.0 stored for it
     role = declared("OWNER = 3; ADMIN = 1; GUEST = 2", base)
-    elements.add(role.GUEST)
     assert elements.value == {role.GUEST}
+    role = numbered("ADMIN GUEST", base)
+    elements.remove(role.GUEST)
+    assert not elements.value
 
 
-def test_combined_flags_warn_of_auto():
+def test_combined_flags_refuse_auto():
     rights, register = numbered("READ WRITE", "Flag"), LWWRegister("a")
-    with pytest.warns(RuntimeWarning, match="READ = 1, WRITE = 2"):
+    with pytest.raises(TypeError, match="READ = 1, WRITE = 2"):
         register.assign(rights.READ | rights.WRITE)
-    assert register.value == rights.READ | rights.WRITE
+    assert not register.version
 
 
 def test_auto_is_found_in_an_enum_of_another_module_and_in_one_without_a_body(tmp_path, monkeypatch):
@@ -230,6 +233,6 @@ def test_auto_is_found_in_an_enum_of_another_module_and_in_one_without_a_body(tm
     module: ModuleType = __import__("their_enums")
     ORSet("a").add(storable(module.Written).A)
     for cls in (module.Counted, Enum("Bodiless", "A B")):
-        with pytest.warns(RuntimeWarning, match="auto"):
+        with pytest.raises(TypeError, match="auto"):
             ORSet("a").add(storable(cls).A)
     del sys.modules["their_enums"]

@@ -469,7 +469,7 @@ class Node:
         return self._engine.complaints.count + self._links.refusals
 
     async def remove(self, replica_id: str) -> None:
-        """Remove a replica from the cluster permanently.
+        """Remove a replica from the cluster permanently. Return when that is stored, or raise `StorageError`.
 
         Members keep the entries that they have of it, refuse it, and do not wait for it. It can return under a new id.
 
@@ -478,6 +478,7 @@ class Node:
             WriteRefusedError: this replica was removed itself.
         """
         self._engine.remove(replica_id, is_known=bool(self._key_exchange and self._key_exchange.knows(replica_id)))
+        await self._engine.confirm_removal(replica_id)
         if self._key_exchange is not None:
             await self._key_exchange.step(for_others=False)
 

@@ -21,7 +21,7 @@ import anyio
 from anyio import TASK_STATUS_IGNORED
 from anyio.abc import TaskGroup, TaskStatus
 
-from calliope.errors import CalliopeError, CorruptRecordError, JournalClosedError, JournalError
+from calliope.errors import CalliopeError, CorruptRecordError, JournalClosedError, JournalError, StorageError
 from calliope.retention.replicated.whole_log import WholeLog
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import LogEntry
@@ -229,6 +229,12 @@ class Engine:
         if self._core.is_removed:  # no member would hear of it
             raise WriteRefusedError(self._core.replica_id)
         self._do(self._core.remove(self._clock(), replica_id, is_known=is_known))
+
+    async def confirm_removal(self, replica_id: str) -> None:
+        """Return when the removal that was just made is durable, or raise `StorageError`."""
+        if error := await self._lane.error_of_fact("fences"):
+            advice = "The node tries again while it runs; after a restart, remove the replica again"
+            raise StorageError(f"the removal of {replica_id!r} is not stored: {error}. {advice}") from error
 
     def leave(self, checked: VersionVector) -> None:
         """Begin to leave the cluster; see `ReplicaCore.leave`."""

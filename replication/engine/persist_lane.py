@@ -64,6 +64,9 @@ class PersistLane:
         self._replicator: Replicator
         self._queue = EffectQueue(core, clock, act)
         self._work_came = anyio.Event()
+        self._fact_tried = anyio.Event()
+        self._fact_errors: dict[str, Exception | None] = {}
+        self._has_stopped = False
 
     def do(self, effects: Effects) -> None:
         """Carry out effects: at once if nothing has to be stored first, otherwise in order."""
@@ -74,6 +77,16 @@ class PersistLane:
     def forget(self, peer: str) -> None:
         """Drop the messages for a peer whose connection is gone."""
         self._queue.forget(peer)
+
+    async def error_of_fact(self, name: str) -> Exception | None:
+        """Wait while a fact is in the queue. Return why it was not stored, or None if it is durable."""
+        while any(isinstance(each, Remember) and each.name == name for each in self._queue):
+            if self._has_stopped:
+                return JournalClosedError("the node has stopped")
+            await self._fact_tried.wait()
+            if self._fact_errors.get(name):  # during an outage, further attempts keep the queue filled
+                break
+        return self._fact_errors.get(name)
 
     async def start(self, replicator: Replicator) -> None:
         """Store which log the journal writes. This must be durable before anything else.
@@ -90,13 +103,17 @@ class PersistLane:
 
     async def run(self) -> None:
         """Carry out the waiting effects, in order, until cancelled or until the journal is closed."""
-        while True:
-            persist = self._queue.next()
-            if persist is None:
-                self._work_came = anyio.Event()
-                await self._work_came.wait()
-            else:
-                await self._carry_out(persist)
+        try:
+            while True:
+                persist = self._queue.next()
+                if persist is None:
+                    self._work_came = anyio.Event()
+                    await self._work_came.wait()
+                else:
+                    await self._carry_out(persist)
+        finally:
+            self._has_stopped = True
+            self._fact_tried.set()
 
     async def _carry_out(self, persist: Persist) -> None:
         try:
@@ -106,10 +123,18 @@ class PersistLane:
         except (CalliopeError, MalformedOperationError) as error:
             if not isinstance(error, FAULTS_OF_PEERS):
                 logger.warning("%s was not stored: %s", type(persist).__name__, error)
+            self._note_tried(persist, error)
             if self._queue.failed(error):
                 await anyio.sleep(RETRY_SECONDS)
         else:
+            self._note_tried(persist, None)
             self._queue.stored()
+
+    def _note_tried(self, persist: Persist, error: Exception | None) -> None:
+        if isinstance(persist, Remember):
+            self._fact_errors[persist.name] = error
+            self._fact_tried.set()
+            self._fact_tried = anyio.Event()
 
     async def _persist(self, persist: Persist) -> None:
         match persist:

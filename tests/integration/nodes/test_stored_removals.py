@@ -1,0 +1,44 @@
+"""`Node.remove` returns only when the removal is stored."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from calliope import StorageError
+from crdts import GCounter
+from replication import Node
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture
+async def journal(tmp_path: Path) -> Path:
+    """That of "berlin", which has the member "oslo"."""
+    async with (
+        Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0") as berlin,
+        Node.open("memory://", replica_id="oslo", peers=[berlin.address]) as oslo,
+    ):
+        await oslo.replicator.update("visits", GCounter, GCounter.increment, replicas=2, timeout=60)
+    return tmp_path / "berlin.db"
+
+
+async def test_a_removal_is_stored_when_the_call_returns(journal):
+    async with Node.open(journal, replica_id="berlin", offline=True) as berlin:
+        await berlin.remove("oslo")
+        assert b"oslo" in (await berlin.journal.store.remembered()).get("fences", b"")
+    async with Node.open(journal, replica_id="berlin", offline=True) as berlin:
+        assert (await berlin.members())[1].state == "removed"
+
+
+@pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open")
+async def test_a_removal_that_cannot_be_stored_is_not_confirmed(journal):
+    async with Node.open(journal, replica_id="berlin", offline=True) as berlin:
+        journal.unlink()
+        with pytest.raises(StorageError, match=r"removal of 'oslo' is not stored.*was deleted"):
+            await berlin.remove("oslo")

@@ -104,6 +104,7 @@ def _advice(findings: list[Finding], save: Path | None, *, has_written: bool) ->
         lines.append(f"Saved in {save}. Fields marked as personal are encrypted there; all other data are readable.")
     if has_written:
         lines.append("Start the node of the kept journal to pass the changes on. Start no node on the losing journal.")
+        lines.append("Repair into no other journal before it has received these changes: they would count twice.")
     elif counts["writable"] or counts["partly writable"]:
         lines.append("Nothing was written. To write the changes again, add --save FILE --write.")
     if counts["local"]:

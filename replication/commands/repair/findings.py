@@ -2,7 +2,7 @@
 
 import os
 from base64 import b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -94,16 +94,40 @@ def time_in_words(microseconds: float) -> str:
         return str(microseconds)
 
 
+class _Saved(msgspec.Struct):
+    """What identifies a finding in the file, and its outcome."""
+
+    kind: str
+    name: str
+    outcome: str
+    event_id: str | None = None
+
+
+def _check_not_written_elsewhere(path: Path, lines: Iterable[bytes], findings: Iterable[Finding]) -> None:
+    """Only the file knows of a repair that is in another kept journal, and has not reached this one."""
+    writable = {(each.kind, each.name, each.content.get("event_id")) for each in findings if "writable" in each.outcome}
+    for line in lines:
+        with suppress(msgspec.DecodeError):  # a person may have edited the file
+            saved = msgspec.json.decode(line, type=_Saved)
+            if "written" in saved.outcome and (saved.kind, saved.name, saved.event_id) in writable:
+                raise ReplicationError(
+                    f"{path} says that changes of {saved.name!r} were written, but the kept journal lacks them, so"
+                    " they could count twice; nothing was written. Start the node of the journal that has them, and"
+                    " let this one catch up. If that journal is gone for good, save to another file"
+                )
+
+
 @contextmanager
-def saved_file(path: Path, fingerprint: str) -> Iterator[BinaryIO]:
+def saved_file(path: Path, fingerprint: str, findings: Iterable[Finding]) -> Iterator[BinaryIO]:
     """Give a file that only its owner can read. It appears at its path, durably, when the block ends without error.
 
     Args:
         path: where to save.
         fingerprint: names the content of the losing journal. Only a file about the same content is replaced.
+        findings: what will be saved.
 
     Raises:
-        ReplicationError: another file is there.
+        ReplicationError: another file is there, or one in which a writable finding counts as written.
     """
     head = as_json({"kind": "calliope repair", "format": 1, "losing": fingerprint}) + b"\n"
     with suppress(FileNotFoundError), path.open("rb") as earlier:
@@ -112,6 +136,7 @@ def saved_file(path: Path, fingerprint: str) -> Iterator[BinaryIO]:
                 f"{path} exists, and was not saved from the losing journal as it is now: choose another name;"
                 " nothing was written"
             )
+        _check_not_written_elsewhere(path, earlier, findings)
     descriptor, partial = mkstemp(".partial", f"{path.name}.", path.parent)
     try:
         with os.fdopen(descriptor, "wb") as file:

@@ -110,13 +110,13 @@ class Repair:
         """Return all findings. Save them at a path, together with the events of the plain streams.
 
         Raises:
-            ReplicationError: another file is at the path.
+            ReplicationError: another file is at the path, or one that tells of a repair in another journal.
         """
         losing, counts = self._branches.losing, Counter[str]()
         shares_keys = await losing.store.stream(KEY_STREAM, kind="replicated") is not None
         is_personal = shares_keys or self._events.has_personal_data
-        with nullcontext() if path is None else saved_file(path, await _fingerprint(losing)) as file:
-            findings = [*self._logs(), *self._events.findings, *self._keys.findings]
+        findings = [*self._logs(), *self._events.findings, *self._keys.findings]
+        with nullcontext() if path is None else saved_file(path, await _fingerprint(losing), findings) as file:
             if file is not None:
                 file.writelines(each.line() + b"\n" for each in findings)
             async for event in plain_events(losing.journal):

@@ -413,6 +413,29 @@ async def test_archived_events_are_compared_and_a_missing_archive_is_named():
         assert await sold(node) == ["tea", "milk"]
 
 
+async def test_a_second_kept_journal_is_refused_until_it_has_what_was_written_in_the_first():
+    async def lost(node: Node) -> None:
+        await count(node, 3)
+        await sell(node, "milk")
+
+    await fork(nothing, partial(count, amount=20), lost)
+    async with server() as hub, Node.open("new.db", replica_id="new", peers=[hub.address]) as node:
+        await node.replicator.get("cash", PNCounter, replicas=2, timeout=PATIENCE_SECONDS)
+        await hub.wait_until_held(2, PATIENCE_SECONDS)
+    assert (await calliope("repair till/journal.db new.db --save lost.jsonl --write")).exit_code == 0
+
+    for line in (WRITE.removesuffix(" --write"), WRITE):
+        refused = await calliope(f"repair {line}")
+        assert (refused.exit_code, "count twice" in refused.stderr) == (1, True)
+    async with server() as hub, Node.open("new.db", replica_id="new", peers=[hub.address]) as node:
+        await node.wait_until_held(2, PATIENCE_SECONDS)
+
+    assert (await calliope(f"repair {WRITE}")).exit_code == 0
+    assert await kept_value("cash") == 23
+    async with server() as node:
+        assert await sold(node) == ["milk"]
+
+
 async def test_it_refuses_to_write_what_could_count_twice_and_replaces_no_other_file():
     await fork(nothing, nothing, partial(count, amount=3, key="\x1b[2J\nwritten"), removes=False)
     async with Node.open("empty.db", replica_id="new"):

@@ -99,8 +99,7 @@ class KeyFile:
             missing = [subject for subject in subjects if subject not in known]
             if missing:
                 new = [(secrets.token_bytes(KEY_ID_BYTES), each, secrets.token_bytes(SECRET_BYTES)) for each in missing]
-                with self._transaction():
-                    self._connection.executemany(_ADD, new)
+                self._insert(_ADD, new)
                 known |= self._known(missing)
             return known
 
@@ -116,8 +115,8 @@ class KeyFile:
 
     def add(self, keys: Collection[Key]) -> None:
         """Store keys without a subject; see `KeyStore.add`."""
-        with self._used(), self._transaction():
-            self._connection.executemany("INSERT INTO key VALUES (?, NULL, ?) ON CONFLICT (id) DO NOTHING", keys)
+        with self._used():
+            self._insert("INSERT INTO key VALUES (?, NULL, ?) ON CONFLICT (id) DO NOTHING", keys)
 
     def find(self, key_ids: Collection[bytes]) -> Mapping[bytes, bytes | None]:
         """Return the secrets of keys; see `KeyStore.find`."""
@@ -206,8 +205,14 @@ class KeyFile:
                 self._connection.execute("ROLLBACK")
             raise
 
+    def _insert(self, statement: str, rows: Collection[tuple[Any, ...]]) -> None:
+        before = self._connection.total_changes()
+        with self._transaction():
+            self._connection.executemany(statement, rows)
+        self._key_count += self._connection.total_changes() - before
+
     def _has_all_keys(self) -> bool:
-        """Return whether the file has as many keys as at the last call. A destroyed key keeps its row."""
+        """Return whether the file has all keys that were counted or inserted here. A destroyed key keeps its row."""
         self._connection.release_memory()  # the cached pages may be those of the old content
         try:
             count: int = self._connection.execute("SELECT count(*) FROM key").get

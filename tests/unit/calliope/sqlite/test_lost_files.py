@@ -4,13 +4,15 @@ import os
 import shutil
 import sys
 from collections.abc import Callable
-from contextlib import chdir
+from contextlib import chdir, closing
 from pathlib import Path
 
+import apsw
 import pytest
 
 from calliope import Journal, StorageError, UntypedEvent
 from calliope.personal.key_file import KeyFile
+from calliope.personal.key_store import Key
 from calliope.stores.sqlite import SqliteStore
 
 pytestmark = [
@@ -186,6 +188,19 @@ def test_a_lost_store_of_keys_hands_out_no_key_and_confirms_no_erasure(path, tmp
             with pytest.raises(StorageError, match=r"a\.db was"):
                 call()
     assert contents(tmp_path) == left
+
+
+@pytest.mark.parametrize("write", [lambda keys: keys.keys_of(["ann"]), lambda keys: keys.add([Key(b"1", b"secret")])])
+def test_a_store_of_keys_misses_its_newest_key_although_it_was_not_used_since_a_checkpoint(path, write):
+    KeyFile(path).close()
+    backup = path.read_bytes()
+    with KeyFile(path) as keys:
+        write(keys)
+        with closing(apsw.Connection(str(path))) as other:
+            other.pragma("wal_checkpoint", "TRUNCATE")
+        path.write_bytes(backup)
+        with pytest.raises(StorageError, match="was overwritten"):
+            keys.keys_of(["bob"])
 
 
 def test_a_store_of_keys_that_a_backup_overwrites_is_refused(path):

@@ -121,7 +121,7 @@ class OpenSpaces:
         spaces = self._open.values()
         closing_count = sum(space.closing.is_set() for space in spaces)
         if closing_count <= self._waiting:
-            unused = [space for space in spaces if not space.users and not space.closing.is_set()]
+            unused = [space for space in spaces if not space.closing.is_set() and not space.is_needed()]
             if not unused:
                 reason = f"the hub has reached its limit of {self._rules.open_max} open spaces; try again later"
                 raise SpaceUnavailableError(f"the space {row.name!r} is not opened: {reason}")

@@ -70,7 +70,7 @@ class Routes:
         if web.WebSocketResponse().can_prepare(request).ok:
             return await self._reception.serve(request)
         if request.path == "/health":
-            if self._tables.file_loss():  # the hub's own look at the registry logs the reason, which names a path
+            if self._tables.is_lost:  # the hub's own look at the registry logs the reason, which names a path
                 return _refused(503, "the registry of the hub was deleted or replaced; see its log")
             return _last(answer({"status": "ok"}))
         _, first, name, rest = [*request.rel_url.raw_path.split("/", 3), "", "", ""][:4]

@@ -20,6 +20,7 @@ import apsw
 
 from calliope.domain.reacting.activity import Activity
 from calliope.errors import CalliopeError, StorageError
+from calliope.stores.sqlite.files.open_file import OpenFile
 from crdts import VersionVector
 from replication.core.settings import Settings
 from replication.node import Node
@@ -115,6 +116,8 @@ class OpenSpace:
         self._activity = Activity()
         self._has_left_work = False
         self._following = anyio.Lock()
+        self._files: list[OpenFile] = []
+        self._loss = ""
 
     async def run(self) -> None:
         """Open the space, and close it when it is idle or asked to. An error is logged, and ends only this space."""
@@ -156,6 +159,14 @@ class OpenSpace:
                     self.node.shut_out(device.name)
             await self._store_fences(gone)
 
+    def is_needed(self) -> bool:
+        """Return whether it must stay open: it has users, or may hold the only copy of a file that is lost."""
+        losses = (file.loss_of_database("it accepts no write") for file in self._files)
+        before, self._loss = self._loss, next(filter(None, losses), "")
+        if self._loss not in ("", before):
+            _log.error("the space %s stays open until its file is back or the hub stops: %s", self.row.name, self._loss)
+        return bool(self.users or self._loss)
+
     async def is_full(self) -> bool:
         """Return whether the journal has reached its limit."""
         limit = self._rules.space_bytes_max
@@ -172,6 +183,8 @@ class OpenSpace:
         if not await self._tables.transaction(lambda connection: connection.execute(query, (self.row.id,)).rowcount):
             return inf
         async with await anyio.to_thread.run_sync(self._made_node) as self.node:
+            keys = [self._folder.keys(self.row.id)] if self._rules.keys else []
+            self._files = [OpenFile(path) for path in (self._folder.journal(self.row.id), *keys)]
             if not self.row.stamp:  # so that the hub misses the journal even if it is killed before the space closes
                 await self._tables.rows("UPDATE spaces SET stamp = 'created' WHERE id = ?", self.row.id)
             self.space = Space(self.row.name, self.node, self._folder.journal(self.row.id).parent)
@@ -229,7 +242,7 @@ class OpenSpace:
                 return False
             if len(self.node.fences) != self._fence_count:  # a device has left, or was removed on this node
                 await self.follow_registry()
-            if self.users:
+            if self.is_needed():
                 continue
             head, is_crowded = await self.node.journal.head(), self._is_crowded()
             # Work that does not advance, as in an outage, must not keep the timers of other spaces waiting.

@@ -50,6 +50,10 @@ _SCHEMA = (
     f"PRAGMA user_version = {FORMAT}",
 )
 
+_PROGRESS = """SELECT (SELECT count(*) FROM spaces), (SELECT coalesce(max(seq), 0) FROM sqlite_sequence),
+    (SELECT count(*) FROM devices)"""
+"""Never falls, as a tuple: spaces keep their rows, and devices lose theirs only together with a numbered change."""
+
 
 @dataclass(frozen=True, slots=True)
 class SpaceSummary:
@@ -113,12 +117,19 @@ class DeviceRow:
 
 
 class Tables:
-    """The connection to a registry. Its calls run in a thread, one after another."""
+    """The connection to a registry. Its calls run in a thread, one after another.
+
+    Attributes:
+        is_lost: whether the last call found that the file was deleted, replaced or overwritten.
+    """
 
     def __init__(self, file: Path) -> None:
         self._file = file
         self._connection: sqlite3.Connection
         self._open_file: OpenFile
+        self.is_lost = False
+        self._progress = (0, 0, 0)
+        self._counted_at = (0, 0)
         self._turn = anyio.CapacityLimiter(1)
 
     async def open(self) -> None:
@@ -148,10 +159,6 @@ class Tables:
 
         return await self._run(lambda: self._checked(run))
 
-    def file_loss(self) -> str:
-        """Return how the file was deleted or replaced, and the remedy; empty if it is in place."""
-        return self._open_file.loss()
-
     async def space(self, name: str) -> SpaceRow | None:
         """Return a space, unless it is unknown or deleted."""
         found = await self.rows("SELECT * FROM spaces WHERE name = ? AND NOT is_deleted", name)
@@ -171,10 +178,29 @@ class Tables:
 
     def _checked(self, call: Callable[[], T]) -> T:
         """Reads are checked too: the file that replaced this one may have revoked a device."""
-        self._open_file.check()
+        self._check(self._open_file.check)
         result = call()
-        self._open_file.check_commit()
+        self._check(self._open_file.check_commit)
+        commits = self._connection.execute("PRAGMA data_version").fetchone()[0], self._connection.total_changes
+        if commits != self._counted_at:
+            self._progress, self._counted_at = max(self._progress, self._read_progress()), commits
         return result
+
+    def _check(self, check: Callable[[], None]) -> None:
+        try:
+            check()
+        except (StorageError, sqlite3.Error):
+            self.is_lost = True
+            raise
+        self.is_lost = False
+
+    def _read_progress(self) -> tuple[int, int, int]:
+        progress: tuple[int, int, int] = self._connection.execute(_PROGRESS).fetchone()
+        return progress
+
+    def _has_all_rows(self) -> bool:
+        self._connection.execute("PRAGMA shrink_memory")  # the cached pages may be those of the old content
+        return self._read_progress() >= self._progress
 
     def _open(self) -> None:
         connection = sqlite3.connect(self._file, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False)
@@ -187,7 +213,7 @@ class Tables:
             for setting in ("journal_mode = WAL", "synchronous = FULL", "fullfsync = ON", "secure_delete = ON"):
                 connection.execute(f"PRAGMA {setting}")
             connection.execute(MAIN_FILE).fetchall()
-            self._open_file = OpenFile(self._file)
+            self._open_file = OpenFile(self._file, self._has_all_rows)
         except BaseException:
             connection.close()
             raise

@@ -477,8 +477,8 @@ class Node:
             ValueError: the id is this replica's own, or neither a member's nor one that erasures wait for.
             WriteRefusedError: this replica was removed itself.
         """
-        self._engine.remove(replica_id, is_known=bool(self._key_exchange and self._key_exchange.knows(replica_id)))
-        await self._engine.confirm_removal(replica_id)
+        is_known = bool(self._key_exchange and self._key_exchange.knows(replica_id))
+        await self._engine.remove_durably(replica_id, is_known=is_known)
         if self._key_exchange is not None:
             await self._key_exchange.step(for_others=False)
 

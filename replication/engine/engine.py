@@ -230,8 +230,14 @@ class Engine:
             raise WriteRefusedError(self._core.replica_id)
         self._do(self._core.remove(self._clock(), replica_id, is_known=is_known))
 
-    async def confirm_removal(self, replica_id: str) -> None:
-        """Return when the removal that was just made is durable, or raise `StorageError`."""
+    async def remove_durably(self, replica_id: str, *, is_known: bool) -> None:
+        """Do what `remove` does. Return when the removal is durable, or raise `StorageError`."""
+        if replica_id in self._core.fences:  # an earlier call may have failed to store it
+            await self._confirm_removal(replica_id)
+        self.remove(replica_id, is_known=is_known)
+        await self._confirm_removal(replica_id)
+
+    async def _confirm_removal(self, replica_id: str) -> None:
         if error := await self._lane.error_of_fact("fences"):
             advice = "The node tries again while it runs; after a restart, remove the replica again"
             raise StorageError(f"the removal of {replica_id!r} is not stored: {error}. {advice}") from error

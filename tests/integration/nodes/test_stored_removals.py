@@ -40,5 +40,6 @@ async def test_a_removal_is_stored_when_the_call_returns(journal):
 async def test_a_removal_that_cannot_be_stored_is_not_confirmed(journal):
     async with Node.open(journal, replica_id="berlin", offline=True) as berlin:
         journal.unlink()
-        with pytest.raises(StorageError, match=r"removal of 'oslo' is not stored.*was deleted"):
-            await berlin.remove("oslo")
+        for _ in range(2):
+            with pytest.raises(StorageError, match=r"removal of 'oslo' is not stored.*was deleted"):
+                await berlin.remove("oslo")

@@ -55,7 +55,9 @@ def test_a_replica_does_not_ask_to_leave_with_entries_whose_keys_were_not_checke
 def test_the_stored_facts_are_read():
     facts = {name: bytes.fromhex(SAMPLE[name]) for name in ("inherited", "witnesses")}
     assert record_in(facts) == Record({"branch"}, ["branch"], {"one"}, {"two"})
-    witnesses = Replica("a", settings=Settings(remove_silent_after_seconds=60)).core.witnesses
+    core = Replica("a", settings=Settings(remove_silent_after_seconds=60)).core
+    core.remove(0.0, "b", is_known=True)
+    witnesses = core.witnesses
     witnesses.adopt(b"\xc1 not valid")
     witnesses.adopt(facts["witnesses"])  # of x: a, b (which has left) and x
     assert (witnesses.have_majority("x", {"a"}), witnesses.have_majority("x", {"d", "e"})) == (True, False)

@@ -92,6 +92,7 @@ class Membership:
         self._tally = tally
         self._settings = settings
         self._forgotten: set[str] = set()
+        self._connected_only: set[str] = set()  # members that a connection has added in this run
         self._remembered_moves = 0
         self._named_logs: dict[str, str] = {}
         self.rivals = Rivals(members)
@@ -109,9 +110,14 @@ class Membership:
         record.doubted.intersection_update(fences)
         self.witnesses.recall(facts.get(WITNESSES))
 
+    def has_known(self, peer: str) -> bool:
+        """Return whether a peer is a member of which more is known than a connection that broke before it spoke."""
+        return peer in self._members and (peer not in self._connected_only or self._members.incarnation(peer) > 0)
+
     def meet(self, link: Link, now: float, effects: Effects) -> None:
         """Add a peer that has connected to the members, and note that it is alive."""
         if not link.is_guest and self._members.admit(link.peer, now):
+            self._connected_only.add(link.peer)
             self._remember_members(effects)
         self._members.hear(link.peer, now)
 
@@ -314,6 +320,7 @@ class Membership:
         for replica_id in dict.fromkeys(changed):
             self._tally.forget(replica_id)
             self._named_logs.pop(replica_id, None)
+            self._connected_only.discard(replica_id)
             if replica_id in new:
                 effects.announce.append(MemberChanged(replica_id, "removed"))
             if replica_id in self._neighbours and self.is_removed(replica_id):

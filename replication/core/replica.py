@@ -302,7 +302,8 @@ class ReplicaCore:
         return effects
 
     def _link(self, now: float, peer: str, address: str, effects: Effects, *, is_guest: bool) -> None:
-        link = self._parts.neighbours.connect(peer, address, is_guest=is_guest, was_member=peer in self._parts.members)
+        was_member = self._parts.membership.has_known(peer)
+        link = self._parts.neighbours.connect(peer, address, is_guest=is_guest, was_member=was_member)
         self._parts.membership.meet(link, now, effects)
         self._parts.gossip.tell(link, now, effects, asks=True)
         self._parts.questions.greet(peer, effects)

@@ -138,3 +138,14 @@ def test_new_and_restarted_replicas_count_at_once():
     scenario.crash("ben")
     scenario.start("ben")
     assert read(scenario, "ben") == read(scenario, "carla") == {"milk"}
+
+
+def test_a_new_replica_counts_although_its_first_connection_broke():
+    scenario = Scenario("anna", "ben", newcomers=["carla"])
+    scenario.add("anna", "cart", "milk")
+    scenario.run_for(3)
+    scenario.crash("anna")
+    scenario.simulation.connected("carla", "ben")  # only ben has finished the handshake
+    scenario.simulation.disconnected("carla", "ben")
+    scenario.join("carla")
+    assert read(scenario, "ben") == read(scenario, "carla") == {"milk"}

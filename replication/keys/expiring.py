@@ -7,8 +7,8 @@ machine. One of these must hold:
 * This replica is the only member.
 * It set the time in this run, and its monotonic clock shows that the period is over.
 * It set the time, and the clock of another member agrees with its own.
-* The time passed `GRACE_SECONDS` ago, also for the replica that set it, and the clocks of a majority agree.
-  If that replica is alive and its clock is unknown here, the deletion is left to it.
+* The time passed `GRACE_SECONDS` ago, also for the replica that set it, and that replica's clock agrees, or else the
+  clocks of a majority. If that replica is alive and its clock is unknown here, the deletion is left to it.
 
 A deletion clears what the deleting replica has seen. A concurrent update keeps the key alive, and a concurrent time
 applies to it. An update of an expired key deletes the key first, if most known clocks agree.
@@ -262,7 +262,11 @@ class Expiring:
         if at_setter is None and self._cluster is not None and self._cluster.is_alive(expiry.setter):
             return inf
         is_over = min(self._clocks.now(), inf if at_setter is None else at_setter) >= expiry.time + GRACE_SECONDS
-        return self._cluster.member_count // 2 + 1 if is_over and self._cluster is not None else inf
+        if not is_over or self._cluster is None:
+            return inf
+        if at_setter is not None and agree(at_setter - self._clocks.now()):
+            return 2  # as for the setter, which may never learn that all members have answered its roll call
+        return self._cluster.member_count // 2 + 1
 
     # Following the times.
 

@@ -2,6 +2,8 @@
 
 import logging
 from contextlib import suppress
+from itertools import product
+from unittest.mock import patch
 
 import anyio
 import pytest
@@ -9,6 +11,7 @@ import pytest
 from calliope.stores.memory import MemoryStore
 from crdts import ORSet
 from replication import UnconfirmedExpiryError
+from replication.core.replica import ReplicaCore
 from replication.keys.expiring import ALONE_FOR_UPDATES_SECONDS, ALONE_SECONDS, RETRY_SECONDS
 from replication.transports.memory import MemoryNetwork
 from tests.simulation.node_stories import NAMES, Machine, Story, copy_of, run
@@ -129,7 +132,7 @@ def test_a_restored_replica_makes_no_majority_with_one_that_was_cut_off(has_rest
         await story.assert_kept()
 
 
-def test_a_majority_deletes_and_updates_expired_keys_while_a_member_is_away():
+def test_a_majority_updates_expired_keys_while_a_member_is_away_and_deletes_them_when_it_is_back():
     @play(3)
     async def _(story, anna, ben, carla):
         await story.expiring_cart(anna, ben, carla)
@@ -139,6 +142,9 @@ def test_a_majority_deletes_and_updates_expired_keys_while_a_member_is_away():
         assert await cart(ben) == {"bread"}
         await ben.node.replicator.expire("cart", PERIOD)
         await anyio.sleep(PERIOD + 2 * RETRY_SECONDS)
+        assert await cart(anna) == set()
+        await carla.start()
+        await anyio.sleep(2 * RETRY_SECONDS)
         assert not await is_stored(anna)
 
 
@@ -214,3 +220,55 @@ def test_the_only_member_does_not_wait_if_it_has_kept_its_log():
         await server.start()
         await add(server, "bread")
         assert await cart(server) == {"bread"}
+
+
+def test_updates_of_many_expired_keys_share_their_questions():
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(anna, ben, carla)
+        replicator, keys = ben.node.replicator, [f"limit/{number}" for number in range(10)]
+        for key in keys:
+            await replicator.update(key, ORSet, lambda calls: calls.add("old"))
+            await replicator.expire(key, 1)
+        await anyio.sleep(2)
+        with patch.object(ReplicaCore, "ask", autospec=True, side_effect=ReplicaCore.ask) as ask:
+            async with anyio.create_task_group() as tasks:
+                for key in keys:
+                    tasks.start_soon(replicator.update, key, ORSet, lambda calls: calls.add("new"))
+        assert ask.call_count == 2, "the others cannot rely on the question that the first had already asked"
+        assert [(await replicator.get(key, ORSet)).value for key in keys] == [{"new"}] * len(keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [3, 2 * RETRY_SECONDS])
+def test_a_hub_that_closes_between_visits_deletes_a_key_whose_time_a_device_has_set(seconds):
+    @play(5)
+    async def _(story, hub, *devices):
+        for device in devices:
+            device.peers = (hub.name,)
+        await story.expiring_cart(*devices, hub)
+        for device in devices:
+            await device.stop(cleanly=True)
+        for device in devices * 4:
+            await device.start()
+            await anyio.sleep(seconds)
+            await device.stop(cleanly=True)
+            await anyio.sleep(60)
+            await hub.stop(cleanly=True)
+            await hub.start()
+        assert not await is_stored(hub)
+
+
+def test_a_former_majority_deletes_nothing_by_itself_while_the_other_side_grows():
+    @play(5)
+    async def _(story, anna, ben, carla, *newcomers):
+        await story.expiring_cart(anna, ben, carla)
+        for one, other in product((anna, ben), (carla, *newcomers)):
+            story.network.cut(one.name, other.name)
+        for machine in newcomers:
+            machine.peers = (carla.name,)
+            await machine.start()
+        await anyio.sleep(3)
+        await keep(carla)
+        await anyio.sleep(LONG)
+        await story.assert_kept()

@@ -3,8 +3,9 @@
 Another replica may have renewed or cancelled a time, and a deletion cannot be taken back. So there is one rule: after
 the time has passed, this replica must catch up with all members.
 
-A majority stands for all while no member has joined, restarted or reconnected since this replica last caught up with
-all. Only then has none of them been restored, so one of them holds each time that a majority has stored.
+An update cannot wait for that. For it, a majority stands for all while no member has joined, restarted or reconnected
+since this replica last caught up with all. Only then has none of them been restored, so one of them holds each time
+that a majority of these members has stored. Beyond a partition, newcomers can form another majority.
 
 Members need not be connected at the same time. If too few are, this replica writes a *roll call* to its log. Once that
 entry is stable, every member has answered it, and this replica holds what they had written by then.
@@ -17,6 +18,8 @@ import logging
 from collections.abc import Callable, Hashable
 from math import inf
 from typing import Protocol
+
+import anyio
 
 from calliope.flow.clock import Clock
 from calliope.stores.versioned import replica_of
@@ -87,6 +90,8 @@ class NewestTimes:
         self._started_at = clock.now()
         self._complete_at: Hashable = None  # the meetings at which this replica last caught up with all members
         self._has_warned = self._has_called = False
+        self._asked = self._answered = 0  # the numbers of the last question, and of the last one that was answered
+        self._asking: anyio.Event | None = None  # is set when the question that others wait for has ended
 
     @property
     def is_alone(self) -> bool:
@@ -95,7 +100,7 @@ class NewestTimes:
 
     @property
     def can_catch_up(self) -> bool:
-        """Whether enough members seem to be alive."""
+        """Whether enough members for an update seem to be alive."""
         cluster = self._cluster
         if cluster is None:
             return True
@@ -118,18 +123,38 @@ class NewestTimes:
         return True
 
     async def catch_up(self, timeout: float) -> None:
-        """Fetch the times that other replicas have set by now.
+        """Fetch the times that other replicas have set by now. All who call during one question share the next one.
 
         Raises:
             QuorumTimeoutError: too few members answered in time.
         """
-        until = self._clock.now() + timeout
+        until, earlier = self._clock.now() + timeout, self._asked
+        with anyio.move_on_after(timeout / 2):  # the rest is for an own question, whose error names who is missing
+            while self._asking is not None and self._answered <= earlier:
+                await self._asking.wait()
+        if self._answered > earlier:
+            return
+        number = self._asked = self._asked + 1
+        ended = anyio.Event()
+        self._asking = self._asking or ended
+        try:
+            await self._ask(until)
+            self._answered = max(self._answered, number)
+        finally:
+            ended.set()
+            if self._asking is ended:
+                self._asking = None
+
+    async def _ask(self, until: float) -> None:
         if self._quorum() == "majority":
-            await self._agreement.caught_up("majority", timeout)
+            await self._agreement.caught_up("majority", max(0.0, until - self._clock.now()))
             if self._quorum() == "majority":  # else one of the answers may be from a restored replica
                 return
+        await self._ask_all(max(0.0, until - self._clock.now()))
+
+    async def _ask_all(self, timeout: float) -> None:
         meetings = None if self._members is None else self._members.meetings
-        await self._agreement.caught_up("all", max(0.0, until - self._clock.now()))
+        await self._agreement.caught_up("all", timeout)
         self._complete_at = meetings
 
     async def prepare(self) -> None:
@@ -174,7 +199,7 @@ class NewestTimes:
 
     async def _has_caught_up(self) -> bool:
         try:
-            await self.catch_up(CATCHING_UP_SECONDS)
+            await self._ask_all(CATCHING_UP_SECONDS)
         except QuorumTimeoutError:
             return False
         return True

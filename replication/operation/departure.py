@@ -79,8 +79,8 @@ class Departure:
         else:
             return ""
         return (
-            f"the cluster is split: {sides}, and exchange nothing; stop all nodes of one side, and start each with its "
-            "journal and a new replica_id, which keeps the writes of both sides"
+            f"the cluster is split: {sides}, and exchange nothing; stop all nodes of one side, and start each with "
+            "this release, its journal and a new replica_id, which keeps the writes of both sides"
         )
 
     async def report_splits(self) -> None:

@@ -385,7 +385,7 @@ def run_nested(holder: Any, value: CrdtType, session: Session, change: Callable[
     try:
         result = change(value)
         if result is not None and type(result) is not Operation:
-            check_result(value, result, has_changed=bool(session.actions))
+            check_result(value, result, session.actions)
         if not is_checked_later and table.copies:
             check_stored(value, holder)
     except BaseException as error:

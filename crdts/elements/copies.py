@@ -118,19 +118,30 @@ def forget_outlines(owner: Any) -> None:
         places.pop((id(owner), OUTLINE), None)
 
 
-def watch(value: Any, earlier: Places | None = None) -> None:
-    """Note the copies of a node's value from now on. Of earlier ones, keep those that the program can still change."""
+def watch(value: Any) -> None:
+    """Note the copies of a node's value from now on."""
     if value._keeps_dots:  # the other types share one table
-        places = value._clock.table.copies = Copies()
-        for place, copies in (earlier or {}).items():
-            if needed := [copy for copy in copies if copy.owner is value and copy.is_needed()]:
-                places[place] = needed
+        value._clock.table.copies = Copies()
+
+
+def reload(value: Any, state: Any) -> None:
+    """Give a node's value another state, and go on noting its copies, also those that the program can still change."""
+    needed = [copy for copies in (value._clock.table.copies or {}).values() for copy in copies if copy.is_needed()]
+    has_parts = any(copy.owner is not value for copy in needed)
+    names = {id(part): name for name, part in _named_parts(value)} if has_parts else {id(value): ()}
+    value.reload(state)  # it replaces the table and all parts
+    watch(value)
+    owners: dict[Any, Any] = dict(_named_parts(value)) if has_parts else {(): value}
+    for copy in needed:
+        if (name := names.get(id(copy.owner))) in owners:
+            copy.owner = owners[name]
+            value._clock.table.copies.setdefault((id(copy.owner), copy.key), []).append(copy)
 
 
 def check_stored(*roots: Any, may_keep_copies: bool = False) -> None:
     """Check that the changes to all copies of some CRDTs were stored. Each change is reported once.
 
-    With `may_keep_copies`, a copy that the program has read from a root, and still holds, causes only a warning.
+    With `may_keep_copies`, a copy that the program has read, and still holds, causes only a warning.
 
     Raises:
         TypeError: A copy was changed, and the change is stored nowhere.
@@ -237,7 +248,7 @@ def _report(places: Places, lost: list[Copy], roots: Iterable[Any], *, may_keep_
     for copy in lost:
         path, is_moved = paths[id(copy.owner)], elsewhere.issuperset(map(id, copy.changed()))
         outcome = "the change is stored only at another place" if is_moved else "the change is not stored"
-        if not (is_moved or (may_keep_copies and path == "value" and not copy.is_assigned and copy.is_held())):
+        if not (is_moved or (may_keep_copies and not copy.is_assigned and copy.is_held())):
             raise TypeError(_explanation(copy, path, outcome))
         doubts.append(_explanation(copy, path, outcome))
     for message in doubts:
@@ -248,6 +259,14 @@ def _paths(value: Any, path: str) -> Iterator[tuple[Any, str]]:
     yield value, path
     for key, inner in value._inner() if hasattr(value, "_inner") else ():
         yield from _paths(inner, f"{path}[{shortened(key, 100)}]")
+
+
+def _named_parts(value: Any, name: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any]]:
+    """Yield a CRDT and all that are in it. Unlike an index in a path, a name stays when other items are inserted."""
+    yield name, value
+    if hasattr(value, "_inner"):
+        for key, type_name, entry in getattr(value, "_parts", value)._all_stored():  # an `ORList` keeps a map of parts
+            yield from _named_parts(entry.value, (*name, key, type_name))
 
 
 def _explanation(copy: Copy, path: str, outcome: str) -> str:

@@ -111,7 +111,7 @@ class Keyed:
         try:
             key = written(value) if is_added else identify(value)
         except TypeError:  # a Fraction cannot be stored, but it can equal an element
-            if is_added or not _has_hash(value) or not self._has(key := self._found(value)):
+            if is_added or not has_hash(value) or not self._has(key := self._found(value)):
                 raise
         if self._is_only_form(key) or self._has(key):
             return key
@@ -152,7 +152,7 @@ class Keyed:
 
     def _other_forms(self, value: Any) -> Iterator[Any]:
         """Yield stored forms that equal a value, plain ones first. Their elements may have been removed."""
-        if has_one_form(value) or not _has_hash(value):
+        if has_one_form(value) or not has_hash(value):
             return
         if isinstance(value, Integral):  # a Decimal cannot compare itself with an integer of NumPy
             value = int(value)
@@ -178,7 +178,8 @@ class Keyed:
             index.add(key)
 
 
-def _has_hash(value: Any) -> bool:
+def has_hash(value: Any) -> bool:
+    """Return whether a value can be looked for in a set of Python."""
     try:
         if isinstance(value, tuple) or type(value) in NAMES:
             check_size(value, is_stored=False)  # the hash of far too large a value could take as long as a copy

@@ -2,12 +2,13 @@
 
 An update ignores the result of its function, and correct functions return whatever their last call returned. So a
 result counts as a mistake only if the function changed nothing, and the result could be the CRDT's value but is neither
-that value nor a part of it. The result of a union is a mistake even after a change.
+that value nor a part of it. An empty result may come from `amount and counter.increment(amount)`, so it only warns.
+After a change, the result of a union is still a mistake, and a result that adds to the whole value causes a warning.
 """
 # ruff: noqa: SLF001 - this module is a part of the types
 
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from numbers import Number
 from typing import Any, TypeVar
@@ -15,6 +16,7 @@ from typing import Any, TypeVar
 from crdts.causality.operation import Operation
 from crdts.crdt_type import CrdtType
 from crdts.elements.copies import parts_of, same
+from crdts.elements.equal import has_hash
 from crdts.shortening import shortened
 
 T = TypeVar("T")
@@ -30,6 +32,8 @@ _CALLS = {
     "RGA": "append, insert or delete",
     "ORList": "append, update or delete",
 }
+_ADDING = frozenset({"add", "assign", "insert", "update"})
+_MAY_MEAN_NOTHING = (int, float, str, list, set, dict)  # no frozenset: that is what `cart - {"milk"}` returns
 
 
 def harmless(owner: Any, result: T) -> T:
@@ -42,22 +46,29 @@ def derived(owner: Any, result: T) -> T:
     return _noted(owner, result, is_new=True)
 
 
-def check_result(value: Any, result: Any, *, has_changed: bool) -> None:
+def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) -> None:
     """Check the result of a function that was to change a CRDT. Warn if a correct function often has this result too.
+
+    `changes` are the actions that the function has made, each with its argument.
 
     Raises:
         TypeError: The result is a new value for the CRDT.
     """
     if result is None or type(result) is Operation or result is value:
         return
+    if type(result) is list and result and type(result[0]) is Operation:  # the usual results end here, which is fast
+        return
     noted = value._clock.table.result
     is_new = noted[1] if noted is not None and noted[0] is result else None
-    if is_new is False or (has_changed and not is_new):
+    if is_new is False:
         return
-    if isinstance(result, CrdtType) and result.type_name == value.type_name:
-        is_mistake: bool | None = result.value != value.value
+    is_mistake: bool | None
+    if not is_new and (made := list(changes)):
+        is_mistake = None if _adds_after(made, value, result) else False
+    elif isinstance(result, CrdtType) and result.type_name == value.type_name:
+        is_mistake = result.value != value.value
     else:
-        is_mistake = _is_mistake(value, result)
+        is_mistake = isinstance(result, (map, filter)) or _is_mistake(value, result)
     if is_mistake is False:
         return
     call = next((calls for ending, calls in _CALLS.items() if value.type_name.endswith(ending)), "its methods")
@@ -65,7 +76,7 @@ def check_result(value: Any, result: Any, *, has_changed: bool) -> None:
         f"the function given to update returned {shortened(result, 100)}, but a result is never stored. To change "
         f"the {value.type_name}, call {call} on the function's argument. If no change is meant, return None"
     )
-    if is_mistake:
+    if is_mistake and not (type(result) in _MAY_MEAN_NOTHING and not result):
         raise TypeError(message)
     warnings.warn(message, RuntimeWarning, stacklevel=1)
 
@@ -79,15 +90,49 @@ def _noted(owner: Any, result: T, *, is_new: bool) -> T:
 
 def _is_mistake(value: Any, result: Any) -> bool | None:
     """Return whether a result is a new value for a CRDT; None if that cannot be told."""
+    if isinstance(value, (AbstractSet, Sequence)) and isinstance(result, tuple):  # often the results of several calls
+        return bool(value) and _has_more(result, value)
     if isinstance(value, AbstractSet):
-        return isinstance(result, AbstractSet) and value != result
+        if isinstance(result, list):
+            return _has_content(result) and not (len(result) == len(value) and _has_all(result, value))
+        return isinstance(result, AbstractSet) and frozenset(value) != result
     if isinstance(value, Mapping):
         return isinstance(result, Mapping) and not _was_read(value, result) and dict(result) != value.value  # type: ignore[attr-defined]
     if isinstance(value, Sequence):
         if not isinstance(result, list) or _was_read(value, result) or same(result, list(value)):
             return False
-        return True if any(result) else None  # as from `[each in items and items.remove(each) for each in old]`
+        return (_has_content(result) or _has_more(result, value)) if any(result) else None
     return _is_other_scalar(value, result)
+
+
+def _has_content(result: list[Any]) -> bool:
+    """Return whether a list has more than `[each in items or items.append(each) for each in new]` can have."""
+    return any(item and item is not True for item in result)
+
+
+def _has_all(result: Iterable[Any], value: Any) -> bool:
+    """Return whether a result has all elements of a set, or begins with all items of a list."""
+    if isinstance(value, AbstractSet):
+        return value <= {item for item in result if has_hash(item)}
+    return same(list(result)[: len(value)], list(value))
+
+
+def _has_more(result: Any, value: Any) -> bool:
+    return len(result) > len(value) and _has_all(result, value)
+
+
+def _adds_after(changes: list[tuple[str, Any]], value: Any, result: Any) -> bool:
+    """Return whether a result adds to the whole value, and cannot be the value from before the changes."""
+    if not isinstance(result, (list, tuple, set, dict)) or any(action not in _ADDING for action, _ in changes):
+        return False
+    if isinstance(value, (AbstractSet, Sequence)):
+        return not isinstance(result, dict) and _has_more(result, value)
+    if not (isinstance(value, Mapping) and isinstance(result, dict)) or len(result) < len(value):
+        return False
+    written, now = {argument[0] for _, argument in changes}, dict(value)
+    others = [key for key, item in result.items() if key not in now or not same(item, now[key])]
+    is_other = any(value._found(key) not in written for key in others)  # type: ignore[attr-defined]
+    return is_other and now.keys() <= result.keys() and not _was_read(value, result)
 
 
 def _is_other_scalar(value: Any, result: Any) -> bool | None:

@@ -7,13 +7,11 @@ import anyio
 
 from calliope.errors import StorageError
 from crdts import Crdt
-from crdts.elements.results import check_result
 from crdts.undo.history import STEPS_MAX, Steps, may_be_renumbered
 from crdts.undo.parts import picture_of
 from replication.core.agreement import Replicas
 from replication.errors import QuorumTimeoutError
 from replication.keys.arguments import check_change, checked_key
-from replication.keys.states.plain_functions import check_has_run
 from replication.keys.version_token import VersionToken
 
 C = TypeVar("C", bound=Crdt)
@@ -64,12 +62,10 @@ class KeyHistory(Generic[C]):
         """Change the key as `Replicator.update` does with a function, and record that as one step."""
         check_change(self._type, function)
 
-        def record(steps: Steps, value: C) -> Steps:
-            before, version = picture_of(value), value.version
+        def record(steps: Steps, value: C) -> tuple[Steps, object]:
+            before = picture_of(value)
             result = function(value)
-            check_has_run(result, "the function given to update")
-            check_result(value, result, has_changed=value.version != version)
-            return steps.recorded(before, value)
+            return steps.recorded(before, value), result
 
         return (await self._change(record, replicas, timeout))[0]
 
@@ -80,18 +76,18 @@ class KeyHistory(Generic[C]):
             CrdtError: the step has changed a part of a map or list that has no undo. Nothing was written.
             QuorumTimeoutError, JournalError: as for `Replicator.update`.
         """
-        return (await self._change(Steps.undo, replicas, timeout))[1]
+        return (await self._change(lambda steps, value: (steps.undo(value), None), replicas, timeout))[1]
 
     async def redo(self, *, replicas: Replicas = 1, timeout: float = 5.0) -> bool:
         """Take back the latest undo, and return whether there was one; see `undo`."""
-        return (await self._change(Steps.redo, replicas, timeout))[1]
+        return (await self._change(lambda steps, value: (steps.redo(value), None), replicas, timeout))[1]
 
     def clear(self) -> None:
         """Forget all steps. Call it while no other call of this history runs."""
         self._steps = Steps(self._steps.most)
 
     async def _change(
-        self, change: Callable[[Steps, C], Steps], replicas: Replicas, timeout: float
+        self, change: Callable[[Steps, C], tuple[Steps, object]], replicas: Replicas, timeout: float
     ) -> tuple[VersionToken, bool]:
         """Run a change and keep its history if it is written. Return its token, and whether it made an operation.
 
@@ -100,7 +96,7 @@ class KeyHistory(Generic[C]):
         async with self._lock:
             after, is_changed = None, False
 
-            def run(value: C) -> None:
+            def run(value: C) -> object:
                 nonlocal after, is_changed
                 if may_be_renumbered(value):
                     raise TypeError(
@@ -108,8 +104,9 @@ class KeyHistory(Generic[C]):
                         "undo could take back other changes; nothing was written"
                     )
                 version = value.version
-                after = change(self._steps, value)
+                after, result = change(self._steps, value)
                 is_changed = value.version != version
+                return result  # the replicator checks it
 
             try:
                 token = await self._replicator.update(self._key, self._type, run, replicas=replicas, timeout=timeout)

@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 from crdts import Crdt, Operation
 from crdts.causality.allowance import allowance
 from crdts.causality.owners import Owners
-from crdts.elements.copies import watch
+from crdts.elements.copies import reload, watch
 from replication.keys.writes.commit_batch import CommitBatch
 
 C = TypeVar("C", bound=Crdt)
@@ -82,13 +82,6 @@ class LocalChanges:
             self.lost = f"its changes no longer fit the current state ({error})"
             return
         reload(value, renewed)
-
-
-def reload(value: Crdt, state: Crdt) -> None:
-    """Give a value from `get` another state, and go on noting the copies that it hands out."""
-    copies = value._clock.table.copies  # noqa: SLF001 - `Crdt.reload` replaces the table
-    value.reload(state)
-    watch(value, copies)
 
 
 def handed_out(state: C, key: str, time: Callable[[], float | None], owners: Owners) -> C:

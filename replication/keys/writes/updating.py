@@ -13,7 +13,7 @@ from calliope.stores.replica_store import ReplicaStore
 from crdts import Crdt, LWWMap, MalformedOperationError, Operation, VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.crdt import TIDIED_MAX
-from crdts.elements.copies import check_stored
+from crdts.elements.copies import check_stored, reload
 from crdts.forgetting import Ending, count_as_unseen, ending_of, has_seen
 from replication.clocks import Clocks
 from replication.errors import StaleValueError
@@ -27,7 +27,7 @@ from replication.keys.version_token import VersionToken
 from replication.keys.writes.commit_batch import CommitBatch, encoded_items
 from replication.keys.writes.committing import Committing
 from replication.keys.writes.garbage import worth_tidying
-from replication.keys.writes.local_changes import LocalChanges, changes_of, reload
+from replication.keys.writes.local_changes import LocalChanges, changes_of
 from replication.keys.writes.requests import Request
 
 LOOKING_SECONDS = 0.5

@@ -98,6 +98,19 @@ CORRECT = [
     (ORSet, "return 'tea' in v and v.remove('tea')", {"milk"}),
     (ORSet, "before = v.value; v.clear(); return before", set()),
     (ORSet, "return v", {"milk"}),
+    (ORSet, "return v.value", {"milk"}),
+    (ORSet, "return sorted(v)", {"milk"}),
+    (ORSet, "return [v.add(each) for each in ()]", {"milk"}),
+    (ORSet, "return [each in v or v.add(each) for each in ['milk']]", {"milk"}),
+    (ORSet, "return len(v), 'milk' in v", {"milk"}),
+    (ORSet, "before = sorted(v); v.add('tea'); return before", {"milk", "tea"}),
+    (ORSet, "v.add('tea'); before = sorted(v); v.remove('tea'); return before", {"milk"}),
+    (ORSet, "return [v.add('milk'), v.add('milk')]", {"milk"}),
+    (RGA, "return [each in v or v.append(each) for each in [1]]", [2, 1]),
+    (RGA, "before = list(v); v.pop(); return before", [2]),
+    (LWWMap, "before = dict(v); v['n'] = 2; return before", FORM | {"n": 2}),
+    (LWWMap, "before = dict(v); v['m'] = 2; return before", FORM | {"m": 2}),
+    (LWWMap, "v['n'] = 2; return {'ok': True}", FORM | {"n": 2}),
     (PNCounter, "return v.value", 3),
     (PNCounter, "return True", 3),
     (PNCounter, "before = v.value; v.increment(); return before", 4),
@@ -142,6 +155,13 @@ MISTAKES = [
     (ORSet, "return v | {'tea'}", "add, update"),
     (ORSet, "return v - {'milk'}", "add, update"),
     (ORSet, "v.add('jam'); return v.union(['tea'])", "add, update"),
+    (ORSet, "return [*v, 'tea']", "add, update"),
+    (ORSet, "return (*v, 'tea')", "add, update"),
+    (ORSet, "return ['tea']", "add, update"),
+    (ORSet, "return map(v.add, ['tea'])", "add, update"),
+    (RGA, "return filter(lambda each: each > 1, v)", "append, insert"),
+    (RGA, "return (*v, 3)", "append, insert"),
+    (RGA, "return [*v, True]", "append, insert"),
     (PNCounter, "return v.value + 1", "increment"),
     (Text, "return v.value + 'c'", "insert"),
 ]
@@ -181,6 +201,14 @@ def test_a_map_without_a_node_refuses_it_too(crdt_type, code):
         (LWWMap, "t = [1]; v['t'] = t; t.append(2); v['u'] = t", FORM | {"t": [1], "u": [1, 2]}),
         (EWFlag, "return not v.value", True),
         (RGA, "return [each for each in v if each > 2]", [2, 1]),
+        (PNCounter, "amount = 0; return amount and v.increment(amount)", 3),
+        (Text, "typed = ''; return typed and v.insert(0, typed)", "ab"),
+        (ORSet, "new = set(); return new and v.update(new)", {"milk"}),
+        (LWWMap, "return {key: v.assign(key, 1) for key in ()}", FORM),
+        (LWWMap, "v['n'] = 2; return {**v, 'm': 3}", FORM | {"n": 2}),
+        (LWWMap, "v['m'] = 2; return {**v, 'n': 3}", FORM | {"m": 2}),
+        (ORSet, "v.add('jam'); return {*v, 'tea'}", {"milk", "jam"}),
+        (RGA, "v.append(3); return [*v, 4]", [2, 1, 3]),
     ],
 )
 def test_what_may_well_be_correct_works_with_a_warning(crdt_type, code, expected):
@@ -222,6 +250,32 @@ async def test_a_copy_that_the_program_keeps_does_not_stop_other_changes_of_a_va
         value["n"] += 1
         with pytest.raises(TypeError, match="the change is not stored"):
             await node.replicator.update("k", value)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(("crdt_type", "place"), [(ORMap, "c"), (ORList, -1)])
+async def test_a_copy_of_a_part_is_still_checked_after_its_value_was_submitted(crdt_type, place):
+    def add_counter(value):
+        (value.update if crdt_type is ORMap else value.insert)(0, PNCounter, lambda counter: counter.increment())
+
+    async with Node.open("memory://", replica_id="a") as node:
+        await node.replicator.update("k", crdt_type, FILLED[crdt_type])
+        value = await node.replicator.get("k", crdt_type)
+        form = value[place]
+        add_counter(value)
+        await node.replicator.update("k", crdt_type, add_counter)
+        await node.replicator.update("k", value)
+        form["n"] = 2
+        with pytest.raises(TypeError, match=r"\['n'\] was changed"):
+            await node.replicator.update("k", value)
+        form["t"].sort()
+        add_counter(value)
+        with pytest.warns(RuntimeWarning, match=r"\['t'\] was changed"):
+            await node.replicator.update("k", value)
+        form["box"].items.append(2)
+        value.update(place if crdt_type is ORMap else len(value) - 1, LWWMap, lambda stored: stored.update(form))
+        await node.replicator.update("k", value)
+        assert (await node.replicator.get("k", crdt_type))[place] == form
 
 
 @pytest.mark.anyio

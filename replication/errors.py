@@ -197,8 +197,8 @@ class UnconfirmedExpiryError(ReplicationError):
             but, remedy = f"another replica may have set a new time ({doubt})", "Try again later"
         super().__init__(
             f"key {shortened(key)} expired {overdue_seconds:,.0f} seconds ago by the clock of this replica, but {but}; "
-            f"nothing was written. {remedy}. Or keep the old value with `expire`. If no replica needs the old value, "
-            "delete the key and write it again"
+            f"nothing was written. {remedy}. Or keep the old value with `expire(key, None)`. If no replica needs "
+            "the old value, delete the key and write it again"
         )
 
 

@@ -118,9 +118,18 @@ class Expiring:
         self._has_overdue = anyio.Event()
 
     async def set(self, key: str, seconds: float | None, request: Request | None = None) -> Submitted:
-        """Let a key expire after some seconds, or not at all. An expired key is deleted first, if that is allowed."""
-        with suppress(UnconfirmedExpiryError):  # then the caller's new time keeps the key
+        """Let a key expire after some seconds, or not at all. An expired key is deleted first, if that is allowed.
+
+        Raises:
+            UnconfirmedExpiryError: the time has passed, and only the answers of members are missing.
+        """
+        try:
             await self.make_way(key, CATCHING_UP_SECONDS if self._newest.can_catch_up else 0.0)
+        except UnconfirmedExpiryError as error:
+            # A renewal must not bring an expired session back. If the clock is in doubt, it keeps the key.
+            expiry = await self._times.passed(key) if error.doubt and seconds is not None else None
+            if expiry is not None and (self._is_own(expiry) or self._may_replace(key, expiry)):
+                raise
         return await self._write(key, seconds, request)
 
     async def forget(self, key: str) -> None:

@@ -238,8 +238,8 @@ class Replicator(KeyMachinery):
 
         No replica returns the key once its own clock has passed that time. A later update begins with an empty value
         that does not expire. A replica deletes the key only after it has asked the members for a newer time. An update
-        that is concurrent with the deletion survives. If the key has expired and too few members confirm that, this
-        call keeps its value.
+        that is concurrent with the deletion survives. If the key has expired and too few members confirm that, None
+        keeps its value.
 
         Args:
             key: the key, which need not exist yet.
@@ -248,6 +248,7 @@ class Replicator(KeyMachinery):
 
         Raises:
             TypeError, ValueError: an argument is invalid.
+            UnconfirmedExpiryError: a new time would bring back a key that has expired. Nothing was written.
             TooManyRequestsError, JournalError: as for `update`.
         """
         checked_key(key)

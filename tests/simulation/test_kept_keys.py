@@ -272,3 +272,29 @@ def test_a_former_majority_deletes_nothing_by_itself_while_the_other_side_grows(
         await keep(carla)
         await anyio.sleep(LONG)
         await story.assert_kept()
+
+
+def test_a_new_time_brings_no_expired_session_back_but_a_cancellation_does():
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(carla, anna, ben)
+        await story.cut(carla, "")
+        await anyio.sleep(PERIOD)
+        with pytest.raises(UnconfirmedExpiryError, match="another replica may have set a new time"):
+            await carla.node.replicator.expire("cart", PERIOD)
+        assert await cart(carla) == set()
+        await carla.node.replicator.expire("cart", None)
+        assert await cart(carla) == {"milk"}
+
+
+def test_a_majority_warns_once_that_it_has_not_asked_a_member(caplog):
+    @play(3)
+    async def _(story, anna, ben, carla):
+        await story.expiring_cart(anna, ben, carla)
+        await carla.stop()
+        for _ in range(2):
+            await anyio.sleep(PERIOD + 1)
+            await add(ben, "bread")
+            await ben.node.replicator.expire("cart", PERIOD)
+
+    assert caplog.text.count("updates replace expired keys without asking carla") == 1

@@ -24,6 +24,7 @@ import anyio
 from calliope.flow.clock import Clock
 from calliope.stores.versioned import replica_of
 from crdts import LWWMap
+from replication.complaints import printable
 from replication.core.agreement import Agreement, Replicas
 from replication.core.quorums.quorum import required
 from replication.errors import QuorumTimeoutError
@@ -89,6 +90,7 @@ class NewestTimes:
         self._is_sought = is_sought
         self._started_at = clock.now()
         self._complete_at: Hashable = None  # the meetings at which this replica last caught up with all members
+        self._warned_at: Hashable = None
         self._has_warned = self._has_called = False
         self._asked = self._answered = 0  # the numbers of the last question, and of the last one that was answered
         self._asking: anyio.Event | None = None  # is set when the question that others wait for has ended
@@ -149,8 +151,20 @@ class NewestTimes:
         if self._quorum() == "majority":
             await self._agreement.caught_up("majority", max(0.0, until - self._clock.now()))
             if self._quorum() == "majority":  # else one of the answers may be from a restored replica
+                self._warn_of_absent()
                 return
         await self._ask_all(max(0.0, until - self._clock.now()))
+
+    def _warn_of_absent(self) -> None:
+        cluster, me = self._cluster, replica_of(self._keys.log_id)
+        absent = [] if cluster is None else [each for each in cluster.member_logs() if not cluster.is_alive(each)]
+        if (absent := sorted({*absent} - {me})) and self._warned_at != self._complete_at:
+            self._warned_at = self._complete_at
+            _log.warning(
+                "updates replace expired keys without asking %s. If these members run beyond a partition, add no "
+                "replica there: with it they could be a majority too, and a key whose time they renew would be erased",
+                printable(", ".join(absent[:5])),
+            )
 
     async def _ask_all(self, timeout: float) -> None:
         meetings = None if self._members is None else self._members.meetings

@@ -36,6 +36,7 @@ from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
 from calliope.retention.snapshots.stream import newest_snapshots, snapshots_id
+from tests.postgres import new_schema, url_of_schema
 from tests.unit.calliope.replicas import exchange, opened_journals
 
 pytestmark = pytest.mark.anyio
@@ -154,7 +155,7 @@ async def test_as_a_type_it_selects_the_other_replicated_events_of_the_applicati
 
 
 async def test_it_selects_the_same_events_on_postgres(postgres_url):
-    async with Journal.open(postgres_url) as journal:
+    async with Journal.open(url_of_schema(postgres_url, new_schema())) as journal:
         await check_selection(journal)
 
 
@@ -227,6 +228,7 @@ async def test_a_view_shows_a_newer_version_and_heals_when_the_code_knows_it(two
     assert target.view == {"x": [InCents(250), InCents(300)]}
 
 
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
 async def test_a_running_view_on_sqlite_shows_a_new_type_and_heals_after_the_upgrade(two, tmp_path):
     journal = two[0]
 

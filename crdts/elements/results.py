@@ -8,7 +8,7 @@ After a change, the result of a union is still a mistake, and a result that adds
 # ruff: noqa: SLF001 - this module is a part of the types
 
 import warnings
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from numbers import Number
 from typing import Any, TypeVar
@@ -68,7 +68,7 @@ def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) ->
     elif isinstance(result, CrdtType) and result.type_name == value.type_name:
         is_mistake = result.value != value.value
     else:
-        is_mistake = isinstance(result, (map, filter)) or _is_mistake(value, result)
+        is_mistake = isinstance(result, Iterator) or _is_mistake(value, result)
     if is_mistake is False:
         return
     call = next((calls for ending, calls in _CALLS.items() if value.type_name.endswith(ending)), "its methods")

@@ -125,7 +125,7 @@ class NewestTimes:
         return True
 
     async def catch_up(self, timeout: float) -> None:
-        """Fetch the times that other replicas have set by now. All who call during one question share the next one.
+        """Fetch the times that other replicas have set by now. Calls during one question share the next one.
 
         Raises:
             QuorumTimeoutError: too few members answered in time.

@@ -159,6 +159,7 @@ MISTAKES = [
     (ORSet, "return (*v, 'tea')", "add, update"),
     (ORSet, "return ['tea']", "add, update"),
     (ORSet, "return map(v.add, ['tea'])", "add, update"),
+    (RGA, "return reversed(v)", "append, insert"),
     (RGA, "return filter(lambda each: each > 1, v)", "append, insert"),
     (RGA, "return (*v, 3)", "append, insert"),
     (RGA, "return [*v, True]", "append, insert"),

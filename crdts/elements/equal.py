@@ -2,8 +2,8 @@
 
 1 equals `Decimal(1)`, and two dataclasses can be equal with fields of other types. Their canonical forms differ, and
 must stay as they are: all releases decide by them which elements are one. So a set or map looks for an equal element
-before it makes an operation, and the operation names the element that it found. This adds no byte form, and a replica
-of 0.3.0 applies the operation with the same result.
+before it makes an operation, and the operation names the element that it found. This adds no byte form, and every
+replica applies the operation with the same result.
 
 Replicas that concurrently add equal values of different forms end with both; see `forms.distinct`.
 """
@@ -124,7 +124,7 @@ class Keyed:
 
     def _named_for_removal(self: Any, value: Any) -> Any:
         """Return what a removal calls a value. If several elements equal it, first remove all but that one."""
-        kind = type(value)
+        kind = type(value)  # the usual cases of `_named` are written out, to save a call
         if kind is int:
             if INT_MIN <= value <= INT_MAX and not (EncodedValue._was_created and (self._equals or self._index()).size):
                 return value

@@ -131,7 +131,7 @@ class NewestTimes:
             QuorumTimeoutError: too few members answered in time.
         """
         until, earlier = self._clock.now() + timeout, self._asked
-        with anyio.move_on_after(timeout / 2):  # the rest is for an own question, whose error names who is missing
+        with anyio.move_on_after(timeout / 2):  # then this call asks, so that its error names the missing members
             while self._asking is not None and self._answered <= earlier:
                 await self._asking.wait()
         if self._answered > earlier:

@@ -1,0 +1,161 @@
+"""`Conversations`: what the engine does on each connection. It greets, then sends and receives until the end.
+
+    outbox ──► encode ──► `Greeter` ──► connection ──► `Greeter` ──► decode ──► core
+
+A peer's mistake closes its connection, and is counted and logged.
+"""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+import anyio
+from anyio.abc import TaskGroup
+
+from calliope.runtime.recent import Recent
+from replication import wire
+from replication.clocks import Clocks
+from replication.complaints import Complaints, printable
+from replication.core.effects import Effects, Refuse, Send
+from replication.core.messages import Heartbeat, Sighting
+from replication.core.replica import ReplicaCore
+from replication.engine.greeting import Greeter, Greeting, greeting_of
+from replication.engine.outbox import Outbox
+from replication.engine.splits import Splits
+from replication.engine.twins import Twins
+from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
+from replication.transports.protocol import Connection
+
+logger = logging.getLogger("calliope.replication")
+
+
+class Conversations:
+    """Carries messages between the core and its peers.
+
+    Args:
+        core: the protocol.
+        clock: a monotonic clock, in seconds.
+        do: carries out effects of the core.
+        forget: told of a peer whose connection has ended.
+        refusals: gets the reason for each peer that was refused, until that peer is accepted.
+
+    Attributes:
+        outboxes: what waits to be sent to each connected peer.
+        complaints: counts and logs what was wrong with peers whose connections were closed.
+        splits: finds a cluster that has split.
+        twins: finds two running nodes with one replica id.
+        sent_bytes: how many bytes of messages were sent.
+    """
+
+    def __init__(
+        self,
+        core: ReplicaCore,
+        clock: Callable[[], float],
+        do: Callable[[Effects], None],
+        forget: Callable[[str], None],
+        refusals: Recent[str, str],
+    ) -> None:
+        self._core = core
+        self._clock = clock
+        self._do = do
+        self._forget = forget
+        self._refusals = refusals
+        self.outboxes: dict[str, Outbox] = {}
+        self.complaints = Complaints(logger, clock)
+        self.splits = Splits(core)
+        self.twins = Twins(core.replica_id, self.outboxes, self.send, clock)
+        self.sent_bytes = 0
+
+    async def serve(self, connection: Connection, clocks: Clocks) -> None:
+        """Exchange messages with a peer until the connection is closed. Cancellation closes it."""
+        is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
+        ours = greeting_of(self.twins.run, witnesses.encoded() if witnesses.is_kept and not is_guest else b"")
+        peer, splits = connection.replica_id, None if is_guest else self.splits
+        greeter = Greeter(connection, self._core.settings, ours, clocks, splits)
+        if (theirs := await self._greeted(connection, greeter)) is None:
+            return
+        outbox = Outbox()
+        self.outboxes[peer] = outbox
+        self._refusals.pop(peer, None)
+        try:
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(self._send_from, outbox, peer, greeter, tasks)
+                tasks.start_soon(self._end_when_closed, outbox, tasks)
+                witnesses.adopt(b"" if is_guest else theirs.witnesses)
+                self._do(self._core.connected(self._clock(), peer, connection.peer_address, is_guest=is_guest))
+                self.twins.meet(peer, theirs.run)
+                with suppress(ConnectionLostError):
+                    await self._receive_from(peer, greeter, outbox)
+                tasks.cancel_scope.cancel()
+        finally:
+            if self.outboxes.get(peer) is outbox:
+                del self.outboxes[peer]
+                self._forget(peer)
+                self.splits.hear(peer, 0)
+                self._do(self._core.disconnected(self._clock(), peer))
+            with anyio.CancelScope(shield=True):
+                await connection.aclose(outbox.reason)
+
+    def send(self, send: Send) -> None:
+        """Put a message into the outbox of its peer, if that peer is connected."""
+        outbox = self.outboxes.get(send.peer)
+        if outbox is not None and not outbox.closed and not outbox.put(send.message):
+            self.refuse(Refuse(send.peer, "does not read what it is sent"))
+
+    def refuse(self, refusal: Refuse) -> None:
+        """Close the connection of a peer, and report why."""
+        outbox = self.outboxes.get(refusal.peer)
+        if outbox is not None:
+            self.complaints.add(refusal.peer, f"loses its connection: it {refusal.reason}")
+            self._refusals[refusal.peer] = f"it {refusal.reason}"
+            outbox.close(refusal.reason)
+
+    def cannot_serve(self, peer: str, error: Exception) -> None:
+        """Close the connection of a peer because of an error of this replica."""
+        logger.error("%s cannot be served: %s", printable(peer), error)
+        self.refuse(Refuse(peer, f"cannot be served: {error}"))
+
+    async def _greeted(self, connection: Connection, greeter: Greeter) -> Greeting | None:
+        """Exchange greetings. Close the connection of a refused peer; the core never hears of that peer."""
+        try:
+            return await greeter.greet()
+        except ConnectionLostError:
+            return None
+        except (PeerRefusedError, MalformedMessageError) as error:
+            self.complaints.add(connection.replica_id, error.reason)
+            self._refusals[connection.replica_id] = error.reason
+            await greeter.part()
+            await connection.aclose(error.reason)
+            return None
+
+    async def _receive_from(self, peer: str, greeter: Greeter, outbox: Outbox) -> None:
+        while not outbox.closed:
+            try:
+                message = wire.decode(await greeter.receive())
+            except MalformedMessageError as error:
+                self.refuse(Refuse(peer, str(error)))
+                return
+            if type(message) is Sighting:
+                self.twins.hear(peer, message)
+                continue
+            effects = self._core.receive(self._clock(), peer, message)
+            if type(message) is not Heartbeat or effects != Effects():  # a mere sign of life does not end a rest
+                self._do(effects)
+
+    async def _end_when_closed(self, outbox: Outbox, tasks: TaskGroup) -> None:
+        """Stop serving a refused peer, even while a message to it is still being sent."""
+        await outbox.until_closed()
+        tasks.cancel_scope.cancel()
+
+    async def _send_from(self, outbox: Outbox, peer: str, greeter: Greeter, tasks: TaskGroup) -> None:
+        with suppress(ConnectionLostError):
+            while not outbox.closed:
+                message = await outbox.next()
+                try:
+                    data = wire.encode(message)
+                except ValueError as error:
+                    self.cannot_serve(peer, error)
+                    continue
+                self.sent_bytes += len(data)
+                await greeter.send(data)
+        tasks.cancel_scope.cancel()

@@ -262,6 +262,7 @@ MOVED = {
     "replication.local_changes": "replication.keys.writes.local_changes",
     "replication.log_following": "replication.engine.log_follower",
     "replication.log_stretches": "replication.keys.log_stretches",
+    "replication.node_lock": "replication.restarts.node_lock",
     "replication.operations_behind": "replication.keys.operations_behind",
     "replication.outbox": "replication.engine.outbox",
     "replication.persisting": "replication.engine.persist_lane",

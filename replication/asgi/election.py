@@ -22,7 +22,7 @@ from calliope import JournalBusyError
 from calliope.stores.lanes.forks import keep_from_children
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, as_sent_by_client
 from replication.http_api.server import ENDING_SECONDS
-from replication.node_lock import try_lock
+from replication.restarts.node_lock import try_lock
 
 Opened = Callable[[], AbstractAsyncContextManager[web.Application]]
 """Opens what an application needs, and yields the application."""

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from calliope.stores.files import open_beside, read_at, write_at
-from replication.node_lock import try_lock
+from replication.restarts.node_lock import try_lock
 
 HEADER = b"calliope mark 2\n"
 RUNNING = "running"

@@ -17,7 +17,7 @@ import apsw
 
 from calliope.stores.files import open_beside
 from calliope.stores.sqlite.files.inherited import new_connection
-from replication.node_lock import try_lock
+from replication.restarts.node_lock import try_lock
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from replication.commands.node import known_replica_id
 from replication.commands.status import checked_url
 from replication.http_api.server import serving
 from replication.node import Node
-from replication.node_lock import held
+from replication.restarts.node_lock import held
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api_of, node_of
 
 TOKEN = b"unguessable-token"

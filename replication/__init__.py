@@ -27,8 +27,8 @@ from replication.errors import (
     WriteRefusedError,
     WrongClusterError,
 )
+from replication.keys.following.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.replicator import Replicator
-from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.history import KeyHistory
 from replication.keys.writes.request_id import RequestId

@@ -26,10 +26,10 @@ from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, CutOffError
 from replication.core.agreement import Replicas
 from replication.errors import StaleValueError, UnreadableKeyError
 from replication.http_api.server import ENDING_SECONDS
+from replication.keys.following.updates import EndOfPresent, UnreadableKey
 from replication.keys.replicator import Replicator
 from replication.keys.states.key_state import known_type
 from replication.keys.states.unreadable import described
-from replication.keys.updates import EndOfPresent, UnreadableKey
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.inheriting import Logs
 from replication.keys.writes.local_changes import changes_of

@@ -24,8 +24,8 @@ from replication.keys.arguments import (
     checked_timeout,
     checked_type_name,
 )
+from replication.keys.following.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.states.plain_functions import run_update
-from replication.keys.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.commit_batch import encoded_items
 from replication.keys.writes.inheriting import Logs, needs_earlier_rights

@@ -13,8 +13,8 @@ from replication.asgi.channel import Channel, connected
 from replication.asgi.connecting import CutOffError, when_served
 from replication.asgi.key_calls import value_from
 from replication.errors import ConnectionLostError, UnreadableKeyError
+from replication.keys.following.updates import NAMES_REMEMBERED_MAX, EndOfPresent, Yielded
 from replication.keys.states.key_state import known_type
-from replication.keys.updates import NAMES_REMEMBERED_MAX, EndOfPresent, Yielded
 
 
 class SharedUpdatesInlet:

@@ -37,7 +37,7 @@ from replication.errors import (
     UnreadableKeyError,
 )
 from replication.keys.expiry_times import EXPIRY, Expiry, ExpiryTimes, as_expiry, expiry_in, register_of
-from replication.keys.following import Following
+from replication.keys.following.following import Following
 from replication.keys.key_space import KeySpace
 from replication.keys.writes.inheriting import Cluster
 from replication.keys.writes.newest_times import CATCHING_UP_SECONDS, NewestTimes

@@ -1,1 +1,1 @@
-"""What operators need of a running node: `readiness.py`, `departure.py` and `silent_members.py`."""
+"""What callers and operators need of a running node. Begin with `running_node.py`, which uses the other files."""

@@ -15,7 +15,7 @@ from calliope.domain.reacting.own_streams import name_and_key
 from calliope.journal import Journal
 from crdts import LWWMap
 from replication.keys.expiry_times import EXPIRY, as_expiry
-from replication.keys.updates import EndOfPresent
+from replication.keys.following.updates import EndOfPresent
 from replication.spaces.nodes import SpaceNode
 
 

@@ -55,7 +55,7 @@ from replication.http_api.route_declarations import (
     takes,
 )
 from replication.http_api.route_declarations import OBSERVED as WITH_OBSERVED
-from replication.keys.updates import EndOfPresent, UnreadableKey, Update
+from replication.keys.following.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.request_id import RequestId
 from replication.node import Node

@@ -229,7 +229,7 @@ async def test_an_update_says_what_has_changed():
 
 
 async def test_a_stream_of_very_many_keys_forgets_their_former_values(monkeypatch):
-    monkeypatch.setattr("replication.keys.updates.REMEMBERED_MAX", 2)
+    monkeypatch.setattr("replication.keys.following.updates.REMEMBERED_MAX", 2)
     async with running() as a:
         seen = []
         async with anyio.create_task_group() as tasks:
@@ -262,7 +262,7 @@ NEW = (((), 0, 1),)
 
 
 async def test_a_new_key_has_changes_however_many_keys_came_before_it(monkeypatch):
-    monkeypatch.setattr("replication.keys.updates.REMEMBERED_MAX", 2)
+    monkeypatch.setattr("replication.keys.following.updates.REMEMBERED_MAX", 2)
     async with running() as a:
         for key in "abcd":
             await a.replicator.update(key, GCounter, GCounter.increment)
@@ -276,8 +276,8 @@ async def test_a_new_key_has_changes_however_many_keys_came_before_it(monkeypatc
 
 
 async def test_a_stream_that_cannot_remember_all_names_calls_no_old_key_new(monkeypatch):
-    monkeypatch.setattr("replication.keys.updates.REMEMBERED_MAX", 1)
-    monkeypatch.setattr("replication.keys.updates.NAMES_REMEMBERED_MAX", 1)
+    monkeypatch.setattr("replication.keys.following.updates.REMEMBERED_MAX", 1)
+    monkeypatch.setattr("replication.keys.following.updates.NAMES_REMEMBERED_MAX", 1)
     async with running() as a:
         for key in "abcde":
             await a.replicator.update(key, GCounter, GCounter.increment)

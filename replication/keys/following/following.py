@@ -15,11 +15,11 @@ from calliope.stores.replica_store import ReplicaStore
 from crdts import Crdt, MalformedOperationError
 from replication.clocks import Clocks
 from replication.keys.expiry_times import ExpiryTimes
+from replication.keys.following.updates import OnUnreadable, PrefixUpdatesInlet, UpdatesInlet
 from replication.keys.key_space import KeySpace
 from replication.keys.names import KeyNames
 from replication.keys.states.key_state import known_type
 from replication.keys.states.plain_functions import check_has_run
-from replication.keys.updates import OnUnreadable, PrefixUpdatesInlet, UpdatesInlet
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.local_changes import handed_out
 

@@ -1,0 +1,217 @@
+"""`RunningNode`: what callers ask of a node while it runs. `Node` adds opening and closing."""
+
+import ssl
+from typing import Any, cast
+from uuid import UUID
+
+from calliope.inspection import Remains
+from replication.connections.cluster import JournalCluster
+from replication.connections.links import Links
+from replication.core.agreement import Replicas
+from replication.core.quorums.quorum import checked_replicas
+from replication.core.replica import MemberReport, ReplicaCore
+from replication.core.settings import Settings
+from replication.core.snapshots.progress import SnapshotProgress
+from replication.engine.engine import Engine
+from replication.keys.arguments import checked_timeout
+from replication.keys.replicator import Replicator
+from replication.operation.departure import Departure
+from replication.operation.readiness import Readiness
+from replication.operation.waits import Waits
+from replication.personal.confirming import Confirming
+from replication.personal.exchange import KeyExchange
+from replication.transports.choosing import checked_address, is_websocket
+from replication.transports.protocol import Secret, Transport
+
+
+class RunningNode:
+    """The reports, waits and controls of a node. `Node` makes the parts when it is entered."""
+
+    replicator: Replicator
+    _transport: Transport
+    _settings: Settings
+    _cluster: JournalCluster
+    _core: ReplicaCore
+    _engine: Engine
+    _links: Links
+    _departure: Departure
+    _readiness: Readiness
+    _waits: Waits
+    _key_exchange: KeyExchange | None = None
+    _confirming: Confirming | None = None
+
+    @property
+    def address(self) -> str:
+        """Where this replica listens, "host:port"; empty if this replica does not listen."""
+        return self._transport.address
+
+    @property
+    def settings(self) -> Settings:
+        """The times and limits of the protocol."""
+        return self._settings
+
+    async def why_not_ready(self) -> str:
+        """Return an empty text if this node has caught up, reaches its cluster and accepts writes; else the reason."""
+        return self._departure.reason or await self._readiness.obstacle()
+
+    async def members(self) -> list[MemberReport]:
+        """Return a report on every known replica of the cluster: this one first, removed ones last."""
+        return self._engine.members()
+
+    async def wait_until_held(self, replicas: Replicas, timeout: float = 5.0) -> None:
+        """Wait until enough replicas have durably stored the keys and replicated events that this replica holds now.
+
+        Use it after `persist` on a replicated stream. It does not cover plain streams, which never leave their journal.
+        The wait includes the keys of personal data, except for replicas that are just carrying out a `forget`.
+
+        Args:
+            replicas: how many replicas, this one included: a number, "majority" or "all".
+            timeout: how many seconds to wait at most.
+
+        Raises:
+            QuorumTimeoutError: too few replicas confirmed in time. The entries stay stored here and still spread.
+            TypeError, ValueError: `replicas` is not a positive number, "majority" or "all", or `timeout` is not a
+                number of seconds.
+
+        Cancellation stops only the wait.
+        """
+        checked_replicas(replicas)
+        await self._waits.until_held(replicas, checked_timeout(timeout))
+
+    async def wait_until_forgotten(self, *subjects: str | int | UUID, timeout: float = 60.0) -> Remains:
+        """Wait until no replica has keys, snapshots or views with data of these people. Call `journal.forget` first.
+
+        Unlike `calliope.inspection.wait_until_forgotten`, this also waits for peers that have never answered.
+
+        Raises:
+            ErasureTimeoutError: something still remains; the error says what.
+            QuorumTimeoutError: nothing is known to remain, but a replica did not answer.
+        """
+        return await self._waits.until_forgotten(subjects, checked_timeout(timeout))
+
+    @property
+    def erasure_error(self) -> str:
+        """Why this node cannot destroy keys or confirm that it has; empty if it can."""
+        return "" if self._confirming is None else self._confirming.error
+
+    @property
+    def snapshot_progress(self) -> SnapshotProgress | None:
+        """How far the snapshot is that this replica waits for; None if it knows of no need for one.
+
+        A new replica needs a snapshot if its peers' logs are compacted. It shows nothing of it before all has arrived.
+        """
+        return self._core.snapshot_progress
+
+    @property
+    def peers(self) -> frozenset[str]:
+        """The ids of the replicas that are connected now."""
+        return self._engine.connected
+
+    @property
+    def clock_differences(self) -> dict[str, float]:
+        """By how many seconds the clock of each connected replica is ahead of the clock here; negative: behind."""
+        peers = self.peers
+        return {peer: ahead for peer, ahead in self.replicator.clocks.differences().items() if peer in peers}
+
+    @property
+    def peer_addresses(self) -> tuple[str, ...]:
+        """The addresses from `peers`, plus those added since, minus those removed since."""
+        return self._links.configured
+
+    def add_peer(self, address: str) -> None:
+        """Connect to the replica that listens at an address, and reconnect whenever the connection is lost.
+
+        One peer is enough to replicate with all members of its cluster. This node remembers the members and their
+        addresses, so it finds them after a restart too.
+
+        Raises:
+            TypeError, ValueError: the address is invalid or this node's own, or there are too many addresses.
+        """
+        checked = checked_address(self._transport, address)
+        if self._cluster.offline:
+            raise ValueError(f"peer {address!r} was not added: this node is offline; open it with its cluster's name")
+        if not self._links.configure(checked):
+            raise ValueError(f"peer {address!r} was not added: it is this node itself, or there are too many addresses")
+
+    def remove_peer(self, address: str) -> None:
+        """Stop connecting to an address, and close the connection with the replica there.
+
+        The replica stays a member of the cluster and can still connect to this one. `remove` ends its membership.
+
+        Raises:
+            ValueError: the address is not in `peer_addresses`.
+        """
+        if not self._links.drop(address):
+            raise ValueError(f"{address!r} is not among the peers of this node: {', '.join(self.peer_addresses)}")
+
+    async def replace_credentials(
+        self,
+        *,
+        secret: Secret | None = None,
+        tls_server: ssl.SSLContext | None = None,
+        tls_client: ssl.SSLContext | None = None,
+    ) -> None:
+        """Replace these arguments of `open`; None keeps one. Peers that relied on an earlier one must connect again.
+
+        Raises:
+            TypeError, ValueError: an argument is invalid, or the node was opened without it; nothing was changed.
+        """
+        if not is_websocket(self._transport):
+            raise ValueError("a transport of your own has its own credentials; nothing was changed")
+        await cast(Any, self._transport).replace_credentials(secret, tls_server, tls_client)
+
+    @property
+    def sent_bytes(self) -> int:
+        """How many bytes of messages this node has sent to peers, without the overhead of the transport."""
+        return self._engine.sent_bytes
+
+    @property
+    def forks(self) -> list[str]:
+        """A report for each member that holds other content for the same entry of a log; empty in a healthy cluster.
+
+        This happens only if a mark was restored or copied. The node exchanges nothing with such a member, and counts it
+        for no quorum. Each report says what to do.
+        """
+        return self._engine.fork_reports()
+
+    @property
+    def split(self) -> str:
+        """The report, with its remedy, that this replica and another one have removed each other; normally empty."""
+        return self._departure.split
+
+    @property
+    def duplicate_ids(self) -> list[str]:
+        """The replica ids that two running nodes were found to have, in the last ten minutes; normally empty."""
+        return self._engine.twins.reported
+
+    @property
+    def refusals(self) -> int:
+        """How many times this node refused a peer, or closed a connection because of the peer's mistake."""
+        return self._engine.complaints.count + self._links.refusals
+
+    async def remove(self, replica_id: str) -> None:
+        """Remove a replica from the cluster permanently. Return when that is stored, or raise `StorageError`.
+
+        Members keep the entries that they have of it, refuse it, and do not wait for it. It can return under a new id.
+
+        Raises:
+            ValueError: the id is this replica's own, or neither a member's nor one that erasures wait for.
+            WriteRefusedError: this replica was removed itself.
+        """
+        is_known = bool(self._key_exchange and self._key_exchange.knows(replica_id))
+        await self._engine.remove_durably(replica_id, is_known=is_known)
+        if self._key_exchange is not None:
+            await self._key_exchange.step(for_others=False)
+
+    async def leave(self, timeout: float = 20.0, *, abandon_keys: bool = False) -> None:
+        """Refuse further writes, hand over everything to a member that stays, and end this replica's membership.
+
+        That includes the keys of personal data, unless `abandon_keys` is set. Plain streams and jobs stay here.
+
+        Raises:
+            HandoverError: no such member confirmed within `timeout` seconds; it says what is missing. Keep the journal.
+
+        If keys were missing, the node accepts writes again. After another time-out or cancellation it still refuses
+        them, and may still leave. Call again to wait.
+        """
+        await self._departure.leave(checked_timeout(timeout), self._key_exchange, abandon_keys=abandon_keys)

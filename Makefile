@@ -51,7 +51,7 @@ demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has
 test: $(VENV)/.has-unit-tests  ## the quick tests, which need no server: run them after each edit
 	$(PYTEST) --dist worksteal -m "not soak and not slow" tests/unit tests/architecture tests/contract $(ARGS)
 
-test-all: $(VENV)/.has-dev  ## all tests but the long ones; they need PostgreSQL, PgBouncer, nginx and Chromium (see .ci/run)
+test-all: $(VENV)/.has-dev  ## all tests but the long ones; they need PostgreSQL, PgBouncer, nginx, Tinyproxy and Chromium (.ci/run)
 	$(PYTEST) --dist worksteal -m "not soak" $(ARGS)
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.

@@ -66,6 +66,12 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
     multiple=True,
     help="Another replica: HOST:PORT or wss://HOST/PATH; repeatable.",
 )
+@click.option(
+    "--proxy",
+    envvar="CALLIOPE_PROXY",
+    metavar="URL",
+    help="Dial each --peer only through this HTTP proxy; none: ignore HTTPS_PROXY. [or CALLIOPE_PROXY]",
+)
 @click.option("--discover", is_flag=True, help="Find other replicas on the local network, and be found by them.")
 @click.option("--cluster", default="calliope", show_default=True, metavar="NAME", help="The name of the cluster.")
 @click.option("--move-from", metavar="NAME", help="Move the journal from this cluster to --cluster, with all its data.")
@@ -132,6 +138,7 @@ def run_node(
     announce: str | None,
     move_from: str | None,
     offline: bool,
+    proxy: str | None = None,
     keys: str | None = None,
     archive: str | None = None,
     archive_after_days: int | None = None,
@@ -184,6 +191,7 @@ def run_node(
             secret=credentials.secrets or None,
             tls_server=credentials.tls.server,
             tls_client=credentials.tls.client,
+            proxy=False if proxy == "none" else proxy,
             settings=Settings(remove_silent_after_seconds=remove_silent_after),
             mark_file=mark_file,
             keys=keys,

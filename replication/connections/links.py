@@ -115,6 +115,8 @@ class Links:
         self._dialled: dict[str, anyio.CancelScope] = {address: anyio.CancelScope() for address in addresses}
         self._group: TaskGroup | None = None
         self._complaints = Complaints(_log, clock.now)
+        if hasattr(transport, "may_use_proxy"):
+            transport.may_use_proxy = self._may_use_proxy
 
     @property
     def connections(self) -> dict[str, Connection]:
@@ -234,6 +236,10 @@ class Links:
     def _count_replicas(self) -> None:
         found = [self._lives_at.get(address) for address in self._configured]
         self._expect(len({self._replica_id, *filter(None, found)}) + found.count(None))
+
+    def _may_use_proxy(self, address: str) -> bool:
+        # Discovery never finds a URL, and a member announces one to be reached from outside its network.
+        return address in self._configured or "://" in address
 
     def _is_reachable(self, address: str) -> bool:
         if not is_loopback(host_of(address)):

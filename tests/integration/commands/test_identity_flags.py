@@ -1,6 +1,7 @@
-"""The flags `--announce`, `--move-from` and `--offline` of `calliope node`."""
+"""The flags `--announce`, `--move-from`, `--offline` and `--proxy` of `calliope node`."""
 
 import signal
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -53,3 +54,16 @@ async def test_a_journal_is_read_offline_and_then_moved_and_announced(machine: M
         machine.begin(*NODE, *moving, "--listen", "127.0.0.1:0", "--announce", announced)
         assert (await new.replicator.get("visits", GCounter, replicas=2, timeout=PATIENCE_SECONDS)).value == 1
         assert {member.replica_id: member.address for member in await new.members()}["old"] == announced
+
+
+def test_a_peer_is_dialled_through_the_proxy_of_the_flag(machine: Machine) -> None:
+    code, _, errors = machine.run(*NODE, "--proxy", "socks5://ada:hunter2@127.0.0.1:1")
+    assert (code, "no SOCKS proxy" in errors, "hunter2" in errors) == (2, True, False), errors
+
+    (machine.folder / "secret").write_text("s" * 32)
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        proxy.settimeout(PATIENCE_SECONDS)
+        through = ("--proxy", f"127.0.0.1:{proxy.getsockname()[1]}")
+        machine.begin(*NODE, "--secret-file", "secret", "--peer", "wss://hub.test/sync", *through)
+        with proxy.accept()[0] as asked_proxy, asked_proxy.makefile("rb") as request:
+            assert request.readline() == b"CONNECT hub.test:443 HTTP/1.1\r\n"

@@ -90,6 +90,7 @@ nav:
       - replicas/running-a-hub.md
       - replicas/http-api.md
       - replicas/browsers-and-tokens.md
+      - replicas/slow-links.md
       - replicas/transports.md
   - Use CRDTs:
       - replicas/crdts.md

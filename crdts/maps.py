@@ -1,20 +1,21 @@
 """A map from keys to CRDTs of any type, maps included."""
 # ruff: noqa: SLF001 - a map drives the CRDTs in it by the parts that their authors write
 
-from collections.abc import Callable, Collection, Hashable, Iterator
+import warnings
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from itertools import chain
 from typing import Any, ClassVar, NoReturn, Self, get_origin
 
 from typing_extensions import TypeVar
 
 from crdts.causality.clock import Dormant, Session
-from crdts.causality.encoded_value import EncodedValue
+from crdts.causality.encoded_value import EncodedValue, has_encoded
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Decoder, Dots, Encoder, Join, Seen, Stable, as_dots, unseen, with_dot
 from crdts.causality.wire import MAPS_DEEP_MAX, expect
 from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType, crdt_type
-from crdts.elements import check_element, distinct, in_order
+from crdts.elements import check_element, distinct, in_order, restored_item
 from crdts.elements.collecting import _Map
 from crdts.elements.copies import OUTLINE, Copies, check_stored, lent, unwatched
 from crdts.elements.equal import Keyed
@@ -102,15 +103,39 @@ class ORMap(_Map[K, Any], Keyed):
     def _has(self, key: Any) -> bool:
         return key in self._entries
 
+    def _one_of(self, twins: list[Any], key: Any) -> Any:
+        return key if key in twins else twins[0]
+
+    def _warn_of_twins(self, groups: Iterable[list[Any]]) -> None:
+        for twins in groups:
+            if len(twins) > 1:
+                warnings.warn(
+                    f"this ORMap has {len(twins)} keys that equal {shortened(restored_item(twins[0]), 100)}, because "
+                    "replicas gave them different types, and it cannot merge their values. Its `value` shows all but "
+                    "one as an EncodedValue: add their content to the remaining key, then remove each EncodedValue",
+                    RuntimeWarning,
+                    stacklevel=3,
+                )
+
+    def _shown_order(self) -> tuple[list[Any], Collection[Any]]:
+        """Return the stored keys in their order, and what users see of them."""
+        keys = in_order(self._entries)
+        shown = distinct(keys)
+        if shown is not keys and has_encoded(shown):
+            self._warn_of_twins(self._twins())
+        return keys, shown
+
     @property
     def value(self) -> dict[K, Any]:
         """The keys and the values of their CRDTs, in the order of the keys."""
-        entries, keys = self._entries, in_order(self._entries)
-        pairs = zip(distinct(keys), keys, strict=True)
+        entries, (keys, names) = self._entries, self._shown_order()
+        pairs = zip(names, keys, strict=True)
         return lent(self, OUTLINE, {shown: entries[key][min(entries[key])].value.value for shown, key in pairs})
 
     def __getitem__(self, key: K) -> Any:
         """Return the value of the CRDT under a key; KeyError if there is none."""
+        if type(key) is not str and not self._lacks_encoded():
+            self._warn_of_twins([self._forms_there(key)])
         return shown_at(self, key).value
 
     def by_type(self, key: K) -> dict[str, Any]:
@@ -131,9 +156,11 @@ class ORMap(_Map[K, Any], Keyed):
         return (key if type(key) is str else self._found(key)) in self._entries
 
     def __iter__(self) -> Iterator[K]:
-        return iter(distinct(in_order(self._entries)))
+        return iter(self._shown_order()[1])
 
     def __len__(self) -> int:
+        if len(self._entries) > 1 and not self._lacks_encoded():
+            self._warn_of_twins(self._twins())
         return len(self._entries)
 
     def update(self, key: K, crdt_type: type[C], change: Callable[[C], object]) -> Operation:

@@ -18,10 +18,11 @@ from crdts.causality.packed_dots import EVERYTHING, FIRST, as_dots, as_tuple
 from crdts.causality.wire import expect
 from crdts.crdt import Crdt
 from crdts.dots import Decoder, DotSets, Encoder, Join, Seen, Stable
-from crdts.elements import check_element, check_elements, distinct, written
+from crdts.elements import check_element, check_elements, distinct, restored_item, written
 from crdts.elements.collecting import check_collected
 from crdts.elements.equal import Keyed
-from crdts.elements.results import derived
+from crdts.elements.escapes import Beatable
+from crdts.elements.results import derived, selected
 
 E = TypeVar("E", bound=Hashable, default=Any)
 T = TypeVar("T")
@@ -48,7 +49,7 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
     @property
     def value(self) -> frozenset[E]:
         """The elements."""
-        return frozenset(distinct(self._adds.dots))
+        return frozenset(self._shown_keys(self._adds.dots)[1])
 
     def add(self, element: E) -> Operation:
         """Add an element. If the set has an equal one, that one stays.
@@ -82,15 +83,15 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
 
     def intersection(self, *others: Iterable[object]) -> frozenset[E]:
         """Return the elements that are in all the others too. The set does not change."""
-        return self.value.intersection(*others)
+        return selected(self, value := self.value, value.intersection(*others))
 
     def difference(self, *others: Iterable[object]) -> frozenset[E]:
         """Return the elements that are in none of the others. The set does not change."""
-        return self.value.difference(*others)
+        return selected(self, value := self.value, value.difference(*others))
 
     def symmetric_difference(self, other: Iterable[E]) -> frozenset[E]:
         """Return the elements that are either in this set or in the other. The set does not change."""
-        return self.value.symmetric_difference(other)
+        return selected(self, value := self.value, value.symmetric_difference(other))
 
     def issubset(self, other: Iterable[object]) -> bool:
         """Return whether the other has every element of this set."""
@@ -121,13 +122,27 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
         """
         self._change_in_place("pop", [])
         for key in reversed(self._adds.dots):
-            if key in self:
-                self._change_in_place("pop", [key])
-                return next(iter(distinct([key])))  # type: ignore[no-any-return]
+            if self._has(key):
+                [element] = distinct([key])
+                self._change_in_place("pop", [element])
+                return element  # type: ignore[no-any-return]
         raise KeyError(f"pop from an empty {self.type_name}")
 
     def __or__(self, other: AbstractSet[T]) -> frozenset[E | T]:
         return self.union(other) if hasattr(other, "__iter__") else NotImplemented
+
+    def __sub__(self, other: AbstractSet[Any]) -> frozenset[E]:
+        return self._selected(super().__sub__(other))
+
+    def __and__(self, other: AbstractSet[Any]) -> frozenset[E]:
+        return self._selected(super().__and__(other))
+
+    def __xor__(self, other: AbstractSet[T]) -> frozenset[E | T]:
+        return self._selected(super().__xor__(other))
+
+    def _selected(self, result: Any) -> frozenset[Any]:
+        is_noted = self._clock.table.copies is not None and result is not NotImplemented
+        return selected(self, self.value, result) if is_noted else result
 
     def __ior__(self, elements: Iterable[E]) -> Self:  # type: ignore[misc, override] # `|` returns a frozenset
         check_collected(self, "|=", "update")
@@ -154,8 +169,8 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
         if remove is None:
             raise TypeError(f"a {self.type_name} only grows, so it has no {operator}; use an ORSet")
         check_collected(self, operator, "remove")
-        for key in dict.fromkeys(map(self._found, removed)):
-            remove(key)
+        for element in {self._found(each): each for each in removed}.values():
+            remove(element)
         self.update(added)
         return self
 
@@ -171,7 +186,8 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
         return iter(self.value)
 
     def __len__(self) -> int:
-        return len(self._adds)
+        count = len(self._adds)
+        return count if count < 2 or self._lacks_encoded() else count - len(self._hidden())
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
         table = self._clock.table
@@ -241,21 +257,23 @@ class ORSet(_Additions[E]):
 _WITHOUT_HOOKS = (ORSet, GSet)  # a subclass may override `_prepare` or `_effect`
 
 
-class _Removals(_Additions[E]):
+class _Removals(_Additions[E], Beatable):
     """What the sets that remember removals have in common."""
 
-    __slots__ = ("_removes",)
+    __slots__ = ("_escaped", "_removes")
 
     _actions: ClassVar = {"add": check_element, "remove": check_element, "tidy": check_elements}
 
     def _bottom(self) -> None:
         super()._bottom()
         self._removes = DotSets()
+        self._escaped = frozenset()
 
     @property
     def value(self) -> frozenset[E]:
         """The elements."""
-        return frozenset(distinct(self._adds.dots.keys() - self._removes.dots.keys()))
+        self._warn_of_escapes(self._survivors())
+        return frozenset(self._shown_keys(self._adds.dots.keys() - self._removes.dots.keys())[1])
 
     def remove(self, element: E) -> Operation:
         """Remove an element, whether or not this replica has seen it."""
@@ -266,7 +284,25 @@ class _Removals(_Additions[E]):
         return self.remove(element)
 
     def __contains__(self, element: object) -> bool:
-        return self._has(element if type(element) is str else self._found(element))
+        key = element if type(element) is str else self._found(element)
+        if not self._has(key):
+            return False
+        if type(key) is not str and not self._is_only_form(key) and self._has_survived(key):
+            self._warn_of_escapes([key])
+        return True
+
+    def _survivors(self) -> Iterable[Any]:
+        """Return the forms that have escaped a removal."""
+        return self._escaped
+
+    def _has_survived(self, key: Any) -> bool:
+        return key in self._escaped
+
+    def _dots_of(self, key: Any) -> Iterable[int]:
+        return as_tuple(self._removes.dots.get(key) or self._adds.dots.get(key))
+
+    def _beats(self, removed: Any, kept: Any) -> bool:
+        return removed in self._removes.dots
 
     def _stores(self) -> tuple[Collection[Any], ...]:
         return (self._adds.dots, self._removes.dots)
@@ -275,12 +311,15 @@ class _Removals(_Additions[E]):
         return key in self._adds.dots and key not in self._removes.dots
 
     def __len__(self) -> int:
-        return len(self._adds.dots.keys() - self._removes.dots.keys())
+        self._warn_of_escapes(self._survivors())
+        return len(self._adds.dots.keys() - self._removes.dots.keys()) - len(self._hidden())
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
         super()._effect(action, argument, operation)
         if action == "remove":
             self._removes.put(argument, self._clock.table.dot, self._clock.table.seen)
+        if type(argument) is not str:
+            self._note_escapes(argument, self._clock.table.seen)
 
     def _reset(self, operation: Operation) -> None:
         super()._reset(operation)
@@ -299,8 +338,10 @@ class _Removals(_Additions[E]):
             self._adds.drop(element, seen)
 
     def _join(self, other: Self, join: Join) -> None:
+        known = None if join.is_copy else self._beaten()
         super()._join(other, join)
         self._removes.join(other._removes, join)
+        self._join_escapes(other, known)
 
     def _dump(self, encoder: Encoder) -> Any:
         return (self._adds.dump(encoder), self._removes.dump(encoder))
@@ -324,6 +365,12 @@ class TwoPhaseSet(_Removals[E]):
 
     def _absent(self, value: Any, key: Any) -> Any:
         return next((form for form in self._other_forms(value) if form in self._removes), key)  # it never comes back
+
+    def _survivors(self) -> Iterable[Any]:
+        return {kept for _, kept in self._beaten()}  # its removals stay, and beat later additions too
+
+    def _has_survived(self, key: Any) -> bool:
+        return any(form in self._removes for form in self._other_forms(restored_item(key)))
 
     def _fold(self, stable: Stable) -> bool:
         folded = [super()._fold(stable), self._removes.fold(stable)]

@@ -21,6 +21,7 @@ from operator import is_
 from typing import Any, TypeAlias, TypeVar
 
 from crdts.elements.classes import NAMES
+from crdts.elements.thawed import Contents, Thawed
 from crdts.shortening import shortened
 
 T = TypeVar("T")
@@ -37,13 +38,17 @@ _PRUNED_FROM = 8
 
 
 class Copy:
-    """A value that the program can change, and what each list and dictionary in it contained at first."""
+    """A value that the program can change, and what each list and dictionary in it contained at first.
 
-    __slots__ = ("contents", "is_assigned", "key", "owner", "value")
+    The outline of a map has `items` until `note_items` makes copies of them.
+    """
 
-    def __init__(self, owner: Any, key: Any, value: Any, *, is_assigned: bool = False) -> None:
+    __slots__ = ("contents", "is_assigned", "items", "key", "owner", "value")
+
+    def __init__(self, owner: Any, key: Any, value: Any, contents: Contents, *, is_assigned: bool = False) -> None:
         self.owner, self.key, self.value, self.is_assigned = owner, key, value, is_assigned
-        self.contents = [(part, part.copy()) for part in ([value] if key is OUTLINE else containers_in(value))]
+        self.contents = contents
+        self.items: Thawed | None = None
 
     def changed(self) -> list[Any]:
         """Return the lists and dictionaries that were changed."""
@@ -80,12 +85,35 @@ def lent(owner: Any, key: Any, value: T) -> T:
     """Note a copy that a CRDT hands out, and return it."""
     places = owner._clock.table.copies
     if places is not None and type(value) not in _ATOMS:
-        _add(places, Copy(owner, key, value))
+        _add(places, _copy_of(owner, key, value))
     return value
+
+
+def lent_items(owner: Any, keys: Iterable[Any], frozen: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the `value` of a map, and note it. `frozen` has its values by the stored forms of the `keys`."""
+    places = owner._clock.table.copies
+    items = Thawed(frozen, _contents_of)
+    values = items.under(keys)
+    outline = _copy_of(owner, OUTLINE, values)
+    _add(places, outline)
+    if items:
+        outline.items = items
+        items.hand_out()
+    return values
+
+
+def note_items(places: Places, owner: Any = None) -> None:
+    """Make copies of the items that `lent_items` has handed out: those of one map, or of all."""
+    for place in [place for place in places if place[1] is OUTLINE] if owner is None else [(id(owner), OUTLINE)]:
+        for outline in places.get(place, ()):
+            items, outline.items = outline.items, None
+            for key, value, contents in items.items() if items else ():
+                _append(places, Copy(outline.owner, key, value, contents))
 
 
 def note_assigned(places: Places, owner: Any, key: Any, value: Any) -> None:
     """Note that a place has got a new value, and drop the copies that this makes harmless."""
+    note_items(places, owner)
     earlier = places.pop((id(owner), key), [])
     others = [copy for copy in earlier if copy.value is not value]
     if len(others) < len(earlier):  # in Python, the others would be the assigned object too
@@ -97,7 +125,7 @@ def note_assigned(places: Places, owner: Any, key: Any, value: Any) -> None:
     if kept:
         places[id(owner), key] = kept
     if type(value) not in _ATOMS:
-        _add(places, Copy(owner, key, value, is_assigned=True))
+        _add(places, _copy_of(owner, key, value, is_assigned=True))
 
 
 @contextmanager
@@ -126,6 +154,7 @@ def watch(value: Any) -> None:
 
 def reload(value: Any, state: Any) -> None:
     """Give a node's value another state, and go on noting its copies, also those that the program can still change."""
+    note_items(value._clock.table.copies or {})
     needed = [copy for copies in (value._clock.table.copies or {}).values() for copy in copies if copy.is_needed()]
     has_parts = any(copy.owner is not value for copy in needed)
     names = {id(part): name for name, part in _named_parts(value)} if has_parts else {id(value): ()}
@@ -149,6 +178,7 @@ def check_stored(*roots: Any, may_keep_copies: bool = False) -> None:
     places = roots[0]._clock.table.copies
     if not places:
         return
+    note_items(places)
     with unwatched(roots[0]):  # the comparisons read too
         if lost := [copy for copies in places.values() for copy in _unstored(copies)]:
             _report(places, lost, roots, may_keep_copies=may_keep_copies)
@@ -207,13 +237,37 @@ def _is_untouched(part: Any, before: Any) -> bool:
     return not isinstance(part, dict) or all(map(is_, part.values(), before.values()))
 
 
+def _copy_of(owner: Any, key: Any, value: Any, *, is_assigned: bool = False) -> Copy:
+    contents = [(value, value.copy())] if key is OUTLINE else _contents_of(value)
+    return Copy(owner, key, value, contents, is_assigned=is_assigned)
+
+
+def _contents_of(value: Any) -> Contents:
+    return [(part, part.copy()) for part in containers_in(value)]
+
+
 def _add(places: Places, copy: Copy) -> None:
+    if copy.key is not OUTLINE:  # the copies of a place are in the order of their reading
+        note_items(places, copy.owner)
+    _append(places, copy)
+
+
+def _append(places: Places, copy: Copy) -> None:
     if not copy.contents:
         return
     copies = places.setdefault((id(copy.owner), copy.key), [])
     if len(copies) >= _PRUNED_FROM and len(copies).bit_count() == 1:  # reading in a loop must not fill the memory
+        if copy.key is OUTLINE:
+            copies[:] = [each for each in copies if not _is_unused(each)]
+            note_items(places, copy.owner)
         copies[:] = [each for each in copies if each.is_needed()]
     copies.append(copy)
+
+
+def _is_unused(outline: Copy) -> bool:
+    """Return whether an outline can be dropped without making copies of its items."""
+    items = outline.items
+    return items is not None and not outline.is_needed() and items.is_unused(outline.value.values())
 
 
 def _unstored(copies: list[Copy]) -> Iterator[Copy]:
@@ -291,5 +345,5 @@ def _explanation(copy: Copy, path: str, outcome: str) -> str:
     )
 
 
-_UNHELD = Copy(None, WHOLE, []).references()[0]
+_UNHELD = _copy_of(None, WHOLE, []).references()[0]
 """The number of references to a list that only its `Copy` knows."""

@@ -5,22 +5,25 @@ must stay as they are: all releases decide by them which elements are one. So a 
 before it makes an operation, and the operation names the element that it found. This adds no byte form, and every
 replica applies the operation with the same result.
 
-Replicas that concurrently add equal values of different forms end with both; see `forms.distinct`.
+Replicas that concurrently add equal values of different forms store both: they are *twins*. Sets and an `LWWMap` show
+twins as one element. An `ORMap` cannot merge their values, so it shows both and warns. A removal names one form, so it
+does not beat the concurrent addition of another form. No release may change what that leaves, so reading it warns.
 """
 # ruff: noqa: SLF001 - `EncodedValue._was_created` is read as in `has_encoded`, without the time of a call
 
 import warnings
 from abc import abstractmethod
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from decimal import Decimal
 from numbers import Integral
 from typing import Any
 
 from crdts.causality.allowance import check_size
 from crdts.causality.clock import Clock
 from crdts.causality.encoded_value import EncodedValue, has_encoded
-from crdts.elements.atoms import INT_MAX, INT_MIN
+from crdts.elements.atoms import ATOMS, INT_MAX, INT_MIN
 from crdts.elements.classes import NAMES
-from crdts.elements.forms import ABSENT, has_one_form, identify, looked_up, restored_item, written
+from crdts.elements.forms import ABSENT, distinct, has_one_form, identify, looked_up, restored_item, written
 from crdts.shortening import shortened
 
 _SPARE = 64
@@ -28,13 +31,17 @@ _SPARE = 64
 
 
 class Index:
-    """The encoded elements of a set or map and of its copies, by their objects. It may still have removed ones."""
+    """The encoded elements of a set or map and of its copies, by their objects. It may still have removed ones.
 
-    __slots__ = ("classes", "forms", "size")
+    `ambiguous` has the objects that may have twins.
+    """
+
+    __slots__ = ("ambiguous", "classes", "forms", "size")
 
     def __init__(self, stores: tuple[Collection[Any], ...]) -> None:
         self.classes, self.size = len(NAMES), 0
         self.forms: dict[Any, list[EncodedValue]] = {}
+        self.ambiguous: set[Any] = set()
         for store in filter(has_encoded, stores):
             for element in store:
                 if type(element) is EncodedValue:
@@ -47,6 +54,8 @@ class Index:
         if element not in forms:
             self.size += 1
             self.forms[value] = sorted([*forms, element], key=lambda form: form.data)
+            if (forms and not has_one_form(value)) or _may_equal_plain(value):
+                self.ambiguous.add(value)
 
 
 class _Probe:
@@ -96,9 +105,7 @@ class Keyed:
         if type(value) is int and (not EncodedValue._was_created or not (self._equals or self._index()).size):
             return value
         key = looked_up(value)
-        if self._has(key) or self._is_only_form(key):
-            return key
-        return next(filter(self._has, self._other_forms(value)), ABSENT)
+        return key if self._is_only_form(key) else self._there(value, key)
 
     def _named(self, value: Any, *, is_added: bool = False) -> Any:
         """Return what an operation calls a value: the equal element, or else its canonical form; see `identify`."""
@@ -113,10 +120,53 @@ class Keyed:
         except TypeError:  # a Fraction cannot be stored, but it can equal an element
             if is_added or not has_hash(value) or not self._has(key := self._found(value)):
                 raise
-        if self._is_only_form(key) or self._has(key):
+        if self._is_only_form(key):
             return key
-        found = next(filter(self._has, self._other_forms(value)), ABSENT)
+        found = self._there(value, key)
         return self._absent(value, key) if found is ABSENT else found
+
+    def _there(self, value: Any, key: Any) -> Any:
+        """Return the stored form that stands for a value, given its canonical form; `ABSENT` if there is none."""
+        forms = self._forms_there(value)
+        if len(forms) > 1:
+            return self._one_of(forms, key)
+        return key if self._has(key) else next(iter(forms), ABSENT)
+
+    def _forms_there(self, value: Any) -> list[Any]:
+        return list(filter(self._has, self._other_forms(value)))
+
+    def _one_of(self, twins: list[Any], key: Any) -> Any:
+        """Return the twin that stands for all. `key` is the canonical form of the value that was looked for."""
+        return twins[0]
+
+    def _ambiguous(self) -> Iterable[Any]:
+        """Return values among which are all that have several stored forms. Usually there are none."""
+        if self._lacks_encoded():
+            return ()
+        index, stores = self._index(), self._stores()
+        found = [each for each in index.ambiguous if len(index.forms[each]) > 1]
+        return {*found, *[each for store in stores for each in index.ambiguous if each in store]}
+
+    def _twins(self) -> list[list[Any]]:
+        """Return the forms of each element that is there in several."""
+        return [forms for forms in map(self._forms_there, self._ambiguous()) if len(forms) > 1]
+
+    def _hidden(self) -> set[Any]:
+        """Return the twins that another one stands for."""
+        return {form for twins in self._twins() for form in set(twins) - {self._one_of(twins, ABSENT)}}
+
+    def _shown_keys(self, keys: Collection[Any]) -> tuple[Collection[Any], Collection[Any]]:
+        """Return some stored forms without hidden twins, and what users see of them."""
+        shown = distinct(keys)
+        if shown is not keys and has_encoded(shown) and (hidden := self._hidden()):
+            keys = [key for key in keys if key not in hidden]
+            shown = distinct(keys)
+        return keys, shown
+
+    @property
+    def _collects(self: Any) -> bool:
+        """Whether a method can make more operations than the one that it returns."""
+        return not isinstance(self._clock, Clock) or self._clock.listener is not None
 
     def _absent(self, value: Any, key: Any) -> Any:
         """Return what an operation calls a value that equals no element, given its canonical form."""
@@ -133,8 +183,8 @@ class Keyed:
         key = self._named(value)
         if self._is_only_form(key):
             return key
-        key, *others = list(filter(self._has, self._other_forms(value))) or [key]
-        if others and isinstance(self._clock, Clock) and self._clock.listener is None:
+        key, *others = self._forms_there(value) or [key]
+        if others and not self._collects:
             warnings.warn(
                 f"{len(others) + 1} elements of this {self.type_name} equal {shortened(value, 100)}, and remove can "
                 "return only one operation. Call it again for the others, or call listen first",
@@ -142,7 +192,7 @@ class Keyed:
                 stacklevel=3,
             )
             return key
-        for other in others:
+        for other in others:  # they are encoded, so each stands only for itself
             self.remove(other)
         return key
 
@@ -176,6 +226,12 @@ class Keyed:
             self._equals = None  # type: ignore[misc] # the subclass has the slot
         elif index is not None:
             index.add(key)
+
+
+def _may_equal_plain(value: Any) -> bool:
+    if isinstance(value, Decimal):
+        return value == value.to_integral_value() or value == Decimal.from_float(float(value))
+    return all(map(_may_equal_plain, value)) if type(value) is tuple else isinstance(value, ATOMS)
 
 
 def has_hash(value: Any) -> bool:

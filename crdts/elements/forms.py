@@ -116,7 +116,7 @@ def distinct(elements: Collection[Any]) -> Collection[Any]:
     """Return what users see of the elements of a set or the keys of a map, in the same order.
 
     Replicas can concurrently add elements that are equal in Python, as 1 and `Decimal(1)` are. The second one then
-    stays encoded, so that a set or dictionary of the result loses none.
+    stays encoded, so that a set or dictionary of the result loses none; `equal.py` decides whether it is shown.
     """
     if not has_encoded(elements):
         return elements

@@ -3,7 +3,7 @@
 An update ignores the result of its function, and correct functions return whatever their last call returned. So a
 result counts as a mistake only if the function changed nothing, and the result could be the CRDT's value but is neither
 that value nor a part of it. An empty result may come from `amount and counter.increment(amount)`, so it only warns.
-After a change, the result of a union is still a mistake, and a result that adds to the whole value causes a warning.
+After a change, the result of a union is still a mistake, and a reworked value causes a warning.
 """
 # ruff: noqa: SLF001 - this module is a part of the types
 
@@ -15,8 +15,9 @@ from typing import Any, TypeVar
 
 from crdts.causality.operation import Operation
 from crdts.crdt_type import CrdtType
-from crdts.elements.copies import parts_of, same
+from crdts.elements.copies import note_items, parts_of, same
 from crdts.elements.equal import has_hash
+from crdts.elements.reworked import is_reworked
 from crdts.shortening import shortened
 
 T = TypeVar("T")
@@ -32,7 +33,6 @@ _CALLS = {
     "RGA": "append, insert or delete",
     "ORList": "append, update or delete",
 }
-_ADDING = frozenset({"add", "assign", "insert", "update"})
 _MAY_MEAN_NOTHING = (int, float, str, list, set, dict)  # no frozenset: that is what `cart - {"milk"}` returns
 
 
@@ -44,6 +44,11 @@ def harmless(owner: Any, result: T) -> T:
 def derived(owner: Any, result: T) -> T:
     """Note that a method's result is a new value that the CRDT does not have; return it."""
     return _noted(owner, result, is_new=True)
+
+
+def selected(owner: Any, source: frozenset[Any], result: T) -> T:
+    """Note that a method has made its result from the elements of a set, as `cart - {"milk"}` does; return it."""
+    return _noted(owner, result, is_new=None, source=source)
 
 
 def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) -> None:
@@ -59,12 +64,14 @@ def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) ->
     if type(result) is list and result and type(result[0]) is Operation:  # the usual results end here, which is fast
         return
     noted = value._clock.table.result
-    is_new = noted[1] if noted is not None and noted[0] is result else None
+    is_new, source = noted[1:] if noted is not None and noted[0] is result else (None, None)
     if is_new is False:
         return
     is_mistake: bool | None
     if not is_new and (made := list(changes)):
-        is_mistake = None if _adds_after(made, value, result) else False
+        is_selected = source is not None and source == value.value != result  # made after the last change
+        is_doubtful = is_selected or (is_reworked(value, result, made) and not _was_read(value, result))
+        is_mistake = None if is_doubtful else False
     elif isinstance(result, CrdtType) and result.type_name == value.type_name:
         is_mistake = result.value != value.value
     else:
@@ -81,10 +88,10 @@ def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) ->
     warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
-def _noted(owner: Any, result: T, *, is_new: bool) -> T:
+def _noted(owner: Any, result: T, *, is_new: bool | None, source: frozenset[Any] | None = None) -> T:
     table = owner._clock.table
     if table.copies is not None:
-        table.result = (result, is_new)
+        table.result = (result, is_new, source)
     return result
 
 
@@ -121,20 +128,6 @@ def _has_more(result: Any, value: Any) -> bool:
     return len(result) > len(value) and _has_all(result, value)
 
 
-def _adds_after(changes: list[tuple[str, Any]], value: Any, result: Any) -> bool:
-    """Return whether a result adds to the whole value, and cannot be the value from before the changes."""
-    if not isinstance(result, (list, tuple, set, dict)) or any(action not in _ADDING for action, _ in changes):
-        return False
-    if isinstance(value, (AbstractSet, Sequence)):
-        return not isinstance(result, dict) and _has_more(result, value)
-    if not (isinstance(value, Mapping) and isinstance(result, dict)) or len(result) < len(value):
-        return False
-    written, now = {argument[0] for _, argument in changes}, dict(value)
-    others = [key for key, item in result.items() if key not in now or not same(item, now[key])]
-    is_other = any(value._found(key) not in written for key in others)  # type: ignore[attr-defined]
-    return is_other and now.keys() <= result.keys() and not _was_read(value, result)
-
-
 def _is_other_scalar(value: Any, result: Any) -> bool | None:
     now, is_register = value.value, value.type_name.endswith("Register")
     readable = [*parts_of(now), getattr(value, "timestamp", None), getattr(value, "writes", None)]
@@ -154,4 +147,5 @@ def _is_other_scalar(value: Any, result: Any) -> bool | None:
 def _was_read(value: Any, result: Any) -> bool:
     """Return whether a list or dictionary is a part of what the CRDT has handed out or was assigned."""
     places = value._clock.table.copies or {}
+    note_items(places)
     return any(part is result for copies in places.values() for copy in copies for part, _ in copy.contents)

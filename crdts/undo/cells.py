@@ -44,7 +44,8 @@ class Cells(NamedTuple):
         if isinstance(value, ORSet):
             return cls(value._adds.dots.copy())
         keys = value._adds if isinstance(value, RWSet) else value._writes if isinstance(value, LWWMap) else [None]
-        return cls({key: cell for key in keys if (cell := _cell(value, key)) is not None})
+        hidden = value._hidden() if isinstance(value, LWWMap) else ()  # an undo brings back only what was shown
+        return cls({key: cell for key in keys if key not in hidden and (cell := _cell(value, key)) is not None})
 
     @property
     def is_empty(self) -> bool:

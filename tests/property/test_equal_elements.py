@@ -6,6 +6,7 @@ from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag, IntEnum, StrEnum, auto
 from fractions import Fraction
+from itertools import count
 from numbers import Integral
 from random import Random
 from types import ModuleType
@@ -159,15 +160,114 @@ def test_a_removal_takes_all_equal_elements_or_warns(value):
         twins().remove(value)
 
 
+TWINS = [(1, Decimal(1)), (Decimal("1.5"), 1.5), ((True, "a"), (Decimal(1), "a")), (Box(1, "old"), Box(1, "new"))]
+
+
+def exchange(here, there, by_state, operations):
+    """Give two replicas each other's operation or state."""
+    for replica, other, operation in ((here, there.copy(), operations[1]), (there, here.copy(), operations[0])):
+        replica.merge(other) if by_state else replica.apply(operation)
+
+
+@pytest.mark.parametrize("by_state", [False, True])
+@pytest.mark.parametrize("forms", TWINS)
+@pytest.mark.parametrize("crdt_type", [ORSet, RWSet, TwoPhaseSet])
+def test_concurrent_additions_of_equal_values_are_one_element(crdt_type, forms, by_state):
+    here, there = crdt_type("a"), crdt_type("b")
+    exchange(here, there, by_state, [here.add(forms[0]), there.add(forms[1])])
+    assert repr(here.value) == repr(there.value)
+    assert (len(here), list(here), here.value) == (1, [forms[0]], {forms[1]})
+    here.listen(there.apply)
+    for form in forms:
+        here &= {form}
+    assert len(there) == 1
+    assert (here.pop(), len(here), list(there)) == (forms[0], 0, [])
+
+
+@pytest.mark.parametrize("by_state", [False, True])
+@pytest.mark.parametrize("forms", TWINS + [pair[::-1] for pair in TWINS])
+def test_the_last_write_to_equal_keys_wins(forms, by_state):
+    here, there = LWWMap("a"), LWWMap("b")
+    exchange(here, there, by_state, [here.assign(forms[0], "late", 9), there.assign(forms[1], "early", 5)])
+    for form in (here, there):
+        assert (len(form), form.value, dict(form), form[forms[1]]) == (1, *[{forms[0]: "late"}] * 2, "late")
+    assert [write.value for write in here.writes(forms[1])] == ["late", "early"]
+    here.apply(there.assign(forms[1], "next"))
+    assert here.value == {forms[0]: "next"}
+    with pytest.warns(RuntimeWarning, match="has a later write.* Call it again"):
+        here.copy().assign(forms[0], "seen", 1)
+    here.listen(there.apply)
+    here.assign(forms[0], "seen", 1)
+    assert there.value == {forms[0]: "seen"}
+    del here[forms[1]]
+    assert there.value == {}
+
+
+@pytest.mark.parametrize("forms", TWINS)
+def test_a_map_of_crdts_warns_of_equal_keys_and_the_remedy_keeps_both_values(forms):
+    here, there = ORMap("a"), ORMap("b")
+    here.update(forms[0], GCounter, GCounter.increment)
+    here.apply(there.update(forms[1], GCounter, GCounter.increment))
+    for read in (len, list, lambda map_: map_[forms[0]], lambda map_: map_.value):
+        with pytest.warns(RuntimeWarning, match="2 keys that equal"):
+            shown = read(here)
+    kept, encoded = sorted(shown, key=lambda key: type(key) is EncodedValue)
+    here.update(kept, GCounter, lambda count: count.increment(shown[encoded]))
+    here.remove(encoded)
+    assert here.value == {forms[0]: 2}
+
+
+def put(replica, form):
+    return replica.assign(form, "v", 1) if isinstance(replica, LWWMap) else replica.add(form)
+
+
+@pytest.mark.parametrize("by_state", [False, True])
+@pytest.mark.parametrize("forms", TWINS)
+@pytest.mark.parametrize("crdt_type", [RWSet, TwoPhaseSet, LWWMap])
+def test_an_element_that_escapes_a_removal_by_its_form_warns_until_it_is_removed(crdt_type, forms, by_state):
+    here, there = crdt_type("b"), crdt_type("a")
+    exchange(here, there, by_state, [here.remove(forms[0]), put(there, forms[1])])
+    for replica in (here, there):
+        replica.stabilize(replica.version)
+        for read in (len, list, lambda each: forms[0] in each, lambda each: each.copy().value):
+            with pytest.warns(RuntimeWarning, match="although a replica has removed an equal value"):
+                assert read(replica)
+    there.apply(here.remove(forms[0]))
+    assert (len(here), len(there)) == (0, 0)
+
+
+@pytest.mark.parametrize("by_state", [False, True])
+@pytest.mark.parametrize("crdt_type", [RWSet, LWWMap])
+def test_an_equal_value_that_is_added_after_a_removal_is_no_escape(crdt_type, by_state):
+    here, there = crdt_type("b"), crdt_type("a")
+    there.apply(here.remove(1))
+    exchange(here, there, by_state, [put(here, "other"), put(there, Decimal(1))])
+    assert set(here) == set(there) == {1, "other"}
+
+
 def test_an_undo_leaves_an_equal_key_of_another_replica():
     form = LWWMap("a")
     form.assign(1, "mine")
     history = UndoHistory(form)
     with history.step():
         form.remove(1)
-    form.apply(LWWMap("b").assign(Decimal(1), "theirs"))
+    form.apply(LWWMap("b").assign(Decimal(1), "theirs", 9))
     history.undo()
     assert form.value == {1: "theirs"}
+
+
+@pytest.mark.parametrize("forms", [(1, Decimal(1)), (Decimal(1), 1)])
+def test_an_undone_removal_of_equal_keys_brings_back_the_value_that_was_shown(forms):
+    form = LWWMap("a")
+    form.assign(forms[0], "early", 5)
+    form.apply(LWWMap("b").assign(forms[1], "late", 9))
+    form.use_time(count(100.0).__next__)
+    form.listen(lambda operation: None)
+    history = UndoHistory(form)
+    with history.step():
+        form.remove(1)
+    history.undo()
+    assert form.value == {1: "late"}
 
 
 def declared(members, base="Enum"):

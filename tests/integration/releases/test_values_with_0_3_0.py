@@ -57,3 +57,24 @@ def test_nodes_of_both_releases_have_equal_keys(site, old, new):
     eventually(check)
     berlin.restart(new)
     assert repr(berlin.do("get", "ticks", "RGA")) == "[2.0, False, True]"
+
+
+TWINS = """
+import sys, crdts
+from decimal import Decimal
+for crdt_type in (crdts.ORSet, crdts.RWSet, crdts.TwoPhaseSet, crdts.LWWMap):
+    here, there, third = map(crdt_type, "abc")
+    put = (lambda to, key: to.assign(key, to.replica_id)) if crdt_type is crdts.LWWMap else crdt_type.add
+    put(here, 1), here.remove(2)
+    for operation in (put(there, Decimal(1)), put(there, Decimal(2))):
+        here.apply(operation)
+    third.merge(here)
+    third.stabilize(third.version)
+    print(here.to_bytes().hex(), third.to_bytes().hex())
+"""
+
+
+@pytest.mark.slow
+def test_both_releases_store_the_same_for_equal_values_of_different_forms(old, new):
+    stored = [subprocess.check_output([sys.executable, "-c", TWINS], cwd=release) for release in (old, new)]
+    assert stored[0] == stored[1]

@@ -79,6 +79,8 @@ CORRECT = [
     (LWWMap, "t = v['t']; t.append(3); t.pop()", FORM),
     (LWWMap, "return v['d']", FORM),
     (LWWMap, "return v.value", FORM),
+    (LWWMap, "return v.value['d']", FORM),
+    (LWWMap, "t = v.value['t']; t.append(3); v['t'] = t[1:]", FORM | {"t": [1, 3]}),
     (LWWMap, "return v.get('none', {})", FORM),
     (LWWMap, "return v.pop('none', {})", FORM),
     (LWWMap, "return v.setdefault('d', {})", FORM),
@@ -118,6 +120,22 @@ CORRECT = [
     (LWWRegister, "return v.timestamp", {"x": [1]}),
     (Text, "return len(v)", "ab"),
     (EWFlag, "return v.value", True),
+    (ORSet, "new = {'tea', 'jam'} - v; v |= new; return new", {"milk", "tea", "jam"}),
+    (ORSet, "had = v & {'milk', 'tea'}; v.add('tea'); return had", {"milk", "tea"}),
+    (ORSet, "v.add('tea'); gone = v - {'tea'}; v -= gone; return gone", {"tea"}),
+    (ORSet, "v.add('tea'); return sorted(v)", {"milk", "tea"}),
+    (RGA, "before = list(v); v.append(1); return before", [2, 1, 1]),
+    (RGA, "before = list(v); v.move(0, 1); return before", [1, 2]),
+    (RGA, "before = list(v); v.append(v.pop(0)); return before", [1, 2]),
+    (RGA, "v.extend([4, 3]); return [4, 3]", [2, 1, 4, 3]),
+    (ORList, "before = list(v); v.append(PNCounter, PNCounter.increment); return before", [FORM, 1]),
+    (ORList, "v.append(PNCounter, PNCounter.increment); before = list(v); v.move(0, 1); return before", [1, FORM]),
+    (LWWMap, "v['n'] = 2; return {'n': 2}", FORM | {"n": 2}),
+    (LWWMap, "before = dict(v); del v['n']; v['n'] = 1; return before", FORM),
+    (Text, "before = v.value; v.insert(2, 'b'); return before", "abb"),
+    (Text, "v.insert(2, 'c'); return 'c'", "abc"),
+    (Text, "v.insert(2, 'c'); return 'done'", "abc"),
+    (PNCounter, "v.increment(); return 10 - v.value", 4),
 ]
 
 MISTAKES = [
@@ -126,6 +144,11 @@ MISTAKES = [
     (LWWMap, "v['box'].items.append(2)", r"value\['box'\]"),
     (LWWMap, "v.setdefault('u', []).append(3)", r"value\['u'\]"),
     (LWWMap, "v.value['n'] = 2", r"value\['n'\]"),
+    (LWWMap, "v.value['d']['x'][0] = True; [v.value and 0 for _ in range(99)]", r"value\['d'\]"),
+    (LWWMap, "del v['box']; v.value['d']['x'][0] = True; [v.value and 0 for _ in range(99)]", r"value\['d'\]"),
+    (LWWMap, "del v['box']; x = v.value['d']['x']; [v.value and 0 for _ in range(99)]; x.pop()", r"value\['d'\]"),
+    (LWWMap, "v.value['box'].items.append(2)", r"value\['box'\]"),
+    (LWWMap, "v.value['t'].append(3); v['t'] += [4]", r"value\['t'\]"),
     (LWWMap, "list(v.values())[-1].sort()", r"value\['t'\]"),
     (LWWMap, "dict(v.items())['d'].clear()", r"value\['d'\]"),
     (LWWMap, "v.writes('t')[0].value.clear()", r"value\['t'\]"),
@@ -210,6 +233,20 @@ def test_a_map_without_a_node_refuses_it_too(crdt_type, code):
         (LWWMap, "v['m'] = 2; return {**v, 'n': 3}", FORM | {"m": 2}),
         (ORSet, "v.add('jam'); return {*v, 'tea'}", {"milk", "jam"}),
         (RGA, "v.append(3); return [*v, 4]", [2, 1, 3]),
+        (RGA, "v.append(3); return sorted(v)", [2, 1, 3]),
+        (RGA, "v.append(3); return v[-2:]", [2, 1, 3]),
+        (RGA, "v.append(3); return [2 * each for each in v]", [2, 1, 3]),
+        (ORList, "v.append(PNCounter, PNCounter.increment); return v[::-1]", [FORM, 1]),
+        (ORList, "[v.append(EWFlag, each) for each in (EWFlag.enable, EWFlag.disable)]; return v[::-1]", [FORM, 1, 0]),
+        (ORSet, "v.add('tea'); return v - {'milk'}", {"milk", "tea"}),
+        (ORSet, "v.add('tea'); return v.intersection(['jam'])", {"milk", "tea"}),
+        (ORSet, "v.add('tea'); return v ^ {'milk', 'jam'}", {"milk", "tea"}),
+        (ORSet, "v.update('ab'); v.remove('milk'); return {*v, 'tea'}", {"a", "b"}),
+        (LWWMap, "v['n'] = 2; return {key: v[key] for key in v if key != 't'}", FORM | {"n": 2}),
+        (LWWMap, "del v['n']; v['n'] = 1; return {**v, 'm': 3}", FORM),
+        (Text, "v.insert(2, 'c'); return v.value.upper()", "abc"),
+        (Text, "v.insert(2, 'c'); return v.value[-2:]", "abc"),
+        (Text, "v.insert(2, 'c'); return v.value + '!'", "abc"),
     ],
 )
 def test_what_may_well_be_correct_works_with_a_warning(crdt_type, code, expected):
@@ -288,6 +325,16 @@ async def test_reading_a_value_again_and_again_keeps_few_copies():
         assert value.value == FORM
     assert max(map(len, value._clock.table.copies.values())) <= 16
     assert not pickle.loads(pickle.dumps(value._clock.table.copies))
+
+
+@pytest.mark.anyio
+async def test_reading_a_whole_map_notes_no_copy_for_each_key():
+    async with Node.open("memory://", replica_id="a") as node:
+        await node.replicator.update("k", LWWMap, lambda form: form.update({key: {"x": [key]} for key in range(50)}))
+        value = await node.replicator.get("k", LWWMap)
+    for _ in range(20):
+        assert len(value.value) == 50
+    assert sum(map(len, value._clock.table.copies.values())) <= 8
 
 
 @pytest.mark.anyio

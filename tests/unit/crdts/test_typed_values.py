@@ -112,12 +112,12 @@ def test_lists_and_registers_keep_zeros_offsets_and_storable_text_enums():
     assert repr(items.value) == repr(register.value) == repr(values)
 
 
-def test_concurrent_keys_that_only_python_calls_equal_both_stay():
+def test_concurrent_keys_that_only_python_calls_equal_are_one():
     form = LWWMap("a")
     form.assign(Decimal(1), "decimal")
     form.apply(LWWMap("b").assign(1, "int"))
-    assert form.value == dict(form) == {1: "int", identify(Decimal(1)): "decimal"}
-    assert form[Decimal(1)] == "decimal"
+    assert form.value == dict(form) == {1: "int"}
+    assert [write.value for write in form.writes(Decimal(1))] == ["int", "decimal"]
 
 
 def test_a_replica_without_the_class_keeps_the_value_and_can_name_it(monkeypatch):

@@ -13,11 +13,12 @@ from calliope.runtime.background_tasks import owned
 from replication.addresses import joined
 from replication.complaints import Complaints
 from replication.http_api.protocol import protocol_of
-from replication.http_api.server import ASKING_SECONDS, ENDING_SECONDS, IDLE_SECONDS
+from replication.http_api.server import ENDING_SECONDS, IDLE_SECONDS
 from replication.spaces.routes import Routes
 from replication.transports.listening import listening
 from replication.transports.server_log import ServerLog
 from replication.transports.strangers import Strangers
+from replication.transports.websocket_connection import Patience
 
 STRANGERS_MAX = 1024
 """How many connections may wait to send their first request. After a restart, all devices connect at once."""
@@ -35,8 +36,9 @@ async def serving(routes: Routes, host: str, port: int, tls: ssl.SSLContext | No
     complaints = Complaints(_log, asyncio.get_running_loop().time)
     options = {"access_log": None, "logger": ServerLog(_log, complaints), "keepalive_timeout": IDLE_SECONDS}
     runner: web.AppRunner
+    seconds = Patience().greeting  # TLS and the first request take several round trips of a device's link
     strangers = Strangers(
-        lambda: protocol_of(_server_of(runner), **options), tls, ASKING_SECONDS, complaints, strangers_max=STRANGERS_MAX
+        lambda: protocol_of(_server_of(runner), **options), tls, seconds, complaints, strangers_max=STRANGERS_MAX
     )
     app = routes.application(strangers.make_known)
     runner = web.AppRunner(app, handle_signals=False, handler_cancellation=True, shutdown_timeout=ENDING_SECONDS)

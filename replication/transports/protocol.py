@@ -27,7 +27,7 @@ class Connection(Protocol):
     """A connection to one peer. Both ends know the other's replica id and have the same cluster.
 
     It may also have the attribute `instance`: bytes that differ for each process of the peer. A node then notices if
-    two of its addresses lead to two processes with one replica id.
+    two of its addresses lead to two processes with one replica id. And it may have the attribute `line`, a `Line`.
 
     Attributes:
         replica_id: the peer.
@@ -58,6 +58,29 @@ class Connection(Protocol):
     async def aclose(self, reason: str = "") -> None:
         """Close the connection, and tell the peer the reason. Closing twice does nothing."""
         ...
+
+
+class Line(Protocol):
+    """What a connection knows below its messages. Without it, only whole messages show that the peer is alive.
+
+    Attributes:
+        wants_quiet: whether this end asks for a *quiet* connection, which carries no heartbeats while nothing happens.
+        is_quiet: whether both ends have agreed on that. The engine sets it, and then takes the peer for alive. So the
+            connection must end within 180 seconds after the link has died, and within 15 seconds after a message
+            that did not arrive.
+    """
+
+    wants_quiet: bool
+    is_quiet: bool
+
+    def has_advanced(self) -> bool:
+        """Return whether a part of an incomplete message has arrived since the last call."""
+        ...
+
+
+def line_of(connection: Connection) -> Line | None:
+    """Return the line of a connection; None if its transport has none."""
+    return getattr(connection, "line", None)
 
 
 Accept = Callable[[Connection], Awaitable[None]]

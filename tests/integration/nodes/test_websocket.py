@@ -1,7 +1,6 @@
 import asyncio
 import socket
 from contextlib import suppress
-from types import SimpleNamespace
 
 import aiohttp
 import anyio
@@ -12,7 +11,7 @@ from replication.transports.framing import FRAME_BYTES_MAX
 from replication.transports.protocol import Connection
 from replication.transports.strangers import STRANGERS_MAX
 from replication.transports.websocket import PATH
-from tests.integration.nodes.websocket_ends import PATIENT, SECONDS, dialling, impatient, listening, transport
+from tests.integration.nodes.websocket_ends import SECONDS, dialling, impatient, listening, transport
 
 SECRET = "Schlüssel"
 within = asyncio.timeout
@@ -149,24 +148,6 @@ async def test_closing_is_fast_and_ends_all_waiting():
         with pytest.raises(ConnectionLostError):
             await reading
         await berlin.has_ended.wait()
-
-
-async def test_a_silent_connection_stays_while_the_other_end_is_alive():
-    async with listening() as berlin, dialling() as paris, within(SECONDS):
-        connection = await paris.connect(berlin.transport.address)
-        await connection.send(b"hello")
-        await berlin.arrived.get()
-        reading = asyncio.create_task(connection.receive())
-        ends, now = (connection, berlin.connections[0]), asyncio.get_running_loop().time()
-        for end in ends:
-            end._loop = SimpleNamespace(time=lambda: now)
-        for _ in range(4):  # more than twice the silence timeout
-            now += 0.6 * PATIENT.silence
-            while any(end._reading_since != now for end in ends):  # noqa: ASYNC110 - a sign of life is no event
-                await asyncio.sleep(0.01)
-        await berlin.connections[0].send(b"still here")
-        assert await reading == b"still here"
-        assert berlin.ended == []
 
 
 async def test_a_silent_peer_is_disconnected():

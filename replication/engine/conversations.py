@@ -24,7 +24,7 @@ from replication.engine.outbox import Outbox
 from replication.engine.splits import Splits
 from replication.engine.twins import Twins
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
-from replication.transports.protocol import Connection
+from replication.transports.protocol import Connection, Line, line_of
 
 logger = logging.getLogger("calliope.replication")
 
@@ -61,6 +61,7 @@ class Conversations:
         self._forget = forget
         self._refusals = refusals
         self.outboxes: dict[str, Outbox] = {}
+        self._lines: dict[str, Line] = {}
         self.complaints = Complaints(logger, clock)
         self.splits = Splits(core)
         self.twins = Twins(core.replica_id, self.outboxes, self.send, clock)
@@ -76,6 +77,8 @@ class Conversations:
             return
         outbox = Outbox()
         self.outboxes[peer] = outbox
+        if (line := line_of(connection)) is not None:
+            self._lines[peer] = line
         self._refusals.pop(peer, None)
         try:
             async with anyio.create_task_group() as tasks:
@@ -90,11 +93,18 @@ class Conversations:
         finally:
             if self.outboxes.get(peer) is outbox:
                 del self.outboxes[peer]
+                self._lines.pop(peer, None)
                 self._forget(peer)
                 self.splits.hear(peer, 0)
                 self._do(self._core.disconnected(self._clock(), peer))
             with anyio.CancelScope(shield=True):
                 await connection.aclose(outbox.reason)
+
+    def tick(self) -> None:
+        """Tell the core of messages that are arriving. Call it before each gossip round."""
+        for peer, line in self._lines.items():
+            if line.has_advanced():
+                self._core.arriving(self._clock(), peer)
 
     def send(self, send: Send) -> None:
         """Put a message into the outbox of its peer, if that peer is connected."""

@@ -82,10 +82,10 @@ async def test_the_large_frames_of_an_old_sender_arrive_at_4_kbit(tls, monkeypat
 @in_virtual_time
 async def test_a_sender_waits_while_it_hears_a_peer_that_does_not_read_but_not_for_ever():
     async with linked(reads=False) as (_, connection, _):
-        began = now()
+        connection._patience, began = Patience(frame=300.0), now()
         await connection.send(bytes(MESSAGE_BYTES_MAX))
-        assert "has not read for 3600.0 s" in await end_of(connection)
-        assert now() - began >= 3600
+        assert "has not read for 300.0 s" in await end_of(connection)
+        assert now() - began >= 300
 
 
 @in_virtual_time

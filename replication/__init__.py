@@ -3,6 +3,7 @@
 Start reading at `node.py`.
 """
 
+from crdts.causality.log_vector import LogVector
 from replication.core.agreement import Replicas
 from replication.core.replica import MemberReport as Member
 from replication.core.settings import Settings
@@ -27,22 +28,29 @@ from replication.errors import (
     WriteRefusedError,
     WrongClusterError,
 )
+from replication.keys.following.key_changes import KeyChange, KeyCopy
+from replication.keys.following.mirror import Mirror
 from replication.keys.following.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.replicator import Replicator
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.history import KeyHistory
 from replication.keys.writes.request_id import RequestId
 from replication.node import Node
+from replication.operation.unsynced import Unsynced
 
 __all__ = [
     "ConnectionLostError",
     "EndOfPresent",
     "HandoverError",
+    "KeyChange",
+    "KeyCopy",
     "KeyHistory",
     "KeyTypeError",
     "ListenError",
+    "LogVector",
     "MalformedMessageError",
     "Member",
+    "Mirror",
     "Node",
     "PeerError",
     "PeerRefusedError",
@@ -60,6 +68,7 @@ __all__ = [
     "UnconfirmedExpiryError",
     "UnreadableKey",
     "UnreadableKeyError",
+    "Unsynced",
     "Update",
     "VersionNotKeptError",
     "VersionToken",

@@ -14,6 +14,7 @@ from calliope.limits import checked_text
 from calliope.stores.replica.log_state import is_node_log
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import replica_of
+from replication.core.links.peer_reports import CONFIRMED
 from replication.core.members.inherited import INHERITED, renamed
 from replication.core.members.witnesses import WITNESSES
 from replication.core.stability import HELD
@@ -23,7 +24,7 @@ from replication.transports.protocol import DEFAULT_CLUSTER, Transport
 
 CLUSTER = "cluster"
 
-_OF_THE_OLD_CLUSTER = (HELD, "members", "fences", WITNESSES)
+_OF_THE_OLD_CLUSTER = (HELD, CONFIRMED, "members", "fences", WITNESSES)
 """Facts that a move deletes. Quorums would wait for the old members, and a fence would remove a namesake."""
 
 _log = logging.getLogger("calliope.replication")

@@ -17,7 +17,7 @@ from replication import wire
 from replication.clocks import Clocks
 from replication.complaints import Complaints, printable
 from replication.core.effects import Effects, Refuse, Send
-from replication.core.messages import Heartbeat, Sighting
+from replication.core.messages import Acknowledgement, Digest, Heartbeat, Sighting
 from replication.core.replica import ReplicaCore
 from replication.engine.greeting import Greeter, Greeting, greeting_of
 from replication.engine.outbox import Outbox
@@ -45,6 +45,8 @@ class Conversations:
         splits: finds a cluster that has split.
         twins: finds two running nodes with one replica id.
         sent_bytes: how many bytes of messages were sent.
+        on_report: called with a peer that has said what it holds, and whether to read that at once: it is a digest, or
+            the connection ends.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class Conversations:
         self.splits = Splits(core)
         self.twins = Twins(core.replica_id, self.outboxes, self.send, clock)
         self.sent_bytes = 0
+        self.on_report: Callable[[str, bool], None] = lambda _peer, _is_urgent: None
 
     async def serve(self, connection: Connection, clocks: Clocks) -> None:
         """Exchange messages with a peer until the connection is closed. Cancellation closes it."""
@@ -96,6 +99,7 @@ class Conversations:
                 self._lines.pop(peer, None)
                 self._forget(peer)
                 self.splits.hear(peer, 0)
+                self.on_report(peer, True)
                 self._do(self._core.disconnected(self._clock(), peer))
             with anyio.CancelScope(shield=True):
                 await connection.aclose(outbox.reason)
@@ -151,6 +155,8 @@ class Conversations:
             effects = self._core.receive(self._clock(), peer, message)
             if type(message) is not Heartbeat or effects != Effects():  # a mere sign of life does not end a rest
                 self._do(effects)
+            if type(message) is Acknowledgement or type(message) is Digest:
+                self.on_report(peer, type(message) is Digest)
 
     async def _end_when_closed(self, outbox: Outbox, tasks: TaskGroup) -> None:
         """Stop serving a refused peer, even while a message to it is still being sent."""

@@ -4,7 +4,11 @@ import ssl
 from typing import Any, cast
 from uuid import UUID
 
+from calliope import Journal
 from calliope.inspection import Remains
+from calliope.retention.replicated.whole_log import WholeLog
+from calliope.stores.replica_store import ReplicaStore
+from crdts.causality.log_vector import LogVector
 from replication.connections.cluster import JournalCluster
 from replication.connections.links import Links
 from replication.core.agreement import Replicas
@@ -13,10 +17,14 @@ from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
 from replication.core.snapshots.progress import SnapshotProgress
 from replication.engine.engine import Engine
-from replication.keys.arguments import checked_timeout
+from replication.errors import QuorumTimeoutError
+from replication.keys.arguments import checked_key, checked_timeout, checked_timeout_or_none
 from replication.keys.replicator import Replicator
+from replication.operation.confirmations import Confirmations
 from replication.operation.departure import Departure
 from replication.operation.readiness import Readiness
+from replication.operation.syncing import Syncing
+from replication.operation.unsynced import Unsynced, unsynced
 from replication.operation.waits import Waits
 from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
@@ -27,7 +35,9 @@ from replication.transports.protocol import Secret, Transport
 class RunningNode:
     """The reports, waits and controls of a node. `Node` makes the parts when it is entered."""
 
+    journal: Journal
     replicator: Replicator
+    replica_id: str
     _transport: Transport
     _settings: Settings
     _cluster: JournalCluster
@@ -37,6 +47,9 @@ class RunningNode:
     _departure: Departure
     _readiness: Readiness
     _waits: Waits
+    _whole_log: WholeLog
+    _confirmations: Confirmations
+    _syncing: Syncing
     _key_exchange: KeyExchange | None = None
     _confirming: Confirming | None = None
 
@@ -55,8 +68,56 @@ class RunningNode:
         return self._departure.reason or await self._readiness.obstacle()
 
     async def members(self) -> list[MemberReport]:
-        """Return a report on every known replica of the cluster: this one first, removed ones last."""
-        return self._engine.members()
+        """Return a report on every known replica of the cluster: this one first, removed ones last.
+
+        Until a member is heard, its `vector` and `lag` are by its last report before the start, if that is stored.
+        """
+        await self._confirmations.save_retractions()
+        return [self._confirmations.completed(member) for member in self._engine.members()]
+
+    async def sync(self, timeout: float | None = None) -> None:
+        """Fetch all that another member has, and wait until a member has durably stored all that this replica has.
+
+        A node does both by itself whenever it is connected. Call this to wait for it, and to learn why it fails.
+
+        Args:
+            timeout: how many seconds to wait at most. None: wait as long as the exchange goes on, however slowly, and
+                give up after 15 seconds without a connection or with one that keeps failing.
+
+        Raises:
+            QuorumTimeoutError: the exchange is not complete; `reasons` says why. The node keeps trying.
+            TypeError, ValueError: `timeout` is not None or a number of seconds.
+
+        Cancellation stops only the wait.
+        """
+        checked = checked_timeout_or_none(timeout)
+        if self._cluster.offline:
+            raise QuorumTimeoutError(2, {self.replica_id}, ["this node is offline; open it with its cluster's name"])
+        await self._syncing.sync(checked)
+
+    async def unsynced(self, prefix: str = "") -> Unsynced:
+        """Return the keys and replicated events with changes that no other member has confirmed. It needs no network.
+
+        It covers every change that was made on this journal, also before a restart or by another process. A member
+        that was removed confirms nothing, and a restored one takes back what it has lost as soon as it connects.
+
+        Args:
+            prefix: the beginning of the keys, and of the ids of the streams.
+
+        Raises:
+            JournalError: the log cannot be read.
+            TypeError, ValueError: the prefix is invalid.
+        """
+        if prefix != "":
+            checked_key(prefix, "prefix")
+        await self._confirmations.save_retractions()
+        store = cast(ReplicaStore, self.journal.store)
+        return await unsynced(store, self._whole_log, self._confirmations.confirmed(), prefix)
+
+    async def confirmed(self) -> LogVector:
+        """Return the log entries here that `unsynced` leaves out. Compare it with a `VersionToken` or a `KeyChange`."""
+        await self._confirmations.save_retractions()
+        return LogVector.wrap(self._confirmations.confirmed().to_dict())
 
     async def wait_until_held(self, replicas: Replicas, timeout: float = 5.0) -> None:
         """Wait until enough replicas have durably stored the keys and replicated events that this replica holds now.

@@ -1,0 +1,57 @@
+"""`PeerReports`: what connected members say of themselves, for the shell to read."""
+
+from typing import NamedTuple
+
+from crdts import VersionVector
+from replication.core.holdings import Holdings
+from replication.core.links.link import Link
+from replication.core.links.neighbours import Neighbours
+from replication.core.members.members import Members
+
+CONFIRMED = "confirmed"
+"""The name of the fact that stores reports: a msgpack map {replica id: {log id: number}}."""
+
+
+class PeerReport(NamedTuple):
+    """What a connected member says.
+
+    Attributes:
+        vector: what it holds.
+        is_compared: whether checksums have shown that its logs are the ones here, as far as both hold them.
+        beginnings: how often either side has asked on this connection to be sent everything again.
+    """
+
+    vector: VersionVector
+    is_compared: bool
+    beginnings: int
+
+
+class PeerReports:
+    """Reads the links, and changes nothing.
+
+    Args:
+        holdings: what this journal holds.
+        members: the other replicas.
+        neighbours: the links.
+    """
+
+    def __init__(self, holdings: Holdings, members: Members, neighbours: Neighbours) -> None:
+        self._holdings = holdings
+        self._members = members
+        self._neighbours = neighbours
+
+    def is_member(self, replica_id: str) -> bool:
+        """Return whether a replica is another member."""
+        return replica_id in self._members
+
+    def of(self, peer: str) -> PeerReport | None:
+        """Return the report of a peer; None if it is not connected, has not spoken, or is no member."""
+        link = self._neighbours.get(peer)
+        if link is None or link.is_guest or not link.holdings.is_known or peer not in self._members:
+            return None
+        is_compared = not (link.is_comparing or link.is_doubted(self._holdings.vector))
+        return PeerReport(self._held(link), is_compared, link.wanted + link.delivery.beginning)
+
+    def _held(self, link: Link) -> VersionVector:
+        # The link also takes the vector of a question, which has no checksums. The members also take rumours.
+        return link.holdings.vector.meet(self._members.get(link.peer).vector)

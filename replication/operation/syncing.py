@@ -1,0 +1,150 @@
+"""`Syncing`: waits until a node and another member have exchanged everything, for as long as that gets anywhere.
+
+A slow exchange must not be given up, and signs of life do not show that it gets anywhere: a peer with a full disk sends
+them too. But an exchange that cannot go on *begins again*: its connection is closed, or a side asks for a new beginning
+because it could not store something. So the wait ends after some time with neither progress nor an unbroken exchange.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from math import inf
+
+import anyio
+
+from calliope.runtime.background_tasks import single_error
+from calliope.stores.replica.log_state import is_node_log
+from calliope.stores.replica_store import ReplicaStore
+from crdts import VersionVector
+from replication.connections.links import Links
+from replication.core.replica import ReplicaCore
+from replication.engine.engine import Engine
+from replication.errors import QuorumTimeoutError
+from replication.operation.confirmations import Confirmations
+from replication.operation.waits import Waits
+
+PATIENCE_SECONDS = 15.0
+"""How long `sync` waits without a connection to a member, or without progress after the exchange has begun again. A
+node dials again within 10 seconds."""
+
+STALLED_SECONDS = 300.0
+"""How long it waits in an unbroken exchange in which nothing arrives completely …"""
+
+STALLED_BYTES = 64 * 1024
+"""… and fewer bytes than these are sent. A peer that is sent a snapshot confirms nothing before its end."""
+
+LOOK_SECONDS = 0.5
+"""How often a waiting `sync` looks at the exchange."""
+
+
+class Syncing:
+    """Carries out `Node.sync`.
+
+    Args:
+        core: knows the state of the exchange.
+        engine: asks the other replicas.
+        links: knows the connections.
+        store: the journal's store.
+        waits: waits until another replica holds everything.
+        confirmations: what the members have reported.
+    """
+
+    def __init__(
+        self,
+        core: ReplicaCore,
+        engine: Engine,
+        links: Links,
+        store: ReplicaStore,
+        waits: Waits,
+        confirmations: Confirmations,
+    ) -> None:
+        self._core = core
+        self._engine = engine
+        self._links = links
+        self._store = store
+        self._waits = waits
+        self._confirmations = confirmations
+
+    async def sync(self, timeout: float | None) -> None:
+        """Fetch, and then send. Without a timeout, wait while the exchange goes on."""
+        deadline = inf if timeout is None else anyio.current_time() + timeout
+        await self._reach_other_processes()
+        await self._wait(self._fetch, self._received, deadline)
+        target = self._store.vector
+        met = set(self._engine.connected)
+        await self._wait(partial(self._send, target, met), lambda: self._delivered(target), deadline)
+        await self._confirmations.save()
+
+    async def _reach_other_processes(self) -> None:
+        """Wait until the node has noticed the entries that other processes have written to its journal."""
+        tail = self._store.log_tail
+        page = await self._store.read_log(have=self._store.vector, after=tail.position, bytes_max=1)
+        await tail.wait(page.head - 1)
+
+    async def _wait(
+        self, step: Callable[[float], Awaitable[None]], progress: Callable[[], object], deadline: float
+    ) -> None:
+        """Wait for a step in one piece: on a slow link, a question that is repeated would never get its answer."""
+        with single_error(), anyio.CancelScope(deadline=deadline) as scope:
+            async with anyio.create_task_group() as tasks:
+                if deadline == inf:
+                    tasks.start_soon(self._cancel_when_stuck, progress, scope)
+                await step(inf)
+                tasks.cancel_scope.cancel()
+                return
+        await step(0.0)  # without time, it raises the error that says why
+
+    async def _fetch(self, timeout: float) -> None:
+        core = self._core
+        try:
+            await self._engine.agreement.caught_up(2, timeout)
+        except QuorumTimeoutError as error:
+            if core.is_removed or not (core.is_behind and self._exchanges()):
+                raise
+            reason = core.snapshot_progress or "it has not received and stored all entries of its peers yet"
+            raise QuorumTimeoutError(2, error.acknowledged, [f"this replica is catching up: {reason}"]) from None
+
+    async def _send(self, target: VersionVector, met: set[str], timeout: float) -> None:
+        await self._waits.until_held(2, timeout)
+        # That also counts members that were last heard long ago, while the one that has just answered may be restored.
+        while not self._is_held(target, met):
+            if not timeout:
+                raise QuorumTimeoutError(2, {self._core.replica_id}, ["no connected member has confirmed all entries"])
+            await anyio.sleep(LOOK_SECONDS / 10)
+
+    def _is_held(self, target: VersionVector, met: set[str]) -> bool:
+        """Return whether a member that was connected during the wait has confirmed a version."""
+        met |= self._engine.connected
+        return any(held.descends(target) for peer, held in self._confirmations.reports().items() if peer in met)
+
+    async def _cancel_when_stuck(self, progress: Callable[[], object], scope: anyio.CancelScope) -> None:
+        reached, exchanges, sent_bytes = progress(), self._exchanges(), self._engine.sent_bytes
+        now = moved_at = unbroken_at = anyio.current_time()
+        while now < min(unbroken_at + PATIENCE_SECONDS, moved_at + STALLED_SECONDS):
+            await anyio.sleep(LOOK_SECONDS)
+            now, current = anyio.current_time(), self._exchanges()
+            if progress() != reached:
+                reached, exchanges, moved_at, unbroken_at = progress(), [], now, now
+            exchanges = exchanges or current
+            if any(each in exchanges for each in current):
+                unbroken_at = now
+            if self._engine.sent_bytes >= sent_bytes + STALLED_BYTES:
+                sent_bytes, moved_at = self._engine.sent_bytes, now
+        scope.cancel()
+
+    def _exchanges(self) -> list[object]:
+        """Return a value for each connected member, which changes when the exchange with it begins again."""
+        reports = self._core.peer_reports
+        connections = self._links.connections.items()
+        return [(each, report.beginnings) for peer, each in connections if (report := reports.of(peer)) is not None]
+
+    def _received(self) -> object:
+        """Return a value that changes when something has arrived, and not when this journal is written."""
+        core = self._core
+        guest = f"{core.replica_id}~"  # other processes write such logs
+        written = [log_id for log_id in core.vector if log_id.startswith(guest) and not is_node_log(log_id)]
+        count = sum(core.vector.values()) - sum(core.vector[log_id] for log_id in (core.log_id, *written))
+        snapshot = core.snapshot_progress
+        return count, snapshot and (snapshot.received_bytes, snapshot.percent)
+
+    def _delivered(self, target: VersionVector) -> int:
+        return max((sum(held.meet(target).values()) for held in self._confirmations.reports().values()), default=0)

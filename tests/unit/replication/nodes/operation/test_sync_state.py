@@ -1,0 +1,300 @@
+"""A node knows what no other member has confirmed, and `sync` waits for that or says why it cannot."""
+
+from functools import partial
+
+import anyio
+import pytest
+
+from calliope.errors import StorageFullError
+from calliope.stores.memory import MemoryStore
+from crdts import ORSet
+from replication import Node, QuorumTimeoutError, ReplicaRemovedError
+from replication import node as node_module
+from replication.core.links.peer_reports import CONFIRMED
+from replication.keys.replicator import Replicator
+from replication.operation.confirmations import RETRY_SECONDS
+from replication.operation.syncing import PATIENCE_SECONDS
+from replication.transports.memory import MemoryConnection
+from tests.simulation.node_stories import copy_of
+from tests.unit.replication.nodes.operation.clusters import Cluster, in_virtual_time
+
+
+async def write(node: Node, *keys: str, element: object = 1) -> None:
+    for key in keys:
+        await node.replicator.update(key, ORSet, lambda value: value.add(element))
+
+
+async def unsynced(node: Node, prefix: str = "") -> set[str]:
+    return set((await node.unsynced(prefix)).keys)
+
+
+async def pair(cluster: Cluster, *keys: str) -> tuple[Node, Node]:
+    """Return a hub and a device that has synced some keys."""
+    hub, device = await cluster.start("hub"), await cluster.start("device", "hub")
+    await write(device, *keys)
+    await device.sync()
+    return hub, device
+
+
+async def offline_again(cluster: Cluster, *, is_killed: bool = False) -> Node:
+    """Start the device again without a network. If it is killed, its journal gets nothing at the end."""
+    disk = copy_of(cluster.stores["device"])
+    await cluster.stop("device")
+    if is_killed:
+        cluster.stores["device"] = disk
+    cluster.part(["device"], ["hub"])
+    return await cluster.start("device", "hub")
+
+
+async def restore_hub(cluster: Cluster, backup: MemoryStore) -> Node:
+    await cluster.stop("hub")
+    cluster.stores["hub"] = backup
+    return await cluster.start("hub")
+
+
+def watch_facts(monkeypatch, store: MemoryStore, errors: list[Exception]) -> list[bytes]:
+    """Return the list of the stored confirmations. While there is an error, storing them fails."""
+    stored, remember = [], MemoryStore.remember
+
+    async def watched(self, name, fact):
+        if self is store and name == CONFIRMED:
+            if errors:
+                raise errors[0]
+            stored.append(fact)
+        await remember(self, name, fact)
+
+    monkeypatch.setattr(MemoryStore, "remember", watched)
+    return stored
+
+
+def refuse_entries(monkeypatch, store: MemoryStore) -> None:
+    receive = MemoryStore.receive
+
+    async def failing(self, entries, **options):
+        if self is store:
+            raise StorageFullError("the disk is full")
+        await receive(self, entries, **options)
+
+    monkeypatch.setattr(MemoryStore, "receive", failing)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@in_virtual_time
+async def test_a_device_without_a_network_knows_what_is_confirmed(cluster, is_killed):
+    hub, device = await pair(cluster, "a", "b", "c")
+    await write(hub, "of the hub")
+    await write(device, "later")
+    await anyio.sleep(3)
+    device = await offline_again(cluster, is_killed=is_killed)
+    assert not await device.unsynced()
+
+    await write(device, "new")
+    assert (await device.members())[1].lag == 1
+    await device.replicator.delete("a")
+    await device.replicator.expire("b", 3600)
+    assert await unsynced(device) == {"new", "a", "b"}
+    assert await unsynced(device, "n") == {"new"}
+    device = await offline_again(cluster)
+    assert await unsynced(device) == {"new", "a", "b"}
+
+    cluster.network.heal()
+    await device.sync()
+    assert not await device.unsynced()
+
+
+@in_virtual_time
+async def test_a_token_is_confirmed_only_after_a_member_holds_it(cluster):
+    _, device = await pair(cluster, "a")
+    cluster.part(["device"], ["hub"])
+    token = await device.replicator.update("a", ORSet, lambda value: value.add(2))
+    assert (await device.confirmed())[token.log_id] == token.number - 1
+    cluster.network.heal()
+    await device.sync()
+    assert (await device.confirmed())[token.log_id] == token.number
+
+
+@in_virtual_time
+async def test_a_restored_hub_takes_its_confirmations_back_also_for_a_forgotten_key(cluster, monkeypatch):
+    _, device = await pair(cluster, "kept", "deleted")
+    backup = copy_of(cluster.stores["hub"])
+    await write(device, "lost")
+    await device.replicator.delete("deleted")
+    await device.sync()
+    await anyio.sleep(60)
+    assert await cluster.stores["device"].load_state("deleted") is None
+
+    await restore_hub(cluster, backup)
+    refuse_entries(monkeypatch, cluster.stores["hub"])
+    with pytest.raises(QuorumTimeoutError, match="hub"):
+        await device.sync()
+    assert await unsynced(await offline_again(cluster, is_killed=True)) == {"lost", "deleted"}
+
+
+@in_virtual_time
+async def test_changes_that_have_left_the_log_are_found_among_the_states(cluster, monkeypatch):
+    monkeypatch.setattr(node_module, "Replicator", partial(Replicator, log_kept_bytes=0))
+    device = await cluster.start("device")
+    await write(device, "a", "b")
+    await anyio.sleep(10)
+    await device.replicator.checkpoint()
+    assert cluster.stores["device"].floor
+    state = await device.unsynced()
+    assert (state.keys, state.is_complete) == ({"a", "b"}, False)
+    assert await device.unsynced("other")
+
+    await cluster.start("hub", "device")
+    await device.sync()
+    assert not await device.unsynced()
+
+
+@in_virtual_time
+async def test_a_removed_member_confirms_nothing(cluster):
+    hub, device = await pair(cluster, "a")
+    await write(hub, "of the hub")
+    await device.sync()
+    await cluster.stop("hub")
+    await device.remove("hub")
+    assert await unsynced(device) == {"a", "of the hub"}
+    assert await unsynced(await offline_again(cluster, is_killed=True)) == {"a", "of the hub"}
+
+
+@in_virtual_time
+async def test_writes_under_a_former_id_stay_unsynced_although_that_id_is_a_member(cluster):
+    _, device = await pair(cluster, "a")
+    cluster.part(["device"], ["hub"])
+    await write(device, "b")
+    await cluster.stop("device")
+    with pytest.MonkeyPatch.context() as patch:
+        refuse_entries(patch, cluster.stores["hub"])
+        renamed = await cluster.start("renamed", "hub", journal_of="device")
+        await anyio.sleep(5)
+        assert "device" in [member.replica_id for member in await renamed.members()]
+        assert await unsynced(renamed) == {"b"}
+    await renamed.sync()
+    assert not await renamed.unsynced()
+
+
+@pytest.mark.parametrize("lost", [1, 2, 3])
+@in_virtual_time
+async def test_the_other_branch_of_a_forked_log_confirms_nothing(cluster, monkeypatch, lost):
+    _, device = await pair(cluster, "common")
+    image = copy_of(cluster.stores["device"])
+    await write(device, *[f"lost {number}" for number in range(lost)])
+    await device.sync()
+    await cluster.stop("device")
+
+    async def with_the_mark_of_the_image(store, *_):
+        return store.log_id
+
+    monkeypatch.setattr(node_module, "begin_log", with_the_mark_of_the_image)
+    cluster.stores["device"] = image
+    cluster.part(["device"], ["hub"])
+    device = await cluster.start("device", "hub")
+    await write(device, "x", "y")
+    cluster.network.heal()
+    with pytest.raises(QuorumTimeoutError, match="forked"):
+        await device.sync()
+    assert await unsynced(device) >= {"x", "y"}
+    assert await unsynced(await offline_again(cluster)) >= {"x", "y"}
+
+
+@in_virtual_time
+async def test_a_restored_device_counts_the_writes_that_it_gets_back_as_synced(cluster):
+    _, device = await pair(cluster, "a")
+    backup = copy_of(cluster.stores["device"])
+    await write(device, "b")
+    await device.sync()
+    await cluster.stop("device")
+    cluster.stores["device"] = backup
+    device = await cluster.start("device", "hub")
+    await anyio.sleep(5)
+    device = await offline_again(cluster, is_killed=True)
+    assert await device.replicator.find("b") is not None
+    assert not await device.unsynced()
+
+
+@in_virtual_time
+async def test_many_confirmations_share_a_commit_and_an_idle_node_stores_none(cluster, monkeypatch):
+    hub, device = await pair(cluster, "a")
+    stored = watch_facts(monkeypatch, cluster.stores["device"], [])
+    for number in range(50):
+        await device.replicator.update("a", ORSet, lambda value, number=number: value.add(number), replicas=2)
+    await anyio.sleep(5)
+    assert len(stored) == 1
+    await write(hub, "of the hub")
+    await anyio.sleep(100)
+    assert len(stored) == 1
+
+
+@in_virtual_time
+async def test_a_full_disk_ends_nothing_and_the_confirmations_are_stored_later(cluster, monkeypatch, caplog):
+    _, device = await pair(cluster, "a")
+    errors = [StorageFullError("the disk is full")]
+    watch_facts(monkeypatch, cluster.stores["device"], errors)
+    await write(device, "b")
+    await device.sync()
+    await anyio.sleep(3 * RETRY_SECONDS)
+    assert not await device.unsynced()
+    assert caplog.text.count("have confirmed is not stored") == 1
+    errors.clear()
+    await anyio.sleep(2 * RETRY_SECONDS)
+    assert not await (await offline_again(cluster, is_killed=True)).unsynced()
+
+
+@in_virtual_time
+async def test_sync_fetches_too(cluster):
+    hub = await cluster.start("hub")
+    await write(hub, "a")
+    device = await cluster.start("device", "hub")
+    await device.sync()
+    assert await device.replicator.keys().run_collect() == ["a"]
+
+
+@pytest.mark.parametrize(("timeout", "seconds"), [(None, PATIENCE_SECONDS), (2, 2), (100, 100)])
+@in_virtual_time
+async def test_sync_without_a_connection_says_so(cluster, timeout, seconds):
+    await pair(cluster, "a")
+    device = await offline_again(cluster)
+    began = anyio.current_time()
+    with pytest.raises(QuorumTimeoutError, match="hub is not connected"):
+        await device.sync(timeout)
+    assert anyio.current_time() - began == pytest.approx(seconds, abs=1)
+
+
+@in_virtual_time
+async def test_sync_with_a_full_disk_here_says_that_this_replica_lacks_entries(cluster, monkeypatch):
+    hub, device = await pair(cluster, "a")
+    refuse_entries(monkeypatch, cluster.stores["device"])
+    await write(hub, "b")
+    began = anyio.current_time()
+    with pytest.raises(QuorumTimeoutError, match="this replica is catching up"):
+        await device.sync()
+    assert anyio.current_time() - began < 2 * PATIENCE_SECONDS
+
+
+@in_virtual_time
+async def test_sync_of_a_removed_replica_says_so(cluster):
+    hub, device = await pair(cluster, "a")
+    await hub.remove("device")
+    with pytest.raises(ReplicaRemovedError):
+        await device.sync()
+
+
+@pytest.mark.parametrize("writer", ["hub", "device"])
+@in_virtual_time
+async def test_sync_waits_for_a_slow_link_unless_it_has_a_timeout(cluster, monkeypatch, writer):
+    _, device = await pair(cluster, "a")
+    send = MemoryConnection.send
+
+    async def slowly(self, message):
+        await anyio.sleep(len(message) / 1_000)
+        await send(self, message)
+
+    monkeypatch.setattr(MemoryConnection, "send", slowly)
+    await write(cluster.nodes[writer], "b", "c", element=bytes(60_000))
+    with pytest.raises(QuorumTimeoutError):
+        await device.sync(timeout=20)
+    began = anyio.current_time()
+    await device.sync()
+    assert anyio.current_time() - began > 4 * PATIENCE_SECONDS
+    assert cluster.stores["hub"].vector == cluster.stores["device"].vector

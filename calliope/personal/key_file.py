@@ -67,7 +67,7 @@ class KeyFile:
 
     Raises:
         KeyStoreError: the file cannot be used, or is something else.
-        StorageError: in any later call, if the file was deleted or replaced.
+        StorageError: in any later call, if the file was deleted, replaced or restored.
     """
 
     def __init__(self, path: str | PathLike[str], *, create: bool = True) -> None:
@@ -75,7 +75,8 @@ class KeyFile:
         self._lock = threading.Lock()
         self._forks = fork_count()
         self._file: OpenFile | None = None
-        self._key_count = 0
+        self._key_count = self._destroyed_count = self._rewrites = 0
+        self._stamp: tuple[object, ...] = ()
         if self._shown != ":memory:" and not Path(path).exists():
             if not create:
                 raise KeyStoreError(f"there is no store of keys {self._shown}")
@@ -87,7 +88,7 @@ class KeyFile:
                 self._open()
                 if self._connection.filename:
                     self._file = OpenFile(path, self._has_all_keys)
-                    self._file.check()
+                    self._check(self._file.check)
             except BaseException:
                 self._connection.close()
                 raise
@@ -129,6 +130,7 @@ class KeyFile:
             with self._transaction():
                 self._connection.executemany(_ERASE, [(key_id,) for key_id in key_ids])
                 self._connection.execute("INSERT INTO erasing VALUES (1)")
+            self._count_destroyed()
             self._write_again()
 
     def overwrite_destroyed(self) -> None:
@@ -142,13 +144,28 @@ class KeyFile:
     def destroyed_count(self) -> int:
         """Return how many keys were destroyed."""
         with self._used():
-            count: int = self._connection.execute("SELECT count(*) FROM key WHERE secret IS NULL").get
-            return count
+            return self._count_destroyed()
 
     def destroyed_ids(self) -> Collection[bytes]:
         """Return the ids of all destroyed keys."""
         with self._used():
             return [key_id for (key_id,) in self._connection.execute("SELECT id FROM key WHERE secret IS NULL")]
+
+    def rewrites(self) -> int:
+        """Return a number that changes when the file is written anew, as by a restore. It may then lack any key.
+
+        This takes microseconds while the files are unchanged, so a caller can ask before each use of a key in memory.
+
+        Raises:
+            StorageError: the file was deleted, replaced or restored.
+        """
+        checked = self._stamp
+        stamp = checked if self._file is None else self._file.stamp()
+        # Do not wait for a call in another thread that only changes the content: it checks that before it ends.
+        if stamp != checked and (stamp[:1] != checked[:1] or not self._lock.locked()):
+            with self._used():
+                pass
+        return self._rewrites
 
     def close(self) -> None:
         """Close the file. Closing twice does nothing."""
@@ -211,15 +228,21 @@ class KeyFile:
             self._connection.executemany(statement, rows)
         self._key_count += self._connection.total_changes() - before
 
+    def _count_destroyed(self) -> int:
+        count: int = self._connection.execute("SELECT count(*) FROM key WHERE secret IS NULL").get
+        self._destroyed_count = max(self._destroyed_count, count)
+        return count
+
     def _has_all_keys(self) -> bool:
-        """Return whether the file has all keys that were counted or inserted here. A destroyed key keeps its row."""
+        """Return whether the file has all keys and erasures that were seen here. A destroyed key keeps its row."""
         self._connection.release_memory()  # the cached pages may be those of the old content
         try:
             count: int = self._connection.execute("SELECT count(*) FROM key").get
+            destroyed_count = self._count_destroyed()
         except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError):
             return False
         self._key_count = max(self._key_count, count)
-        return count == self._key_count
+        return (count, destroyed_count) == (self._key_count, self._destroyed_count)
 
     def _known(self, subjects: Collection[str]) -> dict[str, Key]:
         found = self._rows("SELECT subject, id, secret FROM key WHERE subject", subjects)
@@ -262,11 +285,25 @@ class KeyFile:
         """Take the connection for one call. Reads are checked too: an event must not get a key that is lost."""
         with self._translated(), self._lock:
             if self._file is not None:
-                self._file.check()
+                self._check(self._file.check)
             changes = self._connection.total_changes()
             yield
             if self._file is not None and self._connection.total_changes() != changes:
-                self._file.check_commit()
+                self._check(self._file.check_commit)
+
+    def _check(self, check: Callable[[], None]) -> None:
+        """Check the files, and the content if it was written anew: SQLite's backup API leaves the files in place."""
+        assert self._file is not None
+        stamp = self._file.stamp()
+        try:
+            check()
+            if (rewrites := self._connection.pragma("schema_version")) != self._rewrites and not self._has_all_keys():
+                self._file.note_restore()
+                check()
+        except BaseException:
+            self._stamp = ()
+            raise
+        self._stamp, self._rewrites = stamp, rewrites
 
     @contextmanager
     def _translated(self) -> Iterator[None]:

@@ -84,7 +84,7 @@ class Keyring:
         self._clearings = 0
         self._destroyed_here: frozenset[bytes] = frozenset()
         self._checked_at = 0.0
-        self._destroyed_count = self._count_at_start = 0
+        self._destroyed_count = self._count_at_start = self._rewrites = 0
 
     def open(self) -> None:
         """Open the store.
@@ -99,6 +99,7 @@ class Keyring:
         """Count from now on who is forgotten: there are no states in memory yet."""
         self._destroyed_count = self._count_at_start = self._store.destroyed_count()
         self._checked_at = self._now()
+        self._check_file()
 
     def close(self) -> None:
         """Forget the keys at hand, and close the store if it is the keyring's own."""
@@ -148,6 +149,7 @@ class Keyring:
 
     def encrypted(self, content: bytes, subjects: Sequence[str]) -> bytes:
         """Return a box that can be read as long as none of the subjects is forgotten."""
+        self._check_file()
         self._check()
         if missing := self._missing(subjects):
             self._remember(_on_event_loop(self._store.keys_of, missing))
@@ -156,6 +158,7 @@ class Keyring:
 
     def encrypted_with(self, content: bytes, key_ids: Sequence[bytes]) -> bytes | None:
         """Return a box that needs certain keys; None: one of them was destroyed."""
+        self._check_file()
         secrets = self._secrets_of(key_ids)
         if None in secrets:
             return None
@@ -301,6 +304,12 @@ class Keyring:
         if self._is_due(CHECK_SECONDS):
             now = self._now()
             self._note(now, _on_event_loop(self._store.destroyed_count))
+
+    def _check_file(self) -> None:
+        """Make sure that a file still has the keys at hand: nothing new may depend on a key that is only in memory."""
+        if isinstance(self._opened, KeyFile) and (rewrites := self._opened.rewrites()) != self._rewrites:
+            self._rewrites = rewrites
+            self.clear()
 
     def _is_due(self, seconds: float) -> bool:
         return self._now() - self._checked_at >= seconds

@@ -184,7 +184,8 @@ class OpenSpace:
             return inf
         async with await anyio.to_thread.run_sync(self._made_node) as self.node:
             keys = [self._folder.keys(self.row.id)] if self._rules.keys else []
-            self._files = [OpenFile(path) for path in (self._folder.journal(self.row.id), *keys)]
+            paths = self._folder.journal(self.row.id), *keys
+            self._files = [OpenFile(path, is_sqlite_only=False) for path in paths]
             if not self.row.stamp:  # so that the hub misses the journal even if it is killed before the space closes
                 await self._tables.rows("UPDATE spaces SET stamp = 'created' WHERE id = ?", self.row.id)
             self.space = Space(self.row.name, self.node, self._folder.journal(self.row.id).parent)

@@ -181,18 +181,27 @@ class Tables:
         self._check(self._open_file.check)
         result = call()
         self._check(self._open_file.check_commit)
-        commits = self._connection.execute("PRAGMA data_version").fetchone()[0], self._connection.total_changes
-        if commits != self._counted_at:
-            self._progress, self._counted_at = max(self._progress, self._read_progress()), commits
         return result
 
     def _check(self, check: Callable[[], None]) -> None:
         try:
             check()
+            if not self._has_gone_on():
+                self._open_file.note_restore()
+                check()
         except (StorageError, sqlite3.Error):
             self.is_lost = True
             raise
         self.is_lost = False
+
+    def _has_gone_on(self) -> bool:
+        """Return False if a commit has taken rows away, as a restore with SQLite's backup API does."""
+        commits = self._connection.execute("PRAGMA data_version").fetchone()[0], self._connection.total_changes
+        if commits != self._counted_at:
+            if (progress := self._read_progress()) < self._progress:
+                return False
+            self._progress, self._counted_at = progress, commits
+        return True
 
     def _read_progress(self) -> tuple[int, int, int]:
         progress: tuple[int, int, int] = self._connection.execute(_PROGRESS).fetchone()

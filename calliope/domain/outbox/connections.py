@@ -4,12 +4,12 @@ Connections are recognised by the names of their classes, so none of these libra
 """
 
 import os
-import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from calliope.domain.errors import OutboxError
+from calliope.domain.outbox.lost_files import check_in_place, check_pooled_in_place
 from calliope.domain.outbox.rows import Dialect
 from calliope.domain.sqlite_files import is_journal_or_keys
 
@@ -36,13 +36,13 @@ class Statements(NamedTuple):
     Attributes:
         texts: returns the SQL for a dialect, with `?` for each value.
         values: the values of each statement.
-        needs_transaction: whether a connection that would commit them at once is refused.
+        adds_to: the table that gets a row. A connection that would commit it at once, or to a lost file, is refused.
         checks_file: whether a connection to the file of a journal or of keys is refused.
     """
 
     texts: Callable[[Dialect], Sequence[str]]
     values: tuple[object, ...] = ()
-    needs_transaction: bool = False
+    adds_to: str = ""
     checks_file: bool = False
 
     def prepared(self, dialect: str, paramstyle: str, *, commits_at_once: bool) -> list[str]:
@@ -51,7 +51,7 @@ class Statements(NamedTuple):
         Raises:
             OutboxError: the database is not supported, or there is no transaction.
         """
-        if self.needs_transaction and commits_at_once:
+        if self.adds_to and commits_at_once:
             raise OutboxError(
                 "the connection is in autocommit mode and has no transaction, so no rollback could take the event"
                 " back; nothing was added. Begin a transaction, in Django with `transaction.atomic()`"
@@ -122,22 +122,25 @@ def run(connection: Any, statements: Statements) -> None:
             dialect, at_once = connection.dialect, _commits_at_once(connection.connection.driver_connection)
             if dialect.driver == "asyncpg":  # its connections have no such setting, but SQLAlchemy's adapter has
                 at_once = connection.connection.dbapi_connection.autocommit
-            _check_not_deleted(connection.connection.driver_connection)
             _check_files(statements, dialect.name, connection.exec_driver_sql)
-            for text in statements.prepared(dialect.name, dialect.paramstyle, commits_at_once=at_once):
+            texts = statements.prepared(dialect.name, dialect.paramstyle, commits_at_once=at_once)
+            check_pooled_in_place(connection, statements.adds_to)
+            for text in texts:
                 connection.exec_driver_sql(text, statements.values)
         case "django":
             at_once = connection.get_autocommit() and not connection.in_atomic_block
             with connection.cursor() as cursor:
-                _check_not_deleted(connection.connection)
                 _check_files(statements, connection.vendor, cursor.execute)
-                for text in statements.prepared(connection.vendor, "format", commits_at_once=at_once):
+                texts = statements.prepared(connection.vendor, "format", commits_at_once=at_once)
+                check_in_place(connection.connection, statements.adds_to, cursor.execute)
+                for text in texts:
                     cursor.execute(text, statements.values)
         case kind:
             driver = ("sqlite", "qmark") if kind == "sqlite3" else ("postgresql", "format")
-            _check_not_deleted(connection)
             _check_files(statements, driver[0], connection.execute)
-            for text in statements.prepared(*driver, commits_at_once=_commits_at_once(connection)):
+            texts = statements.prepared(*driver, commits_at_once=_commits_at_once(connection))
+            check_in_place(connection, statements.adds_to, connection.execute)
+            for text in texts:
                 connection.execute(text, statements.values)
 
 
@@ -159,18 +162,6 @@ def _check_files(statements: Statements, dialect: str, execute: Callable[[str], 
             file = row["file"] if isinstance(row, Mapping) else row[2]  # the application chooses the form of rows
             if file:
                 check_file(Path(os.fsdecode(file)))
-
-
-def _check_not_deleted(driver: object) -> None:
-    """Refuse a connection whose file is gone: in WAL mode it would commit rows that no relay can find."""
-    if isinstance(driver, sqlite3.Connection):
-        cursor = sqlite3.Cursor(driver)  # without the application's form of rows
-        file = cursor.execute("PRAGMA database_list").fetchall()[0][2]
-        if file and not os.path.exists(file):
-            raise OutboxError(
-                f"{os.fsdecode(file)} was deleted or moved while this connection had it open; nothing was added. The"
-                " connection may hold the only copy: move the file back, or save it with the connection's `backup`"
-            )
 
 
 def _commits_at_once(driver: Any) -> bool:

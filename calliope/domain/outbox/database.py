@@ -79,6 +79,8 @@ class Database:
             cursor = self._connection.execute(statement.replace("?", "%s"), values)
             return list(cursor.fetchall()) if cursor.description else []
         self._file.check()
+        if self._file.take_written():
+            self._connection.execute("PRAGMA shrink_memory")
         rows: list[Any] = self._connection.execute(statement, values).fetchall()
         self._file.check_commit()
         return rows

@@ -97,7 +97,8 @@ class Outbox(Generic[E]):
         Raises:
             EventEncodingError: an event cannot be stored.
             KeyStoreError: an event has personal data, and the keys are missing or cannot be used.
-            OutboxError: the connection has no transaction, or its database is neither SQLite nor PostgreSQL.
+            OutboxError: the connection has no transaction, its SQLite file was deleted or replaced, or its database is
+                neither SQLite nor PostgreSQL.
             TypeError, ValueError: an argument is invalid.
 
         After these errors nothing was added, and the transaction can continue. Errors of the driver pass unchanged.
@@ -169,7 +170,7 @@ class Outbox(Generic[E]):
                 stream_id, "plain", self._codec, events, 0, tags=tags, metadata=metadata, event_id=event_id
             )
         values = (stream_id, str(event_id), packed(request.events))
-        return str(event_id), Statements(lambda _: [self._insert], values, needs_transaction=True)
+        return str(event_id), Statements(lambda _: [self._insert], values, adds_to=self.table)
 
 
 def _is_personal(events: object) -> bool:

@@ -99,7 +99,7 @@ def _ready(path: Path, given: Path, vfs: str, mark: HighWaterMark, *, durable: b
         held = _held(connection, create_or_check(connection, path))
         if marked is not None and marked.journal_id == held.journal_id:
             _check_acknowledged(path, marked, held)
-        file = OpenFile(given, _Progress(path, vfs, mark, held).is_kept)
+        file = OpenFile(given, _Progress(path, vfs, mark, held).is_kept, is_sqlite_only=False)
         file.check()
     except BaseException:
         leave_log_alone(connection)  # the log may be needed to find out what happened

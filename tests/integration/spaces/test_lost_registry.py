@@ -83,3 +83,16 @@ async def test_a_space_whose_file_is_lost_stays_open_because_it_may_hold_the_onl
         (tmp_path / "away").rename(file)
         await until(lambda: not hub.open_spaces)
         assert await items_at(hub, "acme") == {"milk"}
+
+
+async def test_a_registry_that_the_backup_api_takes_back_is_refused(tmp_path):
+    async with Registry.open(tmp_path) as registry:
+        await registry.add_space("acme")
+        await registry.add_device("acme", "phone")
+        with closing(sqlite3.connect(registry.folder.registry)) as live, closing(sqlite3.connect(":memory:")) as backup:
+            live.backup(backup)
+            await registry.revoke("acme", "phone")
+            backup.backup(live)
+        for _ in range(2):
+            with pytest.raises(StorageError, match=r"registry\.db was restored from an older backup"):
+                await registry.add_space("late")

@@ -91,6 +91,8 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
         file = await _file_of(connection) if engine.dialect.name == "sqlite" else None
         if file is not None:
             file.check()
+            if file.take_written():
+                await connection.run_sync(_empty_cache)
         await connection.begin()
         yield connection
         with anyio.CancelScope(shield=True):
@@ -116,6 +118,11 @@ def _opened_file(connection: Connection) -> OpenFile | None:
         cursor.execute(MAIN_FILE)
         ((path,),) = cursor.fetchall()
     return OpenFile(path) if path else None
+
+
+def _empty_cache(connection: Connection) -> None:
+    with closing(connection.connection.cursor()) as cursor:
+        cursor.execute("PRAGMA shrink_memory")
 
 
 async def _prepare_nothing_behind_pooler(connection: AsyncConnection) -> None:

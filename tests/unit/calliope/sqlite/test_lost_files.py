@@ -1,18 +1,23 @@
 """No write is acknowledged into a journal or a store of keys whose file was deleted or replaced while it was open."""
 
+import math
 import os
 import shutil
 import sys
 from collections.abc import Callable
 from contextlib import chdir, closing
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from typing import Annotated
 
 import apsw
 import pytest
 
-from calliope import Journal, StorageError, UntypedEvent
+from calliope import CorruptJournalError, Journal, StorageError, UntypedEvent, event
+from calliope.personal import Personal, keyring
 from calliope.personal.key_file import KeyFile
-from calliope.personal.key_store import Key
+from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key
 from calliope.stores.sqlite import SqliteStore
 
 pytestmark = [
@@ -213,3 +218,85 @@ def test_a_store_of_keys_that_a_backup_overwrites_is_refused(path):
         with pytest.raises(StorageError, match="was overwritten"):
             keys.keys_of(["bob"])
     assert path.read_bytes() == backup
+
+
+@pytest.mark.parametrize("size", [0, 5000])
+async def test_a_journal_whose_log_is_truncated_refuses_writes_and_keeps_the_older_events(path, size):
+    await count_of(path, after_adding=2)
+    async with Journal.open(path) as journal:
+        await persist(journal, 3)
+        os.truncate(f"{path}-wal", size)
+        for _ in range(2):
+            with pytest.raises(StorageError, match=r"a\.db-wal was truncated.*nothing was written"):
+                await persist(journal)
+    with pytest.raises(CorruptJournalError, match="was acknowledged; to continue with what is left"):
+        await count_of(path)
+    path.with_name("a.db-mark").unlink()
+    assert await count_of(path) == 2
+
+
+async def test_a_write_during_which_the_log_is_emptied_is_not_acknowledged(path):
+    def write(connection: apsw.Connection) -> None:
+        connection.execute("UPDATE meta SET other_writes = other_writes + 1")
+        os.truncate(f"{path}-wal", 0)
+
+    store = await SqliteStore.open(path)
+    await store.remember("fact", b"1")
+    with pytest.raises(StorageError, match=r"truncated.*the last write does not count as stored"):
+        await store._write(write)
+    await store.aclose()
+
+
+@event("lost_files.joined")
+@dataclass
+class Joined:
+    name: str
+    email: Annotated[str, Personal("name")]
+
+
+def copy_with_backup_api(source: Path, target: Path) -> None:
+    with (
+        closing(apsw.Connection(str(source))) as read,
+        closing(apsw.Connection(str(target))) as written,
+        written.backup("main", read, "main") as backup,
+    ):
+        backup.step()
+
+
+@pytest.mark.parametrize("is_replicated", [False, True])
+@pytest.mark.parametrize("lose", [Path.unlink, lambda keys: copy_with_backup_api(keys.with_name("backup"), keys)])
+async def test_no_event_gets_a_key_that_is_left_only_in_memory(path, monkeypatch, lose, is_replicated):
+    monkeypatch.setattr(keyring, "CHECK_SECONDS", math.inf)
+    KeyFile(path.with_name("backup")).close()
+    async with Journal.open(path, keys=path.with_name("keys.db")) as journal:
+        replicated = partial(journal.replicated_event_stream, replica_id="a")
+        stream = (replicated if is_replicated else journal.event_stream)("s", Joined)
+        await stream.persist(Joined("ann", "ann@example.org"))
+        lose(path.with_name("keys.db"))
+        for _ in range(2):
+            with pytest.raises(StorageError, match=r"keys\.db was (deleted|restored)"):
+                await stream.persist(Joined("ann", "ann@example.com"))
+
+
+async def test_a_key_of_another_process_that_a_restore_takes_away_is_not_used_again(path, monkeypatch):
+    monkeypatch.setattr(keyring, "CHECK_SECONDS", math.inf)
+    keys = path.with_name("keys.db")
+    KeyFile(path.with_name("backup")).close()
+    async with Journal.open(path, keys=keys) as journal:
+        with closing(apsw.Connection(str(keys))) as other:
+            other.execute("INSERT INTO key VALUES (?, 'ann', ?)", (bytes(KEY_ID_BYTES), bytes(SECRET_BYTES)))
+        await journal.event_stream("before", Joined).persist(Joined("ann", "ann@example.org"))
+        copy_with_backup_api(path.with_name("backup"), keys)
+        await journal.event_stream("after", Joined).persist(Joined("ann", "ann@example.com"))
+    async with Journal.open(path, keys=keys) as journal:
+        assert await journal.event_stream("after", Joined).query().run_collect() == [Joined("ann", "ann@example.com")]
+
+
+def test_a_restore_that_brings_a_destroyed_key_back_is_refused(path):
+    with KeyFile(path) as keys:
+        key = keys.keys_of(["ann"])["ann"]
+        copy_with_backup_api(path, path.with_name("backup"))
+        keys.destroy([key.id])
+        copy_with_backup_api(path.with_name("backup"), path)
+        with pytest.raises(StorageError, match="was restored from an older backup"):
+            keys.find([key.id])

@@ -2,15 +2,19 @@
 
 import os
 import sqlite3
-from contextlib import closing
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
+from random import Random
 
 import pytest
+from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import StorageError
 from calliope.domain import Outbox, OutboxError
 from calliope.domain.outbox.database import Database, connector
+from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.sql_view import SqlView
 from tests.outboxes import Placed
 
@@ -100,3 +104,129 @@ async def test_a_batch_during_which_the_file_of_an_engine_is_replaced_does_not_c
         with pytest.raises(StorageError, match="does not count as stored"):
             await advance(view, 0, lambda: database_with(tmp_path / "new.db", 2).replace(path))
     await engine.dispose()
+
+
+def shop_at(path: Path, number: int = 1) -> Path:
+    with closing(sqlite3.connect(database_with(path, number, "WAL"))) as connection, connection:
+        Outbox(Placed).create_table(connection)
+    return path
+
+
+@asynccontextmanager
+async def adding(library: str, path: Path) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+    """Yield a function that commits a row, always with the same connection, which has already read the database."""
+    outbox = Outbox(Placed)
+
+    async def add() -> None:
+        if library == "aiosqlite":
+            async with engine.begin() as pooled:
+                await outbox.add_async(pooled, "order", Placed(1))
+        elif library == "sqlalchemy":
+            with engine.begin() as pooled:
+                outbox.add(pooled, "order", Placed(1))
+        else:
+            with connection:
+                outbox.add(connection, "order", Placed(1))
+
+    async with AsyncExitStack() as stack:
+        if library == "aiosqlite":
+            engine = create_async_engine(f"sqlite+aiosqlite:///{path}")
+            stack.push_async_callback(engine.dispose)
+            async with engine.connect() as first:
+                await first.exec_driver_sql("SELECT n FROM t")
+        elif library == "sqlalchemy":
+            engine = create_engine(f"sqlite:///{path}")
+            stack.callback(engine.dispose)
+            with engine.connect() as first:
+                first.exec_driver_sql("SELECT n FROM t")
+        else:
+            connection = stack.enter_context(closing(sqlite3.connect(path)))
+            connection.execute("SELECT n FROM t").fetchall()
+        yield add
+
+
+LIBRARIES = ["sqlite3", "sqlalchemy", "aiosqlite"]
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("has_added", [False, True])
+@pytest.mark.parametrize("is_new_file_open", [False, True])
+async def test_no_event_is_added_to_a_replaced_database(tmp_path, library, has_added, is_new_file_open):
+    path = shop_at(tmp_path / "shop.db")
+    async with adding(library, path) as add, AsyncExitStack() as stack:
+        if has_added:
+            await add()
+        for file in tmp_path.glob("shop.db*"):
+            file.rename(tmp_path / f"old-{file.name}")
+        shop_at(path, 2)
+        add_to_new = await stack.enter_async_context(adding(library, path)) if is_new_file_open else None
+        for _ in range(2):
+            with pytest.raises(OutboxError, match=r"shop\.db was replaced.*nothing was added"):
+                await add()
+        if add_to_new:
+            await add_to_new()
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("count", [1, 2])
+async def test_no_event_is_added_to_an_overwritten_database(tmp_path, library, count):
+    backup = shop_at(tmp_path / "shop.db").read_bytes()
+    path = database_with(tmp_path / "shop.db", 2, "WAL")
+    async with adding(library, path) as add:
+        for _ in range(count):
+            await add()
+        path.write_bytes(backup)
+        for _ in range(2):
+            with pytest.raises(OutboxError, match=r"shop\.db was overwritten"):
+                await add()
+
+
+async def test_checkpoints_a_new_time_and_a_vacuum_are_no_loss(tmp_path):
+    path = shop_at(tmp_path / "shop.db")
+    steps = [
+        "PRAGMA wal_checkpoint",
+        "PRAGMA wal_checkpoint(TRUNCATE)",
+        "VACUUM",
+        "INSERT INTO t VALUES (zeroblob(9000))",
+    ]
+    random = Random(0)
+    async with adding("sqlite3", path) as add:
+        with closing(sqlite3.connect(path, isolation_level=None)) as other:
+            other.execute("PRAGMA synchronous=OFF")
+            for number in range(60):
+                for step in random.choices(steps, k=random.randrange(4)):
+                    other.execute(step).fetchall()
+                os.utime(path, (number, number))
+                await add()
+            assert other.execute("SELECT count(*) FROM calliope_outbox").fetchall() == [(60,)]
+
+
+async def backup_of_view(path: Path) -> bytes:
+    """Return the file of a view at offset 1, and leave it at offset 2."""
+    backups = []
+    for offset in range(2):
+        async with SqlView(path, TABLE) as view:
+            await advance(view, offset)
+        backups.append(path.read_bytes())  # noqa: ASYNC240 - the file is small
+    return backups[0]
+
+
+async def test_an_overwritten_view_takes_no_batch(tmp_path):
+    backup = await backup_of_view(path := tmp_path / "view.db")
+    async with SqlView(path, TABLE) as view:
+        await advance(view, 2)
+        path.write_bytes(backup)
+        with pytest.raises(StorageError, match=r"view\.db was overwritten"):
+            await advance(view, 3)
+
+
+async def test_a_view_that_is_overwritten_right_after_a_checkpoint_goes_back_as_a_whole(tmp_path):
+    backup = await backup_of_view(path := tmp_path / "view.db")
+    async with SqlView(path, TABLE) as view:
+        await advance(view, 2)
+        with closing(sqlite3.connect(path)) as other:
+            other.execute("PRAGMA wal_checkpoint")
+        path.write_bytes(backup)
+        with pytest.raises(OffsetMovedError):
+            await advance(view, 3)
+        await advance(view, 1)

@@ -1,0 +1,93 @@
+"""Refuses an application's connection whose SQLite file is lost: it would commit rows that no relay can find.
+
+The module `sqlite3` does not say which file a connection has open, only its path. So the first `add` of a connection
+proves that the path still leads to its file, and later ones use an `OpenFile`.
+"""
+
+import os
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+from weakref import WeakValueDictionary
+
+from calliope.domain.errors import OutboxError
+from calliope.stores.sqlite.files.open_file import OpenFile
+
+_NOTE = "calliope_outbox_file"
+
+_files: WeakValueDictionary[int, OpenFile] = WeakValueDictionary()
+"""The file of each open connection of `sqlite3`, by the id of that connection."""
+
+Execute = Callable[[str], object]
+"""Runs a statement as the application does, so that its library sees errors and begins the transaction."""
+
+
+def check_in_place(driver: object, table: str, execute: Execute) -> None:
+    """Check the file of a connection of `sqlite3` before a row is added to a table. Ignore all other calls.
+
+    Raises:
+        OutboxError: the file was deleted, replaced or overwritten.
+    """
+    if table and isinstance(driver, sqlite3.Connection):
+        known = _files.get(id(driver))
+        with closing(sqlite3.Cursor(driver)) as cursor:  # without the application's form of rows
+            file = _checked(known, cursor, table, execute)
+        if known is None and file is not None:
+            # A connection has no attributes and no weak references, but it keeps its functions until it closes.
+            driver.create_function(_NOTE, 0, file.loss)
+            _files[id(driver)] = file
+
+
+def check_pooled_in_place(connection: Any, table: str) -> None:
+    """Do the same for a connection of SQLAlchemy."""
+    pooled = connection.connection
+    if table and connection.dialect.driver == "aiosqlite":
+        with closing(pooled.cursor()) as cursor:
+            pooled.info[_NOTE] = _checked(pooled.info.get(_NOTE), cursor, table, connection.exec_driver_sql)
+    else:
+        check_in_place(pooled.driver_connection, table, connection.exec_driver_sql)
+
+
+def _checked(file: OpenFile | None, cursor: Any, table: str, execute: Execute) -> OpenFile | None:
+    if file is None:
+        cursor.execute("PRAGMA database_list")
+        path = os.fsdecode(cursor.fetchall()[0][2])
+        return _proven(path, cursor, table, execute) if path else None
+    if loss := file.loss("nothing was added"):
+        raise OutboxError(loss)
+    if file.take_written():
+        cursor.execute("PRAGMA shrink_memory")
+    return file
+
+
+def _proven(path: str, cursor: Any, table: str, execute: Execute) -> OpenFile:
+    """Return the file at a path, if it is that of the connection."""
+    if not os.path.exists(path):
+        raise _lost(path, "deleted or moved")
+    if OpenFile(path).is_surely_another:
+        raise _lost(path, "replaced")
+    execute(f"DELETE FROM {table} WHERE 0")  # takes the lock for writing, as the INSERT will
+    cursor.execute("PRAGMA journal_mode")
+    if cursor.fetchall()[0][0] in ("wal", b"wal"):  # in the other modes, SQLite itself refuses a moved file
+        if not os.path.exists(f"{path}-wal"):
+            raise _lost(f"{path}-wal", "deleted or moved")
+        if not _is_locked(path):  # only other connections of this process have the file at the path
+            raise _lost(path, "replaced")
+    return OpenFile(path)
+
+
+def _is_locked(path: str) -> bool:
+    address = f"{Path(path).as_uri()}?mode=rw"
+    with suppress(sqlite3.Error), closing(sqlite3.connect(address, timeout=0, uri=True)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        return False
+    return True
+
+
+def _lost(path: str, fate: str) -> OutboxError:
+    return OutboxError(
+        f"{path} was {fate} while this connection had it open; nothing was added. The connection may hold the only"
+        " copy: move the file back, or roll back and save it with the connection's `backup`. Then connect again"
+    )

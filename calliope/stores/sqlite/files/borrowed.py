@@ -1,0 +1,78 @@
+"""`Borrowed`: reads a file through a descriptor that SQLite has open in this process.
+
+A descriptor of our own would not do: closing it releases all locks that the process holds on the file.
+"""
+
+import os
+from contextlib import suppress
+
+from calliope.runtime.recent import Recent
+
+Identity = tuple[int, int]
+"""The device and the inode of a file. No other file can get them while it is open."""
+
+DESCRIPTORS_MAX = 1024
+"""For how many paths the last descriptor is remembered. It saves a search for each new connection."""
+
+_LISTING = "/dev/fd"
+
+_last: Recent[str, int] = Recent(DESCRIPTORS_MAX)
+
+
+class Borrowed:
+    """A file that this process may have open. Any thread may read it.
+
+    Args:
+        path: the path that the file has, or had.
+        identity: the file.
+    """
+
+    def __init__(self, path: str, identity: Identity) -> None:
+        self._path = path
+        self._identity = identity
+        self._descriptor = _last.get(path, -1)
+
+    def start(self, count: int) -> tuple[bytes, int] | None:
+        """Return the first bytes and the size of the file; None if no descriptor of it is found."""
+        found = self._read(self._descriptor, count)
+        if found is None:
+            for descriptor in _descriptors():
+                if self._size(descriptor) is not None and (found := self._read(descriptor, count)):
+                    self._descriptor = _last[self._path] = descriptor
+                    break
+        return found
+
+    @property
+    def is_surely_closed(self) -> bool:
+        """Whether this process does not have the file open. False if the system does not list descriptors."""
+        return self.start(0) is None and max(_descriptors(), default=0) > 2  # FreeBSD may list only the first three
+
+    def _read(self, descriptor: int, count: int) -> tuple[bytes, int] | None:
+        try:
+            data = os.pread(descriptor, count, 0)
+        except OSError:
+            return None
+        size = self._size(descriptor)  # afterwards, because another file may have got the number
+        return None if size is None else (data, size)
+
+    def _size(self, descriptor: int) -> int | None:
+        try:
+            status = os.fstat(descriptor)
+        except OSError:
+            return None
+        return status.st_size if (status.st_dev, status.st_ino) == self._identity else None
+
+
+def identity_of(path: str) -> Identity | None:
+    """Return which file is at a path; None if there is none."""
+    try:
+        status = os.stat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return status.st_dev, status.st_ino
+
+
+def _descriptors() -> list[int]:
+    with suppress(OSError):
+        return list(map(int, os.listdir(_LISTING)))
+    return []

@@ -1,0 +1,99 @@
+"""`LogWatch`: compares an open SQLite file and its write-ahead log with the index of that log.
+
+Every connection notes its commits and checkpoints in the index (https://sqlite.org/walformat.html). Programs such as
+`cp` and `truncate` do not. So a change of the files that the index does not explain was not made by SQLite.
+"""
+
+import struct
+from typing import NamedTuple
+from zlib import crc32
+
+from calliope.stores.sqlite.files.borrowed import Borrowed
+from calliope.stores.sqlite.files.write_ahead_log import FRAME_HEADER_BYTES, HEADER_BYTES
+
+COMPARED_BYTES = 256 * 1024
+"""How much of the beginning of a database shows, together with its size, that it has another content."""
+
+_INDEX = struct.Struct("=8xI2xHI12x8s8x48xI28xI")
+_COPY_BYTES = 48
+
+
+class Index(NamedTuple):
+    """The header of the index.
+
+    Attributes:
+        commits: counts the transactions.
+        page_bytes: the size of a page; 1 stands for 65,536.
+        frames: how many frames of the log are committed.
+        salts: change when the log restarts.
+        moved: how many frames checkpoints have moved into the database.
+        moving: the same, including a checkpoint that is running.
+    """
+
+    commits: int
+    page_bytes: int
+    frames: int
+    salts: bytes
+    moved: int
+    moving: int
+
+    def rules_out_checkpoint_since(self, earlier: "Index") -> bool:
+        """Return whether SQLite has certainly not written to the database file in between."""
+        if earlier.moved != earlier.moving:
+            return False
+        if self.salts == earlier.salts:
+            return self.moving == earlier.moving
+        # The log has restarted. Nothing waited in it, and the only commit since is still there.
+        is_next = self.commits == earlier.commits + 1
+        return is_next and earlier.moved == earlier.frames and self.frames > 0 and self.moving == 0
+
+
+class LogWatch:
+    """The three files of a connection. Where descriptors cannot be borrowed, it notices nothing."""
+
+    def __init__(self, database: Borrowed, log: Borrowed, index: Borrowed) -> None:
+        self._database, self._log, self._index = database, log, index
+        self._is_blind = False
+        self._last: tuple[Index | None, tuple[int, int] | None] = None, None
+
+    def index(self) -> Index | None:
+        """Return the header of the index; None if it cannot be read, or a connection is just writing it."""
+        found = None if self._is_blind else self._index.start(_INDEX.size)
+        if found is None:
+            self._is_blind = True  # each attempt would search all descriptors
+            return None
+        data = found[0]
+        is_whole = len(data) == _INDEX.size and data[:_COPY_BYTES] == data[_COPY_BYTES : 2 * _COPY_BYTES]
+        return Index._make(_INDEX.unpack(data)) if is_whole else None
+
+    def is_log_cut(self, index: Index | None) -> bool:
+        """Return whether the log lacks frames that the index had just before."""
+        if index is None or not index.frames or (found := self._log.start(HEADER_BYTES)) is None:
+            return False
+        header, size = found
+        page_bytes = 65_536 if index.page_bytes == 1 else index.page_bytes
+        # A commit to an emptied log gives it the old size again, but no header.
+        if size >= HEADER_BYTES + index.frames * (FRAME_HEADER_BYTES + page_bytes) and header[16:24] == index.salts:
+            return False
+        later = self.index()
+        return later is not None and later.salts == index.salts  # otherwise SQLite has restarted the log meanwhile
+
+    def is_overwritten(self, index: Index | None, *, was_written: bool) -> bool:
+        """Return whether the database has another content than at the last call, without a checkpoint.
+
+        Args:
+            index: the index just before the caller looked at the file.
+            was_written: whether the size or the time of the file have changed since the last call.
+        """
+        earlier, known = self._last
+        content = known
+        # A checkpoint can leave the size and the coarse time of the file as they were.
+        if was_written or not (earlier and index) or (earlier.salts, earlier.moved) != (index.salts, index.moved):
+            found = None if self._is_blind else self._database.start(COMPARED_BYTES)
+            content = None if found is None else (crc32(found[0]), found[1])
+            if earlier and known and content not in (known, None):
+                later = self.index()
+                if later is not None and later.rules_out_checkpoint_since(earlier):
+                    return True
+        self._last = index, content
+        return False

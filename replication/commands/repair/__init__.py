@@ -8,6 +8,7 @@ The *losing* journal is only read. The *kept* journal belongs to any replica of 
     lost_events.py   replicated events
     lost_keys.py     keys and their expiry times; `carrying.py` makes the new operations
     receipts.py      remembers which changes of a key were written, so that none counts twice
+    retries.py       requests that both sides have carried out
     local_parts.py   what never leaves a journal
     findings.py      one item of the result, and the file of all items
 """

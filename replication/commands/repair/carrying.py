@@ -6,7 +6,7 @@ parts were changed, and by how much a counter was. The new content of a part com
 If both sides changed one part, the type's own rule for concurrent changes decides. A change that loses by this rule is
 reported, and so is one for which the rule would need facts that are gone.
 """
-# ruff: noqa: SLF001 - the items of an `ORList` are not offered as CRDTs
+# ruff: noqa: SLF001 - the items of an `ORList` and the removals of a `TwoPhaseSet` are not offered
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -125,16 +125,17 @@ class Carrier:
     def _growing_set(self, part: Part) -> None:
         """Repeat the actions: their effect does not depend on what they have seen."""
         target, source = part.target, part.source
-        if part.ours is None:
-            for element in [each for each in target if each not in source] if isinstance(target, TwoPhaseSet) else ():
-                self._do(target.remove, element)
-            for element in [each for each in source if each not in target]:
-                self._do(target.add, element)
         for action, element in part.ours or ():
             self._do(getattr(target, action), *(() if action == "clear" else (element,)))
-        if part.is_replaced and as_json(target.value) != as_json(source.value):
+        if not part.is_replaced:
+            return
+        removed = _removed(source)
+        if _removed(target) - removed or any(each not in source and each not in removed for each in target._adds.dots):
             self._do(target.clear)
-            self._do(target.update, source.value)
+        for element in removed - _removed(target):
+            self._do(target.remove, element)
+        for element in [each for each in source if each not in target]:
+            self._do(target.add, element)
 
     def _set(self, part: Part) -> None:
         target, source, rivals = part.target, part.source, _by_cell(part.theirs, lambda element: element)
@@ -144,7 +145,9 @@ class Carrier:
             ours = [*[("remove", each) for each in target], *[("add", each) for each in source]]
         for action, element in ours:
             is_added = action == "add"
-            if is_added != (element in source) or is_added == (element in target):
+            # A winning action counts even if it changes nothing here: it beats what other replicas have not sent yet.
+            is_needed = is_added != (element in target) or (action == wins and not part.is_replaced)
+            if is_added != (element in source) or not is_needed:
                 continue
             if action == wins or rivals(element) == []:
                 self._do(getattr(target, action), element)
@@ -153,9 +156,11 @@ class Carrier:
 
     def _flag(self, part: Part) -> None:
         is_on = part.source.value
-        if is_on == part.target.value:
+        wins = is_on == isinstance(part.target, EWFlag)
+        is_repeated = wins and any(action == ("enable" if is_on else "disable") for action, _ in part.ours or ())
+        if is_on == part.target.value and not is_repeated:
             return
-        if part.theirs == [] or is_on == isinstance(part.target, EWFlag):
+        if part.theirs == [] or wins:
             self._do(part.target.enable if is_on else part.target.disable)
         else:
             self._leave(part.path, f"not turned {'on' if is_on else 'off'}: {_CHANGED}")
@@ -182,9 +187,10 @@ class Carrier:
     ) -> None:
         """Carry the winning write to a register or to a field. It keeps its time, so later writes still beat it."""
         old, new = ([each.value for each in writes[:1] if not each.is_removal] for writes in (kept, lost))
-        if as_json(old) == as_json(new):
+        is_later = bool(lost and kept and lost[0].timestamp > kept[0].timestamp)
+        if as_json(old) == as_json(new) and not (new and is_later):
             return
-        if theirs != [] and kept and not (lost and lost[0].timestamp > kept[0].timestamp):
+        if theirs != [] and kept and not is_later:
             self._leave(path, "the kept side has a later write" if lost else f"not removed: {_CHANGED}")
         elif new:
             self._do(assign, new[0], lost[0].timestamp)
@@ -280,6 +286,11 @@ class Carrier:
 
 def _item(items: ORList[Any], index: int) -> Any:
     return shown_at(items._part(ITEMS), items._names()[index])
+
+
+def _removed(elements: Any) -> set[Any]:
+    """Return the elements that can never come back to a set."""
+    return set(elements._removes.dots) if isinstance(elements, TwoPhaseSet) else set()
 
 
 def _at(path: str, key: Any) -> str:

@@ -16,6 +16,7 @@ from replication.commands.repair.branches import Branches, Side
 from replication.commands.repair.carrying import NO_ORIGIN, Actions, Carrier, Part
 from replication.commands.repair.findings import Finding, as_json, time_in_words
 from replication.commands.repair.receipts import Done, Repaired, done_before
+from replication.commands.repair.retries import COUNTERS, Retries, counts_twice
 from replication.errors import KeyTypeError, VersionNotKeptError
 from replication.keys.expiry_times import EXPIRY, expiry_in, register_of
 from replication.keys.names import PAGE_KEYS, REQUESTS
@@ -31,6 +32,8 @@ _UPKEEP = ("tidy", FORGET, "transfer", "take_over")
 """The actions that change no value."""
 
 _DOUBTFUL = "the checksums no longer show whether the kept side has some of its changes; these are not written"
+
+_RETRIED = "the kept side has, or may have, made a change with the same request id, which would count twice"
 
 
 class _Logged(NamedTuple):
@@ -63,6 +66,7 @@ class LostKeys:
         self._ours: dict[str, list[_Logged]] = defaultdict(list)
         self._theirs: dict[str, list[_Logged]] = {}
         self._plans: list[_Plan] = []
+        self._retries = Retries(self._kept)
 
     async def find(self) -> None:
         """Find the keys that the losing journal has changed after the common entries."""
@@ -80,7 +84,9 @@ class LostKeys:
             after = page[-1].key
         for key in list(self._ours):
             if key.startswith(REQUESTS) or key in (*NOTICES, ROLL_CALLS):
-                del self._ours[key]
+                state = await self._losing.keys.look(key)
+                for each in self._ours.pop(key):
+                    await self._retries.see(each.log_id, each.change, _actions(state, [each]))
                 continue
             others = await self._timed_keys(key) if key.startswith(EXPIRY) else [register_of(key)]
             self._theirs |= {each: [] for each in (key, *others)}
@@ -185,6 +191,10 @@ class LostKeys:
         if len(types) > 1:
             finding.end_as("left out", f"the key has had several types: {', '.join(sorted(types))}")
             return
+        if ours is not None and theirs != [] and counts_twice(source):
+            ours = self._without_retries(finding, state, done.through)
+            if ours is None:
+                return
         part = Part(None, source, ours, theirs)
         carrier = _tried(part, kept)
         if any(reason.endswith(NO_ORIGIN) for reason in carrier.reasons):
@@ -193,6 +203,21 @@ class LostKeys:
                 part = part._replace(origin=origin.value)
                 carrier = _tried(part, kept)
         self._add(_Plan(finding, key, part, is_unchanged), carrier)
+
+    def _without_retries(self, finding: Finding, state: KeyState, through: VersionVector) -> Actions | None:
+        """Return the lost actions that are no repeated requests, and report the others. None: nothing is written."""
+        logged = [each for each in self._ours[state.key] if each.number > through[each.log_id]]
+        retried = [each for each in logged if self._retries.may_include(each.log_id, each.change)]
+        others = _actions(state, [each for each in logged if not self._retries.may_include(each.log_id, each.change)])
+        if not retried:
+            return others
+        actions = finding.content["operations_not_written"] = _actions(state, retried)
+        is_cleared = any(action == "clear" for action, _ in actions or ())
+        if others and not is_cleared and isinstance(_shown(state), COUNTERS):  # only there, changes are independent
+            finding.reasons.append(f"{as_json(actions).decode():.200} is not written: {_RETRIED}")
+            return others
+        finding.end_as("left out", _RETRIED)
+        return None
 
     async def _plan_expiry(self, finding: Finding, ours: Actions | None, done: Done) -> None:
         key, register = finding.name, register_of(finding.name)

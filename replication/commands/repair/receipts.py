@@ -18,6 +18,9 @@ from replication.commands.repair.branches import Branches
 from replication.keys.names import REQUESTS
 from replication.keys.writes.requests import Receipting, Request
 
+REPAIRED = f"{REQUESTS}repaired:"
+"""The beginning of the keys with the receipts of repairs."""
+
 
 class _Span(msgspec.Struct, array_like=True):
     """The lost entries of one log, with the checksums of the first and the last."""
@@ -104,4 +107,4 @@ class Repaired(Request):
 
 
 def _register(kind: str, name: str) -> str:
-    return f"{REQUESTS}repaired:{kind}:{blake2b(name.encode(), digest_size=16).hexdigest()}"
+    return f"{REPAIRED}{kind}:{blake2b(name.encode(), digest_size=16).hexdigest()}"

@@ -10,7 +10,7 @@ from pathlib import Path
 import anyio
 
 from replication import Node
-from tests.integration.commands.test_repair_command import WRITE, calliope, count, fork, nothing, sell
+from tests.integration.commands.repairs import WRITE, calliope, count, fork, nothing, sell
 
 
 async def lost(node: Node) -> None:

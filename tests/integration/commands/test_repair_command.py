@@ -1,54 +1,42 @@
-"""`calliope repair` with real forks: the steps of the manual, and what it does when facts are gone."""
+"""`calliope repair` with real forks: the steps of the manual, repetitions and refusals."""
 # ruff: noqa: ASYNC110, ASYNC240 - the files are small, and nothing announces these states
 
-import json
-import shutil
 import tarfile
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Any
 
 import anyio
 import pytest
-from click.testing import CliRunner, Result
 
-from calliope import Journal, event
 from calliope.domain import Every, Scheduler, Timers
-from calliope.personal import Personal
 from crdts import LWWMap, ORSet, PNCounter, Text
 from replication import Node
-from replication.commands.application import application
 from replication.commands.repair.lost_keys import LostKeys
-from replication.core.forks import checksums, seams
 from replication.keys.expiry_times import expiry_in, register_of
-from replication.keys.states import key_writers
-from replication.keys.writes.newest_times import ROLL_CALLS
 from replication.spaces import Hub
 from tests import nats
+from tests.integration.commands.repairs import (
+    PATIENCE_SECONDS,
+    WRITE,
+    Joined,
+    Sold,
+    calliope,
+    compact,
+    count,
+    fork,
+    kept_value,
+    nothing,
+    saved,
+    sell,
+    server,
+    sold,
+    till,
+)
 from tests.postgres import new_schema, url_of_schema
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]
-
-PATIENCE_SECONDS = 60.0
-WRITE = "till/journal.db server.db --save lost.jsonl --write"
-
-Work = Callable[[Node], Awaitable[object]]
-
-
-@event("repair.sold")
-@dataclass
-class Sold:
-    item: str
-
-
-@event("repair.joined")
-@dataclass
-class Joined:
-    member_id: str
-    email: Annotated[str, Personal("member_id")]
 
 
 @pytest.fixture
@@ -60,82 +48,6 @@ def anyio_backend() -> str:
 def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("till").mkdir()
-
-
-async def calliope(line: str) -> Result:
-    return await anyio.to_thread.run_sync(
-        partial(CliRunner().invoke, application, line.split(), catch_exceptions=False)
-    )
-
-
-def saved(kind: str) -> dict[str, dict[str, Any]]:
-    lines = map(json.loads, Path("lost.jsonl").read_text().splitlines())
-    return {line["name"]: line for line in lines if line["kind"] == kind}
-
-
-def till(**options: Any) -> Node:
-    return Node.open("till/journal.db", replica_id="till", mark_file="till/mark", **options)
-
-
-def server(**options: Any) -> Node:
-    return Node.open("server.db", replica_id="server", listen="127.0.0.1:0", **options)
-
-
-async def nothing(node: Node) -> None:
-    pass
-
-
-async def count(node: Node, amount: int, key: str = "cash") -> None:
-    await node.replicator.update(key, PNCounter, lambda cash: cash.increment(amount))
-
-
-async def sell(node: Node, item: str, **options: Any) -> None:
-    await node.journal.replicated_event_stream("sales", Sold, replica_id=node.replica_id).persist(Sold(item), **options)
-
-
-async def sold(node: Node) -> list[str]:
-    sales = node.journal.replicated_event_stream("sales", Sold, replica_id="reader")
-    return [each.item async for each in sales.query()]
-
-
-async def kept_value(key: str) -> Any:
-    async with server() as node:
-        value = await node.replicator.find(key)
-        return None if value is None else value.value
-
-
-async def fork(common: Work, kept: Work, lost: Work, *, removes: bool = True, keys: bool = False) -> None:
-    """Put back an image of the till's disk with its mark. The till writes before the image, after it, and again."""
-    own: dict[str, Any] = {"keys": "till/keys.db"} if keys else {}
-    async with server(keys="server-keys.db" if keys else None) as hub:
-        for work in (common, kept):
-            async with till(peers=[hub.address], **own) as node:
-                await count(node, 1, "starts")
-                await work(node)
-                await node.wait_until_held(2, PATIENCE_SECONDS)
-            if work is common and not Path("image").exists():
-                shutil.copytree("till", "image")
-        shutil.rmtree("till")
-        shutil.copytree("image", "till")
-        async with till(offline=True, **own) as node:
-            await lost(node)
-        if removes:
-            await hub.remove("till")
-
-
-async def compact(path: str, *, keeps_checksums: bool = True) -> None:
-    """Do what a node does once its log is long, and what its ring of checksums does much later."""
-    replica_id = "server" if "server" in path else "till"
-    async with Node.open(path, replica_id=replica_id, offline=True) as node:
-        await node.replicator.checkpoint()
-        store: Any = node.journal.store
-        await store.forget_operations(through=store.checkpoint)
-        assert store.floor
-    async with Journal.open(path) as journal:
-        store = journal.store
-        for name in () if keeps_checksums else await store.remembered():
-            if name.startswith((checksums.FACT_PREFIX, seams.FACT_PREFIX)):
-                await store.remember(name, None)
 
 
 async def test_the_steps_of_the_manual_lose_nothing():
@@ -259,144 +171,6 @@ async def test_changes_that_several_losing_replicas_hold_count_once(order: tuple
     assert await kept_value("cash") == 5_423
     async with server() as node:
         assert await sold(node) == ["pen"]
-
-
-async def test_with_a_compacted_kept_log_it_writes_only_what_is_certain():
-    async def common(node: Node) -> None:
-        await count(node, 100)
-        await node.replicator.update("stock", ORSet, lambda stock: stock.add("milk"))
-
-    async def kept(node: Node) -> None:
-        await count(node, 20)
-        await node.replicator.update("stock", ORSet, lambda stock: stock.add("milk"))
-
-    async def lost(node: Node) -> None:
-        await count(node, 3)
-        await node.replicator.update("stock", ORSet, lambda stock: (stock.remove("milk"), stock.add("salt")))
-
-    await fork(common, kept, lost)
-    await compact("server.db")
-
-    for _ in range(2):
-        assert (await calliope(f"repair {WRITE}")).exit_code == 1
-        assert (await kept_value("cash"), await kept_value("stock")) == (123, {"milk", "salt"})
-        assert saved("key")["stock"]["outcome"] == "partly written"
-        assert '["milk"]: not removed' in saved("key")["stock"]["reasons"][0]
-
-
-async def test_a_new_replica_that_got_a_snapshot_can_be_the_kept_journal():
-    async def lost(node: Node) -> None:
-        await count(node, 3)
-        await node.replicator.update(ROLL_CALLS, LWWMap, lambda calls: calls.assign("till", 1))
-
-    await fork(partial(count, amount=100), partial(count, amount=20), lost)
-    await compact("server.db")
-    async with server() as hub, Node.open("new.db", replica_id="new", peers=[hub.address]) as node:
-        await node.replicator.get("cash", PNCounter, replicas=2, timeout=PATIENCE_SECONDS)
-
-    assert (await calliope("repair till/journal.db new.db --save lost.jsonl --write")).exit_code == 0
-
-    assert (list(saved("key")), saved("expiry")) == (["cash"], {})
-    async with Node.open("new.db", replica_id="new", offline=True) as node:
-        assert (await node.replicator.get("cash", PNCounter)).value == 123
-
-
-async def test_with_a_compacted_losing_log_it_writes_the_keys_that_the_kept_side_left_alone():
-    async def both(node: Node) -> None:
-        await count(node, 3)
-        await count(node, 5, "tips")
-
-    await fork(both, partial(count, amount=20), nothing)
-    async with till(offline=True) as node:
-        await both(node)
-        await node.replicator.expire("tips", timedelta(days=1))
-        with anyio.fail_after(PATIENCE_SECONDS):  # a gossip round stores the checksums
-            store: Any = node.journal.store
-            while node._core.compactable_through < store.log_tail.position:
-                await anyio.sleep(0.05)
-    await compact("till/journal.db")
-
-    assert (await calliope(f"repair {WRITE}")).exit_code == 1
-
-    assert (await kept_value("cash"), await kept_value("tips")) == (23, 10)
-    assert (saved("key")["cash"]["outcome"], saved("key")["cash"]["value"]) == ("left out", 6)
-    assert saved("expiry")["tips"]["outcome"] == "written"
-
-
-async def test_without_checksums_it_says_what_it_cannot_know_and_still_finds_the_events():
-    async def lost(node: Node) -> None:
-        await count(node, 3)
-        await sell(node, "milk")
-        await count(node, 5, "tips")
-
-    async def kept(node: Node) -> None:
-        for _ in range(4):
-            await count(node, 5)
-
-    await fork(partial(count, amount=100), kept, lost)
-    await compact("server.db", keeps_checksums=False)
-
-    assert (await calliope(f"repair {WRITE}")).exit_code == 1
-
-    assert (saved("key")["cash"]["outcome"], saved("key")["cash"]["value"]) == ("unknown", 103)
-    assert (await kept_value("cash"), await kept_value("tips")) == (120, 5)
-    assert saved("events")["sales"]["outcome"] == "written"
-
-
-async def test_it_deletes_no_key_that_the_kept_side_has_changed_or_renewed():
-    async def common(node: Node) -> None:
-        for key in ("changed", "renewed", "timed"):
-            await count(node, 1, key)
-
-    async def kept(node: Node) -> None:
-        await count(node, 1, "changed")
-        await count(node, 1, "timed")
-        await node.replicator.expire("renewed", timedelta(days=9))
-
-    async def lost(node: Node) -> None:
-        await node.replicator.delete("changed")
-        await node.replicator.delete("renewed")
-        await node.replicator.expire("timed", timedelta(days=1))
-
-    await fork(common, kept, lost)
-
-    assert (await calliope(f"repair {WRITE}")).exit_code == 1
-
-    outcomes = {name: line["outcome"] for name, line in (saved("key") | saved("expiry")).items()}
-    assert outcomes == dict.fromkeys(("changed", "renewed", "timed"), "left out")
-    assert (await kept_value("changed"), await kept_value("renewed")) == (2, 1)
-
-
-async def test_an_event_id_that_both_sides_used_is_written_once_or_reported():
-    async def side(node: Node, item: str) -> None:
-        await sell(node, "bread", event_id="same")
-        await sell(node, item, event_id="other")
-
-    await fork(nothing, partial(side, item="tea"), partial(side, item="milk"))
-
-    result = await calliope(f"repair {WRITE}")
-
-    assert result.exit_code == 1
-    assert "other events with the id 'other'" in result.stdout
-    async with server() as node:
-        assert await sold(node) == ["bread", "tea"]
-
-
-async def test_a_key_of_an_unknown_type_is_saved_and_left_out(monkeypatch: pytest.MonkeyPatch):
-    async def lost(node: Node) -> None:
-        await node.replicator.update("note", Text, lambda note: note.set("secret"))
-        await count(node, 3)
-
-    await fork(nothing, nothing, lost)
-    find = key_writers.crdt_type
-    monkeypatch.setattr(key_writers, "crdt_type", lambda name: find("Gone" if name == "Text" else name))
-
-    assert (await calliope(f"repair {WRITE}")).exit_code == 1
-
-    note = saved("key")["note"]
-    assert (note["outcome"], note["reasons"]) == ("left out", ["this command cannot read the type Text"])
-    assert note["state"]["base64"]
-    assert await kept_value("cash") == 3
 
 
 async def test_archived_events_are_compared_and_a_missing_archive_is_named():

@@ -143,3 +143,42 @@ def test_spending_without_rights_is_reported():
     value, [reason] = carried(Part(base, lost, ours, []))
 
     assert (value, "needs rights" in reason) == (5, True)
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_a_compacted_two_phase_set_keeps_the_removals_of_elements_that_the_kept_side_lacks(*, is_cleared: bool):
+    kept = crdts.TwoPhaseSet[Any]("kept")
+    kept.remove("old")
+    lost = kept.copy("lost")
+    if is_cleared:
+        lost.clear()
+    lost.add((1, 2))
+    for element in ((1, 2), "banned"):
+        lost.remove(element)
+
+    Carrier().carry(Part(kept, lost, None, []))
+
+    kept.update([(1, 2), "banned", "old"])
+    assert kept.value == ({"old"} if is_cleared else set())
+
+
+@pytest.mark.parametrize(
+    ("name", "again", "rival"),
+    [
+        ("ORSet", lambda value: value.add("tea"), lambda value: value.remove("tea")),
+        ("RWSet", lambda value: value.remove("tea"), lambda value: value.add("tea")),
+        ("EWFlag", lambda value: value.enable(), lambda value: value.disable()),
+        ("DWFlag", lambda value: value.disable(), lambda value: value.enable()),
+        ("LWWRegister", lambda value: value.assign("tea"), lambda value: value.assign("milk", 50.0)),
+    ],
+)
+def test_a_repeated_change_still_beats_that_of_a_third_replica(name: str, again, rival):
+    kept, _ = changed(getattr(crdts, name)("-"), "common", lambda value, _: again(value), Random(0), 1)
+    lost, ours = changed(kept, "lost", lambda value, _: again(value), Random(0), 1)
+    third = kept.copy("third")
+    rival(third)
+
+    Carrier().carry(Part(kept, lost, ours, []))
+
+    kept.merge(third)
+    assert kept.value == lost.value

@@ -17,9 +17,16 @@ from calliope.stores.versioned import replica_of
 from crdts import VersionVector
 from replication.core.effects import Effects, Send
 from replication.core.holdings import Holdings
+from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members
 from replication.core.messages import Leave
+
+EAGER_ROUNDS = 6
+"""After each so many rounds without an answer, the pause between two requests to a peer grows by one round."""
+
+PAUSE_ROUNDS_MAX = 10
+"""The longest such pause."""
 
 
 class Leaving:
@@ -38,6 +45,7 @@ class Leaving:
         self._to_hand_over: VersionVector | None = None
         self._checked = VersionVector()
         self._has_asked = False
+        self._rounds: dict[str, tuple[int, int]] = {}
 
     @property
     def has_left(self) -> bool:
@@ -57,7 +65,7 @@ class Leaving:
         self.ask(effects)
 
     def ask(self, effects: Effects) -> None:
-        """If this replica is leaving, ask each peer that holds our entries to remove it. Each round repeats this."""
+        """If this replica is leaving, ask each peer that holds our entries to remove it. Each round calls this."""
         if self._to_hand_over is None or self._members.are_we_removed:
             return
         later = self._holdings.vector.beyond(self._to_hand_over)
@@ -66,9 +74,18 @@ class Leaving:
         if not self._checked.descends(ours) or not self._holdings.vector.descends(self._checked):
             return
         for link in self._neighbours:
-            if link.holdings.is_known and link.holdings.vector.descends(vector):
+            if link.holdings.is_known and link.holdings.vector.descends(vector) and self._is_due(link):
                 self._has_asked = True
                 effects.send.append(Send(link.peer, Leave(vector)))
+
+    def _is_due(self, link: Link) -> bool:
+        """Return whether to ask a peer in this round. Pauses grow, or requests would pile up on a slow link."""
+        rounds, due = self._rounds.get(link.peer, (0, 0))
+        is_due = rounds >= due
+        if is_due:
+            due = rounds + min(1 + rounds // EAGER_ROUNDS, PAUSE_ROUNDS_MAX)
+        self._rounds[link.peer] = rounds + 1, due
+        return is_due
 
     def grants(self, leave: Leave) -> bool:
         """Return whether to remove the peer that sent a request."""

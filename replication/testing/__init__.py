@@ -32,7 +32,8 @@ True
 often interrupted. With `draw_restarts`, replicas restart again and again. With `draw_tidying`, they delete keys and
 forget what was removed. With `draw_large_states`, states travel in pieces. With `draw_clones`, disks are cloned.
 With `draw_forks`, marks are cloned and rolled back too; replicas must then become equal, or report the fork.
-With `draw_old_images`, they have dropped most checksums by then.
+With `draw_old_images`, they have dropped most checksums by then. With `draw_slow_links`, links are narrow, have long
+round trips, and break in the middle of a message.
 
 A failure is a `SimulationError` that names its seed; `python -m replication.testing SEED` shows the whole run again.
 To test that an error is found, pass another protocol or disk: `Schedule(7, core_type=…, disk_type=…)`.
@@ -49,6 +50,7 @@ from replication.testing.plan import (
     draw_newcomers,
     draw_old_images,
     draw_restarts,
+    draw_slow_links,
     draw_tidying,
 )
 from replication.testing.promises import SimulationError
@@ -76,5 +78,6 @@ __all__ = [
     "draw_newcomers",
     "draw_old_images",
     "draw_restarts",
+    "draw_slow_links",
     "draw_tidying",
 ]

@@ -3,8 +3,12 @@
 A message never arrives on a later connection than the one on which it was sent. An *ordered* network works like TCP: it
 keeps the order, and if it cannot deliver a message, the connection ends. A network that is not ordered can lose, repeat
 and reorder messages.
+
+A link can have a limited rate. Its messages then wait for each other, and arrive packet by packet. When the connection
+breaks, the message that was arriving is lost.
 """
 
+from collections import Counter
 from dataclasses import dataclass, field
 from itertools import pairwise
 from random import Random
@@ -17,6 +21,9 @@ from replication.testing.virtual_time import VirtualTime
 Pair = tuple[str, str]
 """Two replicas: for a connection in alphabetical order, for a direction sender and receiver."""
 
+PACKET_BYTES = 1400
+"""On a link with a limited rate, the receiver notices each time that this much of a message has arrived."""
+
 
 @dataclass(frozen=True, slots=True)
 class NetworkFaults:
@@ -28,6 +35,7 @@ class NetworkFaults:
         duplication: the fraction of messages that arrive twice.
         ordered: whether the order is kept, and a lost message ends the connection.
         through_bytes: whether messages are encoded and decoded on the way.
+        bytes_per_second: what each direction of each connection carries; None for no limit.
     """
 
     delay_seconds: tuple[float, float] = (0.001, 0.05)
@@ -35,6 +43,7 @@ class NetworkFaults:
     duplication: float = 0.0
     ordered: bool = True
     through_bytes: bool = False
+    bytes_per_second: float | None = None
 
 
 class Receiver(Protocol):
@@ -50,6 +59,10 @@ class Receiver(Protocol):
 
     def received(self, sender: str, receiver: str, message: Message) -> None:
         """`receiver` gets a message from `sender`."""
+        ...
+
+    def arriving(self, sender: str, receiver: str) -> None:
+        """`receiver` has got a part of a message from `sender`."""
         ...
 
     def broken(self, one: str, other: str) -> None:
@@ -68,6 +81,7 @@ class Connection:
         closed_at: the sides that know that it has ended.
         last_arrival: for each side, the time at which its last message arrives.
         under_way: for each side, the number of bytes of entries that are on their way to it.
+        busy_until: for each side, the time until which a limited link carries earlier messages to it.
         early: messages that arrived at a side before it knew the connection, with sender, receiver and size.
     """
 
@@ -78,6 +92,7 @@ class Connection:
     last_arrival: dict[str, float] = field(default_factory=dict)
     under_way: dict[str, int] = field(default_factory=dict)
     early: list[tuple[str, str, Message, int]] = field(default_factory=list)
+    busy_until: dict[str, float] = field(default_factory=dict)
 
 
 class Network:
@@ -92,6 +107,9 @@ class Network:
     Attributes:
         blocked: the directions in which no message is delivered.
         most_under_way: the highest number of bytes of entries that were on their way in one direction of a connection.
+        rates: the bytes per second of single directions, in place of those in `faults`.
+        carried_bytes: how many bytes were sent in each direction that has a limited rate.
+        broken_transfers: how many messages were lost after a part of them had arrived.
     """
 
     def __init__(self, time: VirtualTime, random: Random, receiver: Receiver, faults: NetworkFaults) -> None:
@@ -102,6 +120,9 @@ class Network:
         self.faults = faults
         self.blocked: set[Pair] = set()
         self.most_under_way = 0
+        self.rates: dict[Pair, float] = {}
+        self.carried_bytes: Counter[Pair] = Counter()
+        self.broken_transfers = 0
 
     def is_connected(self, one: str, other: str) -> bool:
         """Return whether two replicas have a connection, or do not both know yet that the last one has ended."""
@@ -157,6 +178,11 @@ class Network:
 
     def _post(self, connection: Connection, sender: str, receiver: str, message: Message) -> None:
         arrival, byte_count = self._time.now + self._late(), 0
+        rate = self.faults.bytes_per_second
+        if self.rates:
+            rate = self.rates.get((sender, receiver), rate)
+        if rate is not None:
+            arrival = self._carry(connection, (sender, receiver), len(wire.encode(message)), rate, arrival)
         if self.faults.ordered:
             last = connection.last_arrival.get(receiver, 0.0)
             connection.last_arrival[receiver] = arrival = last if last > arrival else arrival
@@ -168,6 +194,26 @@ class Network:
                 self.most_under_way = under_way
         # `after` would round the time.
         self._time.at(arrival, self._arrive, connection, sender, receiver, message, byte_count)
+
+    def _carry(self, connection: Connection, direction: Pair, byte_count: int, rate: float, earliest: float) -> float:
+        """Let a message wait for a limited link; return when its last byte arrives."""
+        now, receiver = self._time.now, direction[1]
+        start = max(now, connection.busy_until.get(receiver, 0.0))
+        connection.busy_until[receiver] = start + byte_count / rate
+        self.carried_bytes[direction] += byte_count
+        first = earliest + start - now
+        if byte_count > PACKET_BYTES and self.faults.ordered:
+            self._time.at(first + PACKET_BYTES / rate, self._packet, connection, direction, byte_count, rate, False)
+        return first + byte_count / rate
+
+    def _packet(self, connection: Connection, direction: Pair, rest: int, rate: float, has_begun: bool) -> None:
+        if not connection.is_alive:
+            self.broken_transfers += has_begun
+        elif rest > PACKET_BYTES:
+            if direction[1] in connection.open_at:
+                self._receiver.arriving(*direction)
+            rest -= PACKET_BYTES
+            self._time.after(min(rest, PACKET_BYTES) / rate, self._packet, connection, direction, rest, rate, True)
 
     def _arrive(self, connection: Connection, sender: str, receiver: str, message: Message, byte_count: int) -> None:
         if not connection.is_alive:

@@ -30,6 +30,7 @@ class Plan:
         marks_sent: whether replicas usually find their marks when they start.
         collects_eagerly: whether replicas compact their logs and tidy their keys at every opportunity.
         checksum_ring: a small ring of checksums; see `ReplicaCore`. Then only stopped replicas are copied.
+        event_bytes: the sizes of events.
     """
 
     names: list[str]
@@ -47,6 +48,7 @@ class Plan:
     marks_sent: bool = False
     collects_eagerly: bool = False
     checksum_ring: tuple[int, int] | None = None
+    event_bytes: tuple[int, ...] = (1, 100, 1500)
 
 
 def draw(seed: int) -> Plan:
@@ -139,6 +141,27 @@ def draw_large_states(seed: int) -> Plan:
     """Return a plan like that of `draw_newcomers`, in which most chunks of states are sent in pieces."""
     plan = draw_newcomers(seed)
     return replace(plan, settings=replace(plan.settings, piece_bytes=(16, 40)[seed % 2]))
+
+
+def draw_slow_links(seed: int) -> Plan:
+    """Return a plan with narrow links and long round trips, which break while entries and snapshots are on their way.
+
+    The settings are the defaults, apart from small pieces. The links stay slow after everything else is repaired.
+    """
+    plan, random = (draw, draw_newcomers, draw_restarts)[seed % 3](seed), Random(f"slow links {seed}")
+    delay = random.choice([0.01, 0.3, 1.0, 2.5])
+    faults = NetworkFaults((delay / 2, delay), bytes_per_second=random.choice([1_200, 2_500, 12_000]))
+    return replace(
+        plan,
+        names=NAMES[: random.choice([3, 4])],
+        late=min(plan.late, 1),
+        settings=Settings(piece_bytes=random.choice([100, 256 * 1024])),
+        faults=faults,
+        seconds=random.choice([40, 80]),
+        pause_seconds=0.5,
+        weights=plan.weights | {"events": 10.0, "break": 2.0},
+        event_bytes=(100, 1500, 4000, 20_000),
+    )
 
 
 def draw_restarts(seed: int) -> Plan:

@@ -149,6 +149,16 @@ class Scenario:
                 for other in [name for later in groups[place + 1 :] for name in later]:
                     self.cut(one, other)
 
+    def throttle(self, one: str, other: str, bytes_per_second: float) -> None:
+        """Limit the rate of both directions between two replicas, for the messages that are sent from now on.
+
+        Raises:
+            ValueError: the rate is not more than 0.
+        """
+        if not bytes_per_second > 0:
+            raise ValueError(f"bytes_per_second must be more than 0, not {bytes_per_second!r}; `cut` stops a link")
+        self.simulation.network.rates |= {(one, other): bytes_per_second, (other, one): bytes_per_second}
+
     def heal(self) -> None:
         """Deliver all messages again."""
         self.simulation.network.heal()

@@ -2,7 +2,9 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import ceil
 from random import Random
+from statistics import fmean
 
 from replication.core.replica import ReplicaCore
 from replication.testing.disk import Disk
@@ -123,7 +125,9 @@ class Schedule:
 
     def _heal(self) -> None:
         simulation, faults = self.simulation, self.simulation.network.faults
-        simulation.network.faults = NetworkFaults(faults.delay_seconds, ordered=faults.ordered)
+        simulation.network.faults = NetworkFaults(
+            faults.delay_seconds, ordered=faults.ordered, bytes_per_second=faults.bytes_per_second
+        )
         simulation.network.heal()
         for replica in simulation.replicas.values():
             replica.disk.is_full = False
@@ -140,7 +144,7 @@ class Schedule:
     def _converge(self) -> int:
         simulation = self.simulation
         interval = self.plan.settings.gossip_interval_seconds
-        rounds_max = ROUNDS_MAX + 2 * simulation.checks.everything_ever_written()
+        rounds_max = self._rounds_max()
         for rounds in range(1, rounds_max + 1):  # noqa: B007 - used below
             simulation.run_for(interval)
             if self._is_over() and not self._differences():
@@ -157,6 +161,13 @@ class Schedule:
         if problem:
             simulation.checks.fail("convergence", f"{rounds} rounds after everything was repaired, {problem}")
         return rounds
+
+    def _rounds_max(self) -> int:
+        plan, entry_count = self.plan, self.simulation.checks.everything_ever_written()
+        seconds = 0.0
+        if plan.faults.bytes_per_second is not None:  # each entry may have to cross a slow link, in its own round trip
+            seconds = fmean(plan.event_bytes) / plan.faults.bytes_per_second + 2 * plan.faults.delay_seconds[1]
+        return ROUNDS_MAX + ceil(entry_count * (2 + seconds / plan.settings.gossip_interval_seconds))
 
     def _repair_forks(self) -> int:
         """Keep the side of the first replica. Remove or empty each other replica, and return how many there were."""
@@ -186,7 +197,7 @@ class Schedule:
 
     def _run_until(self, problem: Callable[[], str]) -> None:
         simulation = self.simulation
-        for _ in range(ROUNDS_MAX + 2 * simulation.checks.everything_ever_written()):
+        for _ in range(self._rounds_max()):
             if not problem():
                 return
             simulation.run_for(self.plan.settings.gossip_interval_seconds)

@@ -219,6 +219,12 @@ class Simulation:
             replica.received(sender, message)
             self.checks.stepped(replica)
 
+    def arriving(self, sender: str, receiver: str) -> None:
+        """A part of a message arrives; see `network.Receiver`."""
+        replica = self.replicas[receiver]
+        if replica.core is not None:
+            replica.core.arriving(replica.now, sender)
+
     def _add_edges(self, edges: Sequence[Pair]) -> None:
         self._edges += edges
         for edge in edges:

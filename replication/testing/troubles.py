@@ -124,7 +124,7 @@ class Troubles:
     def _write_events(self) -> None:
         replica = self._writer()
         if replica is not None:
-            self.simulation.write_events(replica.replica_id, self._random.choice([1, 100, 1500]))
+            self.simulation.write_events(replica.replica_id, self._random.choice(self.plan.event_bytes))
 
     def _wait(self) -> None:
         replica = self._one_up()

@@ -5,6 +5,7 @@ Start reading at `node.py`.
 
 from crdts.causality.log_vector import LogVector
 from replication.core.agreement import Replicas
+from replication.core.exchange.transfers import CatchUp, Transfer
 from replication.core.replica import MemberReport as Member
 from replication.core.settings import Settings
 from replication.core.snapshots.progress import SnapshotProgress
@@ -39,6 +40,7 @@ from replication.node import Node
 from replication.operation.unsynced import Unsynced
 
 __all__ = [
+    "CatchUp",
     "ConnectionLostError",
     "EndOfPresent",
     "HandoverError",
@@ -65,6 +67,7 @@ __all__ = [
     "SnapshotProgress",
     "StaleValueError",
     "TooManyRequestsError",
+    "Transfer",
     "UnconfirmedExpiryError",
     "UnreadableKey",
     "UnreadableKeyError",

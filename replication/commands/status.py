@@ -19,6 +19,7 @@ from replication.commands.journals import checked_arguments
 from replication.commands.node import HTTP_ADDRESS
 from replication.commands.output import counted, echo, note, progress, safe
 from replication.complaints import printable
+from replication.core.exchange.transfers import Transfer
 from replication.core.snapshots.progress import SnapshotProgress
 
 ANSWER_SECONDS = 15.0
@@ -168,6 +169,7 @@ def _lines(status: dict[str, Any]) -> list[str]:
     lines = [f"node {printable(status['replica_id'])} {status['status']} at {status['address'] or '-'}"]
     lines += _snapshot_lines(status)
     lines += ["  ".join(("member", *_member_cells(member))) for member in status["members"]]
+    lines += _slow_lines(status)
     lines += _silent_lines(status)
     lines += ["  ".join(("erasure", *cells)) for cells in _erasure_rows(status["erasures"])]
     lines += ["  ".join(("key", *_key_cells(key))) for key in status["keys"]]
@@ -183,7 +185,7 @@ def _print_tables(console: Console, status: dict[str, Any]) -> None:
     for member in status["members"]:
         members.add_row(*map(Text, _member_cells(member)))
     console.print(members)
-    for line in (*_snapshot_lines(status), *_silent_lines(status)):
+    for line in (*_snapshot_lines(status), *_slow_lines(status), *_silent_lines(status)):
         console.print(Text(line))
     if rows := _erasure_rows(status["erasures"]):
         erasures = Table("place", "state", title="unfinished erasures")
@@ -199,6 +201,15 @@ def _print_tables(console: Console, status: dict[str, Any]) -> None:
 
 def _snapshot_lines(status: dict[str, Any]) -> list[str]:
     return [printable(str(msgspec.convert(status["snapshot"], SnapshotProgress)))] if "snapshot" in status else []
+
+
+def _slow_lines(status: dict[str, Any]) -> list[str]:
+    return [
+        f"slow link  {direction} {printable(member['replica_id'])}  {msgspec.convert(member[name], Transfer)}"
+        for member in status["members"]
+        for name, direction in (("sending", "to"), ("receiving", "from"))
+        if name in member and member[name]["is_slow"]
+    ]
 
 
 def _silent_lines(status: dict[str, Any]) -> list[str]:

@@ -15,6 +15,7 @@ import msgspec
 from calliope.stores.versioned import replica_of
 from crdts import VersionVector
 from replication.core.effects import Effects, MemberChanged, Remember
+from replication.core.exchange.transfers import Transfer
 from replication.core.holdings import Holdings
 from replication.core.identity.farewells import Farewells
 from replication.core.identity.incarnation import Incarnation
@@ -43,6 +44,8 @@ class MemberReport:
         age_seconds: how long ago it was last heard; 0 for ourselves.
         lag: how many log entries we hold that it is not known to hold; 0 for a removed replica, which gets no entries.
         protocol_version: the newest protocol version that it speaks; 0 if it has not been heard since our start.
+        sending: what is left to send to it, and whether that is slow; None if it is not connected.
+        receiving: the same for what it sends to us.
     """
 
     replica_id: str
@@ -52,6 +55,8 @@ class MemberReport:
     age_seconds: float
     lag: int = 0
     protocol_version: int = 0
+    sending: Transfer | None = None
+    receiving: Transfer | None = None
 
 
 class Membership:

@@ -7,6 +7,7 @@ from crdts import VersionVector
 from replication.core.exchange.anti_entropy import AntiEntropy
 from replication.core.exchange.gossip import Gossip
 from replication.core.exchange.intake import Intake
+from replication.core.exchange.transfers import Transfers
 from replication.core.forks.checksums import Checksums
 from replication.core.forks.forks import Forks
 from replication.core.holdings import Holdings
@@ -85,4 +86,5 @@ class Parts:
         )
         self.gossip = Gossip(said, log, holdings, checksums, members, links, target, settings, start.random)
         self.intake = Intake(holdings, scrutiny, forks, members, links, self.gossip, takeover, settings)
+        self.transfers = Transfers(holdings, members, links, target)
         self.membership.recall(start.now, facts)

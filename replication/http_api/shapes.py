@@ -3,6 +3,7 @@
 from typing import Any, Literal, NotRequired, TypedDict
 
 from calliope.stores.record import StreamKind
+from replication.core.exchange.transfers import Transfer
 from replication.core.snapshots.progress import SnapshotProgress
 
 
@@ -48,6 +49,8 @@ class Member(NodeName):
     clock_differs: bool
     duplicate_id: NotRequired[bool]
     holds_back: NotRequired[str]
+    sending: NotRequired[Transfer]
+    receiving: NotRequired[Transfer]
 
 
 class Members(TypedDict):

@@ -1,6 +1,7 @@
 """`RunningNode`: what callers ask of a node while it runs. `Node` adds opening and closing."""
 
 import ssl
+from dataclasses import replace
 from typing import Any, cast
 from uuid import UUID
 
@@ -12,6 +13,7 @@ from crdts.causality.log_vector import LogVector
 from replication.connections.cluster import JournalCluster
 from replication.connections.links import Links
 from replication.core.agreement import Replicas
+from replication.core.exchange.transfers import CatchUp
 from replication.core.quorums.quorum import checked_replicas
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
@@ -73,7 +75,11 @@ class RunningNode:
         Until a member is heard, its `vector` and `lag` are by its last report before the start, if that is stored.
         """
         await self._confirmations.save_retractions()
-        return [self._confirmations.completed(member) for member in self._engine.members()]
+        return [self._with_transfers(self._confirmations.completed(member)) for member in self._engine.members()]
+
+    def _with_transfers(self, member: MemberReport) -> MemberReport:
+        transfers = self._core.transfers.of(member.replica_id)
+        return member if transfers is None else replace(member, sending=transfers[0], receiving=transfers[1])
 
     async def sync(self, timeout: float | None = None) -> None:
         """Fetch all that another member has, and wait until a member has durably stored all that this replica has.
@@ -154,6 +160,11 @@ class RunningNode:
     def erasure_error(self) -> str:
         """Why this node cannot destroy keys or confirm that it has; empty if it can."""
         return "" if self._confirming is None else self._confirming.error
+
+    @property
+    def catch_up(self) -> CatchUp:
+        """How far this replica is in getting what its peers hold, as entries or as a snapshot. For a progress bar."""
+        return self._core.transfers.catch_up
 
     @property
     def snapshot_progress(self) -> SnapshotProgress | None:

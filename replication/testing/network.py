@@ -203,17 +203,18 @@ class Network:
         self.carried_bytes[direction] += byte_count
         first = earliest + start - now
         if byte_count > PACKET_BYTES and self.faults.ordered:
-            self._time.at(first + PACKET_BYTES / rate, self._packet, connection, direction, byte_count, rate, False)
+            self._time.at(first + PACKET_BYTES / rate, self._packet, connection, direction, byte_count, rate, 1)
         return first + byte_count / rate
 
-    def _packet(self, connection: Connection, direction: Pair, rest: int, rate: float, has_begun: bool) -> None:
+    def _packet(self, connection: Connection, direction: Pair, byte_count: int, rate: float, number: int) -> None:
+        """Let the packet with this number, from 1 on, of a message arrive."""
         if not connection.is_alive:
-            self.broken_transfers += has_begun
-        elif rest > PACKET_BYTES:
+            self.broken_transfers += number > 1
+        elif (rest := byte_count - number * PACKET_BYTES) > 0:
             if direction[1] in connection.open_at:
                 self._receiver.arriving(*direction)
-            rest -= PACKET_BYTES
-            self._time.after(min(rest, PACKET_BYTES) / rate, self._packet, connection, direction, rest, rate, True)
+            seconds = min(rest, PACKET_BYTES) / rate
+            self._time.after(seconds, self._packet, connection, direction, byte_count, rate, number + 1)
 
     def _arrive(self, connection: Connection, sender: str, receiver: str, message: Message, byte_count: int) -> None:
         if not connection.is_alive:

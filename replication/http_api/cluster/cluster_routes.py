@@ -211,4 +211,6 @@ def _shown(member: MemberReport, connected: frozenset[str]) -> dict[str, Any]:
         "protocol_version": member.protocol_version,
         "age_seconds": round(member.age_seconds, 3),
         "version": member.vector.to_dict(),
+        **({} if member.sending is None else {"sending": asdict(member.sending)}),
+        **({} if member.receiving is None else {"receiving": asdict(member.receiving)}),
     }

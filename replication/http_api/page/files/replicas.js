@@ -11,8 +11,15 @@ function clockOf({ clock_ahead_seconds: ahead, clock_differs: differs }) {
   return html`<strong>${Math.round(Math.abs(ahead)).toLocaleString()} s ${ahead > 0 ? "ahead" : "behind"}</strong>`;
 }
 
-function stateOf({ state, connected, duplicate_id: isDuplicate }) {
+/** A note about one direction of a link, if it is slow. */
+function slow(direction, transfer) {
+  if (!transfer?.is_slow) return nothing;
+  return pill("warn", `slow link: ${transfer.entries_left === null ? "more" : counted(transfer.entries_left, "change")} ${direction}`);
+}
+
+function stateOf({ state, connected, duplicate_id: isDuplicate, sending, receiving }) {
   return html`${pill(state === "alive" ? "good" : "warn", connected ? `${state}, connected` : state)}
+    ${slow("to send", sending)} ${slow("to receive", receiving)}
     ${isDuplicate ? pill("bad", "two running nodes have this id") : nothing}`;
 }
 

@@ -12,7 +12,7 @@ from datetime import datetime
 
 from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.rebuild_requests import RebuildRequests
-from calliope.domain.projections.reports import REPORT_PREFIX, Report
+from calliope.domain.projections.reports import REPORT_PREFIX, Disorder, Report, reported_disorder
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Checkpoint
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
@@ -49,6 +49,7 @@ class Follower:
         workers: the processes that run it, or stand by to take it over.
         unserved: the number of its partitions that no process runs.
         is_lag_known: whether `waiting_since` is known. It is only for projections that have reported.
+        disorder: why the view of a projection has concurrent events in the wrong order, as last reported.
     """
 
     kind: str
@@ -64,6 +65,7 @@ class Follower:
     workers: list[Worker] = field(default_factory=list)
     unserved: int = 1
     is_lag_known: bool = False
+    disorder: Disorder = Disorder.NONE
 
 
 async def followers_of(journal: Journal, search: LagSearch | None = None) -> list[Follower]:
@@ -132,6 +134,7 @@ async def _as_wholes(
         )
         if kind == "projection":
             await _add_lag(journal, wholes[kind, whole], [each.name for each in partitions], search)
+            wholes[kind, whole].disorder = max([await reported_disorder(journal, each.name) for each in partitions])
     return wholes
 
 

@@ -22,7 +22,8 @@ def show_lag(named: str | None, journal: str | None, form: str) -> None:
     """Show what reacts to the events of JOURNAL, and how far each has come.
 
     Each line shows the kind and name, the position up to which it has handled events, the last position of the journal,
-    and how many events are parked. A projection also shows a requested rebuild or an erasure that waits or has failed.
+    and how many events are parked. A projection also shows a requested rebuild, an erasure that waits or has failed,
+    and a view that has concurrent events in the wrong order.
 
     Places are saved now and then, and when a program stops, so a running program can be further.
     """
@@ -54,8 +55,9 @@ def _cells(follower: Follower, head: int, view: UnfinishedView) -> list[str]:
     failed = f"rebuild failed: {printable(follower.rebuild_error)}" if follower.rebuild_error else ""
     rebuild = "rebuild requested" if follower.is_rebuild_requested else failed
     erasure = f"erasure failed: {printable(view.error)}" if view.error else "erasure not done" * bool(view.erasures)
+    order = f"wrong order: {follower.disorder.reason}" if follower.disorder else ""
     name = f"{follower.kind}:{printable(follower.name)}"
-    return [name, f"{place} of {head}", *filter(None, (parked, rebuild, erasure))]
+    return [name, f"{place} of {head}", *filter(None, (parked, rebuild, order, erasure))]
 
 
 def _as_json(follower: Follower, head: int, view: UnfinishedView) -> str:
@@ -67,6 +69,7 @@ def _as_json(follower: Follower, head: int, view: UnfinishedView) -> str:
         "waiting_since": follower.waiting_since,
         "is_rebuild_requested": follower.is_rebuild_requested,
         "rebuild_error": follower.rebuild_error,
+        "disorder": follower.disorder.reason,
         "erasures": view.erasures,
         "erasure_error": view.error,
         "parked": [parked.position for parked in follower.parked],

@@ -26,6 +26,7 @@ class ProjectionState(StrEnum):
     PARKED = "parked"  # it has stopped at an event that it cannot handle
     WAITING = "waiting"  # the journal, the view or a service is unavailable, or another process has the turn
     OUTDATED = "outdated"  # newer code has built the view, so this process stands back
+    DISORDERED = "disordered"  # it would be idle, but its view needs a rebuild or has missed a replay
 
 
 @dataclass(frozen=True)
@@ -38,6 +39,7 @@ class ProjectionStatus:
         head: the journal's last position.
         lag: the number of positions after `position`; 0 if there is no event for this projection among them.
         parked: the event at which it has stopped, with the error; None unless the state is `PARKED`.
+        disorder: why the view has concurrent events in the wrong order, and the remedy; empty if it has none.
     """
 
     state: ProjectionState
@@ -45,6 +47,7 @@ class ProjectionStatus:
     head: int
     lag: int
     parked: Parked | None
+    disorder: str = ""
 
 
 class Changes:

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
 from calliope.domain.parked import ParkedEvents
+from calliope.domain.projections.reports import Disorder
 from calliope.domain.reacting.parked import Parked
 from calliope.inspection.followers import followers_of, request_rebuild
 from calliope.inspection.jobs import JOBS_MAX, KnownJob, jobs_of, latest_runs, run_now, timers_of
@@ -78,6 +79,8 @@ async def show_followers(request: web.Request) -> web.Response:
             "workers": [{"host": worker.host, "process_id": worker.process_id} for worker in each.workers],
             "is_rebuild_requested": each.is_rebuild_requested,
             "rebuild_error": each.rebuild_error,
+            "disorder": each.disorder.reason,
+            "stays_disordered": each.disorder > Disorder.AWAITS_REBUILD,
             "parked": [_parked_as_json(parked) for parked in each.parked[:PARKED_MAX]],
             "parked_count": len(each.parked),
         }

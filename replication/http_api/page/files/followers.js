@@ -43,7 +43,7 @@ export async function followers(page) {
         ["Lag", (each) => lag(each, now), "short"],
         ["Handled up to", (each) => (each.position === null ? "not saved yet" : `${each.position.toLocaleString()} of ${head.toLocaleString()}`)],
         ["Saved", (each) => time(each.saved)],
-        ...(page.about.allow_changes || found.some((each) => each.is_rebuild_requested || each.rebuild_error)
+        ...(page.about.allow_changes || found.some((each) => each.is_rebuild_requested || each.rebuild_error || each.disorder)
           ? [["View", (each) => (each.kind === "projection" ? rebuilding(each, page) : "–")]] : []),
       ],
       found,
@@ -101,7 +101,8 @@ function rebuilding(projection, page) {
       return `A rebuild of ${projection.name} was requested.`;
     });
   return html`${page.about.allow_changes ? html`<button @click=${rebuild}>Rebuild</button>` : nothing}
-    ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>` : nothing}`;
+    ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>` : nothing}
+    ${projection.disorder ? html`<span class=${projection.stays_disordered ? "bad" : "warn"}>Wrong order: ${projection.disorder}.</span>` : nothing}`;
 }
 
 function parkedEvent(parked, page, wasRetried) {

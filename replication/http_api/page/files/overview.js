@@ -26,6 +26,7 @@ function tiles(activity, found, now, page) {
   const reasons = [
     [page.parked, "parked event"],
     [found.filter((each) => each.rebuild_error).length, "failed rebuild"],
+    [found.filter((each) => each.stays_disordered).length, "disordered view"],
     [page.failedErasures, "failed erasure"],
   ].filter(([count]) => count).map(([count, noun]) => counted(count, noun));
   return html`<div class="tiles">

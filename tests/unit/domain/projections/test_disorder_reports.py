@@ -1,0 +1,79 @@
+"""Neither `status()` nor a tool takes a view in the wrong order for a healthy one."""
+
+import gzip
+import json
+from pathlib import Path
+
+import anyio
+import pytest
+from click.testing import CliRunner
+
+from calliope import Journal
+from calliope.domain import AtLeastOnce, JournalOffsets, ProjectionOrderError, ProjectionState
+from calliope.domain.projections.reports import Disorder
+from calliope.inspection.followers import followers_of
+from replication.commands.lag import show_lag
+from tests.unit.domain.projections.test_replays import Listing, conflict, journal
+from tests.unit.domain.projections.test_sites import NotRebuilt
+
+__all__ = ["journal"]
+
+SAMPLE = Path(__file__).parents[3] / "data/stored/disorder-report-1.db.gz"
+"""A journal whose projection `list` has failed to restore the order."""
+
+
+async def reported(journal: Journal) -> Disorder:
+    [follower] = await followers_of(journal)
+    return follower.disorder
+
+
+@pytest.mark.anyio
+async def test_a_failed_rebuild_shows_until_one_succeeds(journal: Journal) -> None:
+    listing, position = Listing(journal, replays=False), await conflict(journal)
+    listing.failing, projection = [4], listing.projection
+    async with projection.running():
+        with pytest.raises(ProjectionOrderError):
+            await projection.wait_for(position, timeout=60)
+        status = await projection.status()
+        assert (status.state, status.lag) == (ProjectionState.DISORDERED, 0)
+        assert "rebuild has failed" in status.disorder
+        with anyio.fail_after(60):
+            while await reported(journal) is not Disorder.REBUILD_FAILED:  # noqa: ASYNC110 - a report wakes no reader
+                await anyio.sleep(0.001)
+        await projection.rebuild()
+        status = await projection.status()
+        assert (status.state, status.disorder) == (ProjectionState.IDLE, "")
+    assert await reported(journal) is Disorder.NONE
+
+
+@pytest.mark.anyio
+async def test_a_view_that_awaits_its_rebuild_says_so_without_a_worker(journal: Journal) -> None:
+    listing, _ = Listing(journal, replays=False), await conflict(journal)
+    await Listing(journal, NotRebuilt(listing.target), replays=False).projection.catch_up()
+    status = await listing.projection.status()
+    assert (status.state, status.disorder) == (ProjectionState.STOPPED, "the view awaits its rebuild")
+    await listing.projection.catch_up()
+    assert ((await listing.projection.status()).disorder, await reported(journal)) == ("", Disorder.NONE)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("partitions", [1, 2])
+async def test_a_view_without_rebuilds_stays_reported_until_the_order_does_not_matter(
+    journal: Journal, partitions: int
+) -> None:
+    position = await conflict(journal)
+    for matters in (True, True, False):
+        target = AtLeastOnce[dict[str, list[int]]]({}, JournalOffsets(journal))
+        projection = Listing(journal, target, replays=False, partitions=partitions, depends_on_order=matters).projection
+        await projection.catch_up()
+        await projection.wait_for(position, timeout=60)
+        assert ("cannot be rebuilt" in (await projection.status()).disorder) == matters
+        assert await reported(journal) is (Disorder.NO_REBUILD if matters else Disorder.NONE)
+
+
+def test_lag_shows_the_stored_report(tmp_path: Path) -> None:
+    path = tmp_path / "journal.db"
+    path.write_bytes(gzip.decompress(SAMPLE.read_bytes()))
+    assert "wrong order: the rebuild has failed" in CliRunner().invoke(show_lag, [str(path)]).output
+    shown = json.loads(CliRunner().invoke(show_lag, [str(path), "--format", "jsonl"]).output)
+    assert shown["disorder"].startswith("the rebuild has failed")

@@ -1,0 +1,172 @@
+"""Reads dataclasses and the classes of attrs, msgspec and pydantic in one way, and finds the parts of their objects."""
+
+import dataclasses
+import re
+from collections.abc import Callable, Iterator
+from enum import Enum
+from functools import lru_cache
+from types import CodeType, FunctionType
+from typing import Annotated, Any, NamedTuple, get_args, get_origin, get_type_hints
+
+import msgspec
+from typing_extensions import is_typeddict
+
+from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, field_names
+from calliope.runtime.hints import unaliased
+
+_EMPTY_WHEN_CALLED = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool)
+
+_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
+
+
+class Declared(NamedTuple):
+    """A field as its class declares it.
+
+    Attributes:
+        name: its name in Python.
+        key: its name in JSON.
+        hint: its type, with annotations.
+        default: its default value, if it has one.
+        factory: the function that returns its default, or None.
+    """
+
+    name: str
+    key: str
+    hint: Any
+    default: Any
+    factory: Any
+
+
+def is_of_pydantic(kind: type) -> bool:
+    """Return whether pydantic validates the objects of a class: a model, or one of its dataclasses."""
+    return hasattr(kind, "__pydantic_validator__")
+
+
+def _declared_in(kind: Any) -> tuple[Declared, ...] | None:
+    if is_of_pydantic(kind):
+        models = getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", {})
+        return tuple(
+            Declared(
+                name,
+                field.serialization_alias or field.alias or name,
+                Annotated[(field.annotation, *field.metadata, None)],
+                field.default,
+                field.default_factory,
+            )
+            for name, field in models.items()
+        )
+    if field_names(kind) is None:
+        return None
+    hints = _hints_of(kind)
+    if issubclass(kind, msgspec.Struct):
+        found = [(f.name, f.encode_name, f.default, f.default_factory) for f in msgspec.structs.fields(kind)]
+    elif dataclasses.is_dataclass(kind):
+        found = [(f.name, f.name, f.default, f.default_factory) for f in dataclasses.fields(kind)]
+    else:
+        found = [(f.name, f.name, f.default, getattr(f.default, "factory", None)) for f in kind.__attrs_attrs__]
+    return tuple(
+        Declared(name, key, hints.get(name, Any), default, factory if callable(factory) else None)
+        for name, key, default, factory in found
+    )
+
+
+declared_in: Callable[[type], tuple[Declared, ...] | None] = lru_cache(CLASSES_REMEMBERED_MAX)(_declared_in)
+"""Return the fields of a class, or None if it is of another kind, such as `list`."""
+
+
+def _hints_of(kind: type) -> dict[str, Any]:
+    try:
+        return get_type_hints(kind, include_extras=True)
+    except NameError as error:
+        raise TypeError(
+            f"the annotations of {kind.__qualname__} cannot be read ({error}); define the classes that they name at the"
+            " top of a module"
+        ) from error
+
+
+def split(hint: Any) -> tuple[Any, list[Any]]:
+    """Return a type without its annotations, and the annotations."""
+    hint, notes = unaliased(hint), list[Any]()
+    while get_origin(hint) is Annotated:
+        notes += hint.__metadata__
+        hint = unaliased(hint.__origin__)
+    return hint, notes
+
+
+def within(hint: Any, visited: set[type] | None = None) -> Iterator[Any]:
+    """Yield a type and all types and annotations in it, also those of the fields of classes."""
+    visited = set() if visited is None else visited
+    hint, notes = split(hint)
+    yield from (hint, *notes)
+    inner = [*get_args(hint), *filter(None, [get_origin(hint)])]
+    if isinstance(hint, type) and hint not in visited:
+        visited.add(hint)
+        if is_typeddict(hint) or hasattr(hint, "_fields"):
+            inner += _hints_of(hint).values()
+        inner += [field.hint for field in declared_in(hint) or ()]
+    for each in inner:
+        yield from within(each, visited)
+
+
+def children(value: Any, plain: Any) -> list[tuple[Any, Any]]:
+    """Return the parts of a value, each with its key or index in the JSON form of the value."""
+    if type(plain) is dict:
+        if isinstance(value, dict):
+            return list(zip(plain, value.values(), strict=True)) if len(plain) == len(value) else []
+        fields = declared_in(type(value)) or ()
+        return [(field.key, getattr(value, field.name, None)) for field in fields if field.key in plain]
+    if type(plain) in (list, tuple) and isinstance(value, list | tuple | set | frozenset) and len(plain) == len(value):
+        return list(enumerate(value))
+    return []
+
+
+def _varying_in(kind: type) -> tuple[Declared, ...]:
+    return tuple(field for field in declared_in(kind) or () if field.factory and not _is_constant(field.factory))
+
+
+varying_in: Callable[[type], tuple[Declared, ...]] = lru_cache(CLASSES_REMEMBERED_MAX)(_varying_in)
+"""Return the fields of a class whose default can differ from call to call, such as the time."""
+
+
+def _is_constant(factory: Any, depth: int = 0) -> bool:
+    """Return whether a factory is known to return equal values. Calling it would not tell: think of `date.today`."""
+    factory = get_origin(factory) or factory
+    if depth > 8:
+        return False
+    if isinstance(factory, type):
+        fields = declared_in(factory)
+        if fields is None:
+            return factory in _EMPTY_WHEN_CALLED
+        return all(_is_constant(field.factory, depth + 1) for field in fields if field.factory)
+    if not isinstance(factory, FunctionType) or factory.__code__.co_argcount:
+        return False
+    known: dict[str, Any] = {kind.__name__: kind for kind in _EMPTY_WHEN_CALLED} | factory.__globals__
+    used = [*map(known.get, factory.__code__.co_names), *(cell.cell_contents for cell in factory.__closure__ or ())]
+    has_inner_code = any(isinstance(each, CodeType) for each in factory.__code__.co_consts)
+    return not has_inner_code and all(isinstance(each, type) and _is_constant(each, depth + 1) for each in used)
+
+
+def description(kind: type) -> str:
+    """Return a text that changes with the types, defaults and validators of a class, and of the classes in it."""
+    lines = []
+    for part in within(kind):
+        lines.append(_text(part))
+        if isinstance(part, type) and issubclass(part, Enum):
+            lines += map(repr, part)
+        elif isinstance(part, type) and (fields := declared_in(part)):
+            lines += [_text(each) for field in fields for each in field]
+            lines += [_text(getattr(each, "validator", None)) for each in getattr(part, "__attrs_attrs__", ())]
+            lines.append(_text(getattr(part, "model_config", None)))
+            bases = [base for base in part.__mro__ if not base.__module__.startswith(("pydantic.", "typing"))]
+            functions = (getattr(each, "__func__", each) for base in bases for each in vars(base).values())
+            lines += [_text(each) for each in functions if isinstance(each, FunctionType)]
+    return _ADDRESS.sub("", "\n".join(lines))
+
+
+def _text(part: Any) -> str:
+    if isinstance(part, CodeType):
+        return repr((part.co_code, part.co_names, [*map(_text, part.co_consts)]))
+    if isinstance(part, set | frozenset):  # their order differs between processes
+        return repr(sorted(map(repr, part)))
+    function = getattr(part, "func", part)  # pydantic's annotations, such as `AfterValidator`
+    return _text(function.__code__) if isinstance(function, FunctionType) else repr(part)

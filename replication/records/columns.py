@@ -1,0 +1,104 @@
+"""The form of fields and parameters in SQL, in which SQLite compares them as Python does."""
+
+from base64 import b64encode
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from types import NoneType, UnionType
+from typing import Any, Union, get_args, get_origin
+from uuid import UUID
+
+import msgspec
+
+from calliope.errors import shortened
+from replication.records.classes import declared_in, split
+from replication.records.form import to_json
+
+DATE_LENGTH = 10
+
+TIME_KINDS = {DATE_LENGTH: "a date", 26: "a datetime without a zone", 32: "a datetime with a zone"}
+"""The values that cannot be compared with each other, by the length of their text."""
+
+_AS_THEY_ARE = frozenset({str, bool, NoneType})
+
+_AFFINITIES = {str: "TEXT", int: "INTEGER", bool: "INTEGER", float: "REAL", Decimal: "REAL", timedelta: "REAL"}
+
+
+def types_of(hint: Any) -> set[Any]:
+    """Return the types that a field can have, except that of None."""
+    hint = split(hint)[0]
+    if get_origin(hint) in (Union, UnionType):
+        return {kind for each in get_args(hint) for kind in types_of(each)}
+    return {get_origin(hint) or hint} - {NoneType}
+
+
+def affinity_of(hint: Any) -> str:
+    """Return the SQL type of the column of a field. With it, SQLite compares the text "3" and the number 3 as equal."""
+    kinds = types_of(hint)
+    return _AFFINITIES.get(kinds.pop(), "") if len(kinds) == 1 else ""
+
+
+def column(value: Any) -> Any:
+    """Return a field or a parameter as SQLite gets it. A collection or an object becomes JSON.
+
+    Raises:
+        ValueError: SQLite would compare the value wrongly.
+        TypeError: it has no form in SQL.
+    """
+    if type(value) in _AS_THEY_ARE or type(value) is bytes:
+        return value
+    plain = _comparable(value)
+    return to_json(plain).decode() if type(plain) in (dict, list) else plain
+
+
+def _comparable(value: Any) -> Any:
+    if type(value) in _AS_THEY_ARE:
+        return value
+    if isinstance(value, dict):
+        return {key if type(key) is str else str(_comparable(key)): _comparable(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [*map(_comparable, value)]
+    if isinstance(value, set | frozenset):
+        return sorted(map(_comparable, value), key=to_json)
+    if isinstance(value, Enum):
+        return _comparable(value.value)
+    if isinstance(value, int | float | Decimal):
+        return _number(value)
+    if isinstance(value, date | time):
+        return _time(value)
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, bytes | bytearray):
+        return b64encode(value).decode()
+    if (fields := declared_in(type(value))) is not None:
+        return {field.name: _comparable(getattr(value, field.name)) for field in fields}
+    if isinstance(value, str | UUID) or type(value).__module__.startswith(("pydantic", "ipaddress", "pathlib")):
+        return str(value)
+    if value is msgspec.UNSET:
+        return None
+    raise TypeError(f"{shortened(value)} has no form in SQL")
+
+
+def _number(value: float | Decimal) -> int | float:
+    if isinstance(value, int):
+        if not -(2**63) <= value < 2**63:
+            raise ValueError(f"an int has at most 64 bits, not {value.bit_length() + 1}; use a str")
+        return value
+    # Decimals that survive this become different floats, in the same order. So comparisons are exact.
+    if isinstance(value, Decimal) and not (value.is_finite() and Decimal(repr(float(value))) == value):
+        raise ValueError(
+            f"SQL cannot compare {shortened(value)} exactly; round it to 15 digits with quantize, or use a str"
+        )
+    if value != value:
+        raise ValueError("NaN cannot be compared; use None")
+    return float(value)
+
+
+def _time(value: date | time) -> str:
+    if isinstance(value, datetime):
+        return (value if value.utcoffset() is None else value.astimezone(UTC)).isoformat(timespec="microseconds")
+    if isinstance(value, date):
+        return value.isoformat()
+    if value.tzinfo is not None:
+        raise ValueError(f"SQL cannot compare {shortened(value)}, a time of day with a zone; use a datetime")
+    return value.isoformat(timespec="microseconds")

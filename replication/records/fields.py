@@ -1,0 +1,112 @@
+"""`Field`: what the annotation of a field says about its name in the key, and about how it merges."""
+
+from dataclasses import dataclass
+from typing import Any, NamedTuple, get_origin
+
+from calliope.errors import shortened
+from calliope.personal.marks import marks_of
+from crdts import RGA, Crdt, LWWMap, ORSet, PNCounter, Text
+from replication.records.classes import Declared, declared_in, split, within
+
+RESERVED_NAMES = ("id", "_conflict", "_json")
+"""The columns that the table of each collection has besides those of its fields."""
+
+_BY_TYPE: dict[Any, type[Crdt]] = {set: ORSet, dict: LWWMap, list: RGA}
+_BY_ANNOTATION: dict[type[Crdt], type] = {Text: str, PNCounter: int}
+
+
+@dataclass(frozen=True, slots=True)
+class StoredAs:
+    """Keeps the stored name of a field that you rename: `place: Annotated[str, StoredAs("site")]`.
+
+    Attributes:
+        name: the name under which records store the field.
+    """
+
+    name: str
+
+    def __post_init__(self) -> None:
+        if type(self.name) is not str or not self.name:
+            raise TypeError(f"StoredAs takes the earlier name of the field, not {shortened(self.name)}")
+
+
+class Field(NamedTuple):
+    """A field of a record.
+
+    Attributes:
+        name: its name in Python and in queries.
+        key: its name in the JSON that the class reads.
+        stored: its name in the CRDT key.
+        hint: its type, without annotations.
+        crdt: what merges it; None if it is one value.
+    """
+
+    name: str
+    key: str
+    stored: str
+    hint: Any
+    crdt: type[Crdt] | None
+
+
+def fields_of(kind: Any) -> list[Field]:
+    """Return the fields of the class of a collection.
+
+    Raises:
+        TypeError: records cannot have this class.
+    """
+    declared = declared_in(kind) if isinstance(kind, type) else None
+    is_no_map = getattr(kind, "__pydantic_root_model__", False) or getattr(
+        getattr(kind, "__struct_config__", None), "array_like", False
+    )
+    if not declared or is_no_map:
+        raise TypeError(
+            "a record is a dataclass, or a class of pydantic, attrs or msgspec, with fields that are stored by name;"
+            f" not {shortened(kind)}"
+        )
+    if marks_of(kind):
+        raise TypeError(
+            f"{kind.__qualname__} has Personal fields, but records cannot be erased. Keep such data in replicated"
+            " events, and only the person's id in the record"
+        )
+    fields = [_field(f"{kind.__qualname__}.{each.name}", each) for each in declared]
+    _check_names(kind, fields)
+    return fields
+
+
+def _field(place: str, declared: Declared) -> Field:
+    hint, notes = split(declared.hint)
+    if (misplaced := next(filter(_is_rule, within(hint)), None)) is not None:
+        raise TypeError(
+            f"{place} has {shortened(misplaced)} inside its type, where it would have no effect. Annotate a whole field"
+            " of the record, as in Annotated[str, Text] without `| None`"
+        )
+    names = [note.name for note in notes if isinstance(note, StoredAs)]
+    rules = [get_origin(note) or note for note in notes if _is_rule(note) and not isinstance(note, StoredAs)]
+    crdt = _BY_TYPE.get(get_origin(hint) or hint)
+    for rule in rules:
+        if rule is not crdt and (not isinstance(rule, type) or _BY_ANNOTATION.get(rule) is not hint):
+            raise TypeError(
+                f"{place} cannot merge as {shortened(rule)}; the choices are Annotated[str, Text],"
+                " Annotated[int, PNCounter], dict, set and list"
+            )
+        crdt = rule
+    return Field(declared.name, declared.key, names[-1] if names else declared.key, hint, crdt)
+
+
+def _is_rule(part: Any) -> bool:
+    kind = get_origin(part) or (part if isinstance(part, type) else type(part))
+    return isinstance(kind, type) and (kind is StoredAs or Crdt in kind.__mro__)
+
+
+def _check_names(kind: type, fields: list[Field]) -> None:
+    columns, stored = set(RESERVED_NAMES), {""}
+    for field in fields:
+        if field.name.lower() in columns:  # SQL ignores the case
+            raise TypeError(
+                f"{kind.__qualname__} cannot have the field {field.name!r}: its table has such a column already."
+                " Rename the field; `insert` returns the id of a record"
+            )
+        if field.stored in stored:
+            raise TypeError(f"{kind.__qualname__}.{field.name} needs a stored name of its own, not {field.stored!r}")
+        columns.add(field.name.lower())
+        stored.add(field.stored)

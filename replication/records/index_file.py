@@ -1,0 +1,174 @@
+"""`IndexFile`: the SQLite file of an index. It is only a copy of keys, so a damaged or lost one is replaced.
+
+It has the page checksums of a journal. `NAME-lock` beside it is locked while it is open. That file also says that NAME
+was an index, so that a damaged index is told from a file of the application, which is never deleted.
+
+All methods block, and only one thread at a time may call them.
+"""
+
+import os
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import TypeVar
+
+import apsw
+
+from calliope.errors import CorruptJournalError, JournalBusyError, JournalFormatError
+from calliope.stores.files import open_beside, read_at, write_at
+from calliope.stores.sqlite.connection import close_quietly, connected, leave_log_alone
+from calliope.stores.sqlite.files.inherited import new_connection
+from calliope.stores.sqlite.files.page import PAGE_BYTES, RESERVED_BYTES
+from calliope.stores.sqlite.files.page_checksums import VFS_NAME
+from replication.restarts.node_lock import try_lock
+
+R = TypeVar("R")
+
+APPLICATION_ID = 0x43616C52  # "CalR"
+
+FORMAT = 1
+"""An index of another format is replaced."""
+
+LOG_BYTES_MAX = 4 * 1024 * 1024
+"""How long the write-ahead log may grow before it is moved into the database."""
+
+DAMAGE = (CorruptJournalError, apsw.CorruptError, apsw.NotADBError)
+
+_WAS_AN_INDEX = b"an index of records\n"
+
+
+class IndexFile:
+    """An open index file.
+
+    Args:
+        path: the file, with symbolic links resolved.
+        tables: the SQL that creates the tables of a new file.
+        is_damaged: whether to begin with a new file in any case.
+
+    Attributes:
+        reader: a connection that cannot write.
+
+    Raises:
+        JournalBusyError: the index is open already.
+        JournalFormatError: the file is not an index.
+        apsw.Error, OSError: it cannot be opened.
+    """
+
+    def __init__(self, path: Path, tables: str, *, is_damaged: bool = False) -> None:
+        self._path = path
+        self._tables = tables
+        self._log = f"{path}-wal"
+        self._seen: list[tuple[int, ...]] = []
+        with ExitStack() as self._open:
+            self._lock()
+            try:
+                is_usable = not is_damaged and self._connect()
+            except DAMAGE:
+                is_usable = False
+            if not is_usable:
+                for name in (self._log, f"{path}-shm", f"{path}-journal", path):
+                    Path(name).unlink(missing_ok=True)
+                self._connect()
+            self.reader = new_connection(path, str(path), apsw.SQLITE_OPEN_READONLY, VFS_NAME)
+            self._open.callback(close_quietly, self.reader)
+            self.reader.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # a misspelt "name" is an error, not a text
+            self._seen = self._status()
+            self._open = self._open.pop_all()
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether another program has deleted, replaced or changed the file or its log."""
+        return self._status() != self._seen
+
+    def write(self, change: Callable[[apsw.Connection], R], *, erases: bool = False) -> R:
+        """Call a function in a transaction. With `erases`, leave no overwritten value in the write-ahead log."""
+        try:
+            with self._writer:
+                result = change(self._writer)
+            if erases or os.path.getsize(self._log) > LOG_BYTES_MAX:
+                self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()  # it gives way to other readers
+        except FileNotFoundError:
+            raise apsw.CorruptError("the write-ahead log was deleted") from None
+        finally:
+            status = self._status()
+            if [each[:1] for each in status] == [each[:1] for each in self._seen]:  # they are still the same files
+                self._seen = status
+        return result
+
+    def close(self) -> None:
+        """Close the file, and release its lock."""
+        if self.is_lost:  # its pages must not get into the file that has its name now
+            with suppress(apsw.Error):
+                leave_log_alone(self._writer)
+        self._open.close()
+
+    def _lock(self) -> None:
+        lock = Path(f"{self._path}-lock")
+        verdict = None if lock.exists() else self._check_kind(was_an_index=False)  # leaves no lock by another file
+        descriptor = open_beside(lock, self._path)
+        self._open.callback(os.close, descriptor)
+        if not try_lock(descriptor):
+            raise JournalBusyError(
+                f"the index {self._path} is open already; share one Records among its users, or give each its own file"
+            )
+        if verdict is None:
+            self._check_kind(was_an_index=read_at(descriptor, len(_WAS_AN_INDEX), 0) == _WAS_AN_INDEX)
+        write_at(descriptor, _WAS_AN_INDEX, 0)
+
+    def _check_kind(self, *, was_an_index: bool) -> bool:
+        if not self._path.exists() or not self._path.stat().st_size:
+            return True
+        flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+        connection = new_connection(self._path, f"{self._path.as_uri()}?immutable=1", flags)
+        try:
+            is_index = connection.pragma("application_id") == APPLICATION_ID or (
+                was_an_index and connection.table_exists(None, "_collection")
+            )
+        except (apsw.CorruptError, apsw.NotADBError):
+            is_index = was_an_index
+        finally:
+            connection.close()
+        if not is_index:
+            raise JournalFormatError(
+                f"{self._path} is not an index of records; it was not changed. Give the index a file of its own"
+            )
+        return True
+
+    def _connect(self) -> bool:
+        """Open the connection that writes; return False if the file must be replaced."""
+        is_new = not self._path.exists() or not self._path.stat().st_size
+        has_log = os.path.exists(self._log)
+        if is_new and has_log:
+            return False
+        with ExitStack() as failed:
+            writer = self._writer = connected(self._path, VFS_NAME, durable=False, create=True)
+            failed.callback(close_quietly, writer)
+            writer.set_busy_timeout(0)
+            writer.pragma("secure_delete", 1)
+            if is_new:
+                writer.reserve_bytes("main", RESERVED_BYTES)
+                writer.pragma("page_size", PAGE_BYTES)
+                with writer:
+                    writer.execute(f"{self._tables}; PRAGMA application_id = {APPLICATION_ID}")
+                    writer.pragma("user_version", FORMAT)
+            if writer.pragma("user_version") != FORMAT or writer.pragma("journal_mode", "wal") != "wal":
+                return False
+            writer.execute("SELECT count(*) FROM _collection").fetchall()  # opens the log
+            # The log of a killed program may belong to another copy of the file, and no checksum would show that.
+            if has_log and writer.pragma("integrity_check", 1) != "ok":
+                return False
+            self._open.push(failed.pop_all())
+        return True
+
+    def _status(self) -> list[tuple[int, ...]]:
+        if os.name != "posix":  # Windows lets no one delete an open file, and updates its times late
+            return []
+        found = []
+        for name in (self._path, self._log, f"{self._path}-shm"):
+            try:
+                status = os.stat(name)
+            except (FileNotFoundError, NotADirectoryError):
+                found.append((0, 0, 0))
+            else:
+                found.append((status.st_ino, status.st_size, status.st_mtime_ns))
+        return [*found[:2], found[2][:1]]  # readers write to the last one

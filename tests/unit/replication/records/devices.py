@@ -1,0 +1,87 @@
+"""Nodes with records on a network that tests can cut."""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from datetime import date
+from pathlib import Path
+from typing import Annotated, Any, NamedTuple
+
+from crdts import PNCounter, Text
+from replication import Node, Settings
+from replication.records import Collection, Records
+from replication.transports.memory import MemoryNetwork
+
+DUE = date(2027, 1, 4)
+
+QUICK = Settings(gossip_interval_seconds=0.02)
+
+
+@dataclass
+class Part:
+    name: str
+    sizes: list[int] = field(default_factory=list)
+
+
+@dataclass
+class Inspection:
+    site: str
+    due: date = DUE
+    status: str = "open"
+    score: int = 0
+    checklist: dict[str, bool] = field(default_factory=dict)
+    tags: set[str] = field(default_factory=set)
+    parts: list[Part] = field(default_factory=list)
+    main: Part | None = None
+    notes: Annotated[str, Text] = ""
+    visits: Annotated[int, PNCounter] = 0
+
+
+def key_of(record_id: str) -> str:
+    return f"calliope:record:things/{record_id}"
+
+
+@asynccontextmanager
+async def alone(folder: Path, kind: type = Inspection, **options: Any) -> AsyncIterator["Device"]:
+    async with (
+        MemoryNetwork() as network,
+        Node.open(
+            folder / "journal.db", replica_id="anna", transport=network.transport("anna", address="anna")
+        ) as node,
+        Records.open(node, folder / "index.db") as records,
+    ):
+        yield Device(node, records, await records.collection("things", kind, **options))
+
+
+class Device(NamedTuple):
+    node: Node
+    records: Records
+    things: Collection[Any]
+
+
+class Pair(NamedTuple):
+    network: MemoryNetwork
+    anna: Device
+    ben: Device
+
+    def cut(self) -> None:
+        self.network.cut("anna", "ben")
+
+    async def meet(self) -> None:
+        self.network.heal()
+        for device in (self.anna, self.ben, self.anna):
+            await device.node.wait_until_held(2, timeout=60)
+
+
+@asynccontextmanager
+async def pair(folder: Path, of_anna: type = Inspection, of_ben: type | None = None) -> AsyncIterator[Pair]:
+    async with MemoryNetwork() as network, AsyncExitStack() as stack:
+        devices = []
+        for name, kind, peers in (("anna", of_anna, []), ("ben", of_ben or of_anna, ["anna"])):
+            transport = network.transport(name, address=name)
+            node = await stack.enter_async_context(
+                Node.open("memory://", replica_id=name, transport=transport, peers=peers, settings=QUICK)
+            )
+            records = await stack.enter_async_context(Records.open(node, folder / f"{name}.db"))
+            devices.append(Device(node, records, await records.collection("things", kind)))
+        yield Pair(network, *devices)

@@ -1,0 +1,187 @@
+"""The index is only a copy: whatever happens to its file, queries show what the node has."""
+
+import os
+import shutil
+import sqlite3
+import tarfile
+from contextlib import closing
+from dataclasses import dataclass, make_dataclass
+from pathlib import Path
+
+import apsw
+import pytest
+
+from calliope import JournalBusyError, JournalClosedError, JournalFormatError, StorageFullError
+from replication import Node
+from replication.records import Records
+from replication.records.following import Following
+from replication.records.index_file import IndexFile
+from replication.transports.memory import MemoryNetwork
+from tests.data.stored import write_records
+from tests.unit.replication.records.devices import Inspection, alone
+
+pytestmark = pytest.mark.anyio
+
+
+def delete(path):
+    path.unlink()
+
+
+def delete_all(path):
+    for each in path.parent.glob(f"{path.name}*"):
+        each.unlink()
+
+
+def delete_log(path):
+    path.with_name(f"{path.name}-wal").unlink(missing_ok=True)
+
+
+def empty(path):
+    os.truncate(path, 0)
+
+
+def cut(path):
+    os.truncate(path, 5000)
+
+
+def overwrite(path):
+    path.write_bytes(b"noise" * 9000)
+
+
+def change_a_letter(path):
+    path.write_bytes(path.read_bytes().replace(b"Mill", b"Mall"))
+
+
+def change_the_header(path):
+    path.write_bytes(path.read_bytes().replace(b"CalR", b"CalX"))
+
+
+HARMS = [delete, delete_all, delete_log, empty, cut, overwrite, change_a_letter, change_the_header]
+
+
+@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_a_lost_or_damaged_index_is_rebuilt(tmp_path, harm, is_open):
+    async with alone(tmp_path) as (_, _, things):
+        expected = {await things.insert(Inspection("Mill")): Inspection("Mill")}
+        assert await things.find() == expected
+    if not is_open:
+        harm(tmp_path / "index.db")
+    async with alone(tmp_path) as (_, _, things):
+        assert await things.find() == expected
+        if is_open:
+            harm(tmp_path / "index.db")
+        expected[await things.insert(Inspection("Dam"))] = Inspection("Dam")
+        assert await things.find() == expected
+    async with alone(tmp_path) as (_, _, things):
+        assert await things.find() == expected
+
+
+async def test_the_index_of_another_journal_is_corrected(tmp_path):
+    (other := tmp_path / "other").mkdir()
+    for folder, site in ((other, "Dam"), (tmp_path, "Mill")):
+        async with alone(folder) as (_, _, things):
+            record_id = await things.insert(Inspection(site))
+            await things.find()
+    shutil.copy(other / "index.db", tmp_path / "index.db")
+    async with alone(tmp_path) as (_, _, things):
+        assert await things.find() == {record_id: Inspection("Mill")}
+
+
+async def test_an_index_is_open_only_once(device, tmp_path):
+    with pytest.raises(JournalBusyError, match="open already"):
+        async with Records.open(device.node, tmp_path / "index.db"):
+            pass
+    assert await device.things.find() == {}
+
+
+@pytest.mark.parametrize("name", ["journal.db", "notes.txt", "shop.db"])
+async def test_another_file_is_never_taken_for_a_damaged_index(device, tmp_path, name):
+    (tmp_path / "notes.txt").write_text("the only copy" * 100)
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as shop:
+        shop.execute("CREATE TABLE orders (id)")
+    before = (tmp_path / name).stat()
+    for _ in range(2):
+        with pytest.raises(JournalFormatError, match="not an index"):
+            async with Records.open(device.node, tmp_path / name):
+                pass
+    assert (tmp_path / name).stat().st_mtime_ns == before.st_mtime_ns
+
+
+async def test_a_full_disk_fails_queries_and_ends_nothing(device, monkeypatch):
+    def fail(*_, **__):
+        raise apsw.FullError
+
+    with monkeypatch.context() as patched:
+        patched.setattr(IndexFile, "write", fail)
+        record_id = await device.things.insert(Inspection("Mill"))
+        with pytest.raises(StorageFullError, match="the records are intact"):
+            await device.things.find()
+        assert await device.things.get(record_id) == Inspection("Mill")
+    assert list(await device.things.find()) == [record_id]
+
+
+async def test_a_deleted_value_is_in_no_file_of_the_index(device, tmp_path):
+    def is_there():
+        return any(b"Secret" in path.read_bytes() for path in tmp_path.glob("index.db*"))
+
+    record_id = await device.things.insert(Inspection("Secret", status="Secret"))
+    await device.things.find()
+    assert is_there()
+    await device.things.delete(record_id)
+    await device.things.find()
+    assert not is_there()
+
+
+async def test_a_start_converts_no_unchanged_record(tmp_path, monkeypatch):
+    async with alone(tmp_path) as (_, _, things):
+        await things.insert(Inspection("Mill"))
+        expected = await things.find()
+    monkeypatch.delattr(Following, "_row")
+    async with alone(tmp_path) as (_, _, things):
+        assert await things.find() == expected
+
+
+async def test_a_changed_default_or_validator_rebuilds_the_table(tmp_path):
+    @dataclass
+    class First:
+        name: str
+
+    def version(default, check):
+        return make_dataclass("Later", [("name", str), ("level", int, default)], namespace={"__post_init__": check})
+
+    async with alone(tmp_path, First) as (_, _, things):
+        await things.insert(First("a"))
+    for kind, rows in [
+        (version(1, lambda self: None), [(1,)]),
+        (version(2, lambda self: None), [(2,)]),
+        (version(2, lambda self: int(self.name)), []),
+    ]:
+        async with alone(tmp_path, kind) as (_, records, _):
+            assert await records.sql("SELECT level FROM things") == rows
+
+
+async def test_closed_records_refuse_calls(tmp_path):
+    async with alone(tmp_path) as (_, _, things):
+        pass
+    with pytest.raises(JournalClosedError):
+        await things.find()
+
+
+async def test_the_stored_sample_opens_and_takes_an_edit(tmp_path, caplog):
+    with tarfile.open(Path(write_records.__file__).with_name("records-1.tar.gz")) as tar:
+        tar.extractall(tmp_path, filter="data")
+    with closing(sqlite3.connect(tmp_path / "index")) as index:
+        assert index.execute("SELECT due, visits FROM samples").fetchall() == [("2027-01-04", 3)]
+    transport = MemoryNetwork().transport("anna", address="anna")
+    async with (
+        Node.open(tmp_path / "anna", replica_id="anna", transport=transport) as node,
+        Records.open(node, tmp_path / "index") as records,
+    ):
+        samples = await records.collection("samples", write_records.Sample, indexes=["due"])
+        [(record_id, found)] = (await samples.find()).items()
+        assert found == write_records.sample()
+        async with samples.edit(record_id) as record:
+            record.steps.append(("pump", 1.0))
+        assert await samples.find() == {record_id: record}
+    assert "rebuilt" not in caplog.text

@@ -81,6 +81,7 @@ nav:
       - programs/testing.md
   - Share data:
       - replicas/running-replicas.md
+      - replicas/records.md
       - replicas/keys.md
       - replicas/replicated-events.md
       - replicas/members.md

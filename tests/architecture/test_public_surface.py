@@ -34,6 +34,7 @@ def _imports() -> list[tuple[str, Import]]:
         "calliope.web",
         "crdts",
         "crdts.testing",
+        "replication.records",
         "replication.spaces",
         "replication.testing",
         "replication",

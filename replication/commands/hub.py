@@ -10,9 +10,10 @@ import click
 import msgspec
 
 from replication.commands.journals import checked_arguments
-from replication.commands.node import LOG_LEVELS, SECONDS_MAX
+from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_option
 from replication.commands.output import Listing, echo, format_option, log_to_terminal, note, progress
 from replication.commands.signals import received
+from replication.core.settings import Settings
 from replication.spaces.hub import IDLE_SECONDS, OPEN_MAX, SPACE_BYTES_MAX, Hub
 from replication.spaces.registry import Registry, checked_name
 from replication.spaces.tables import Device, SpaceSummary
@@ -67,6 +68,7 @@ def hub() -> None:
 @click.option("--keys", is_flag=True, help="Keep keys for the personal data of each space, in FOLDER/keys.")
 @click.option("--marks", metavar="FOLDER", help="Lets the spaces keep their logs over reboots. Never restore it.")
 @click.option("--allow-changes", is_flag=True, help="Let the web page retry parked events, and start jobs.")
+@compression_option
 @click.option("--log-level", type=click.Choice(LOG_LEVELS), default="warning", show_default=True, help="What to log.")
 def serve(
     data: str,
@@ -79,6 +81,7 @@ def serve(
     *,
     keys: bool,
     allow_changes: bool,
+    no_compression: bool = False,
 ) -> None:
     """Run the hub, until SIGTERM or Ctrl-C.
 
@@ -95,6 +98,7 @@ def serve(
             keys=keys,
             marks=marks,
             allow_changes=allow_changes,
+            settings=Settings(compress=not no_compression),
         )
     log_to_terminal(log_level.upper())
     progress.show("starting the hub")

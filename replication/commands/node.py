@@ -37,6 +37,10 @@ ARCHIVE_DAYS_MAX = 10_000
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
+compression_option = click.option(
+    "--no-compression", is_flag=True, help="Neither send nor accept compressed messages between replicas."
+)
+
 
 @click.command("node")
 @click.option(
@@ -116,6 +120,7 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
     metavar="SECONDS",
     help="Remove a member that is silent for this long while a majority is heard.  [default: never]",
 )
+@compression_option
 @changes_option
 @click.option("--log-level", type=click.Choice(LOG_LEVELS), default="info", show_default=True, help="What to log.")
 def run_node(
@@ -149,6 +154,7 @@ def run_node(
     http_rights_file: str | None = None,
     http_origins: tuple[str, ...] = (),
     http_access: str | None = None,
+    no_compression: bool = False,
 ) -> None:
     """Run a replica as a service, until SIGTERM or Ctrl-C.
 
@@ -192,7 +198,7 @@ def run_node(
             tls_server=credentials.tls.server,
             tls_client=credentials.tls.client,
             proxy=False if proxy == "none" else proxy,
-            settings=Settings(remove_silent_after_seconds=remove_silent_after),
+            settings=Settings(remove_silent_after_seconds=remove_silent_after, compress=not no_compression),
             mark_file=mark_file,
             keys=keys,
             archive=archive,

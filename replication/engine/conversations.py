@@ -1,6 +1,6 @@
 """`Conversations`: what the engine does on each connection. It greets, then sends and receives until the end.
 
-    outbox ──► encode ──► `Greeter` ──► connection ──► `Greeter` ──► decode ──► core
+    outbox ──► encode ──► compress ──► `Greeter` ──► connection ──► `Greeter` ──► inflate ──► decode ──► core
 
 A peer's mistake closes its connection, and is counted and logged.
 """
@@ -19,6 +19,7 @@ from replication.complaints import Complaints, printable
 from replication.core.effects import Effects, Refuse, Send
 from replication.core.messages import Acknowledgement, Digest, Heartbeat, Sighting
 from replication.core.replica import ReplicaCore
+from replication.engine.compression import Compressor, Inflater
 from replication.engine.greeting import Greeter, Greeting, greeting_of
 from replication.engine.outbox import Outbox
 from replication.engine.splits import Splits
@@ -44,9 +45,10 @@ class Conversations:
         complaints: counts and logs what was wrong with peers whose connections were closed.
         splits: finds a cluster that has split.
         twins: finds two running nodes with one replica id.
-        sent_bytes: how many bytes of messages were sent.
         on_report: called with a peer that has said what it holds, and whether to read that at once: it is a digest, or
             the connection ends.
+        sent_bytes: how many bytes of messages were sent, after compression and without greetings.
+        received_bytes: how many have arrived, counted in the same way.
     """
 
     def __init__(
@@ -69,11 +71,13 @@ class Conversations:
         self.twins = Twins(core.replica_id, self.outboxes, self.send, clock)
         self.sent_bytes = 0
         self.on_report: Callable[[str, bool], None] = lambda _peer, _is_urgent: None
+        self.received_bytes = 0
 
     async def serve(self, connection: Connection, clocks: Clocks) -> None:
         """Exchange messages with a peer until the connection is closed. Cancellation closes it."""
         is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
-        ours = greeting_of(self.twins.run, witnesses.encoded() if witnesses.is_kept and not is_guest else b"")
+        told = witnesses.encoded() if witnesses.is_kept and not is_guest else b""
+        ours = greeting_of(self.twins.run, told, inflates=self._core.settings.compress)
         peer, splits = connection.replica_id, None if is_guest else self.splits
         greeter = Greeter(connection, self._core.settings, ours, clocks, splits)
         if (theirs := await self._greeted(connection, greeter)) is None:
@@ -85,13 +89,13 @@ class Conversations:
         self._refusals.pop(peer, None)
         try:
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._send_from, outbox, peer, greeter, tasks)
+                tasks.start_soon(self._send_from, outbox, peer, greeter, theirs, tasks)
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
                 witnesses.adopt(b"" if is_guest else theirs.witnesses)
                 self._do(self._core.connected(self._clock(), peer, connection.peer_address, is_guest=is_guest))
                 self.twins.meet(peer, theirs.run)
                 with suppress(ConnectionLostError):
-                    await self._receive_from(peer, greeter, outbox)
+                    await self._receive_from(connection, greeter, outbox)
                 tasks.cancel_scope.cancel()
         finally:
             if self.outboxes.get(peer) is outbox:
@@ -142,10 +146,15 @@ class Conversations:
             await connection.aclose(error.reason)
             return None
 
-    async def _receive_from(self, peer: str, greeter: Greeter, outbox: Outbox) -> None:
+    async def _receive_from(self, connection: Connection, greeter: Greeter, outbox: Outbox) -> None:
+        peer, inflater = connection.replica_id, Inflater(is_allowed=self._core.settings.compress)
+        size_on_the_way = getattr(connection, "size_on_the_way", len)  # the guard of a hub inflates messages itself
         while not outbox.closed:
+            await inflater.take_turns()
             try:
-                message = wire.decode(await greeter.receive())
+                data = await greeter.receive()
+                self.received_bytes += size_on_the_way(data)
+                message = wire.decode(inflater.inflated(data))
             except MalformedMessageError as error:
                 self.refuse(Refuse(peer, str(error)))
                 return
@@ -163,7 +172,9 @@ class Conversations:
         await outbox.until_closed()
         tasks.cancel_scope.cancel()
 
-    async def _send_from(self, outbox: Outbox, peer: str, greeter: Greeter, tasks: TaskGroup) -> None:
+    async def _send_from(self, outbox: Outbox, peer: str, greeter: Greeter, theirs: Greeting, tasks: TaskGroup) -> None:
+        settings = self._core.settings
+        compressor = Compressor(self._clock, is_ordered=settings.ordered)
         with suppress(ConnectionLostError):
             while not outbox.closed:
                 message = await outbox.next()
@@ -172,6 +183,8 @@ class Conversations:
                 except ValueError as error:
                     self.cannot_serve(peer, error)
                     continue
+                if settings.compress and theirs.inflates:
+                    data = compressor.compressed(message, data)
                 self.sent_bytes += len(data)
                 await greeter.send(data)
         tasks.cancel_scope.cancel()

@@ -234,8 +234,16 @@ class RunningNode:
 
     @property
     def sent_bytes(self) -> int:
-        """How many bytes of messages this node has sent to peers, without the overhead of the transport."""
+        """How many bytes of messages this node has sent to peers, after compression.
+
+        Greetings are left out, and what the transport adds: handshakes, frames, signs of life, TLS and TCP.
+        """
         return self._engine.sent_bytes
+
+    @property
+    def received_bytes(self) -> int:
+        """How many bytes of messages have arrived from peers, counted like `sent_bytes`."""
+        return self._engine.received_bytes
 
     @property
     def forks(self) -> list[str]:

@@ -103,7 +103,7 @@ class Hub:
             marks: a folder for the `mark_file` of each space. It must never be restored.
             tls_server: the TLS context of the port, if no proxy provides TLS.
             allow_changes: whether the web page may retry parked events, rebuild views and start jobs.
-            settings: times and limits of the protocol.
+            settings: times and limits of the protocol, and whether messages are compressed.
 
         Raises:
             TypeError, ValueError: an argument is invalid; the error names it.

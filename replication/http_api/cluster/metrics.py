@@ -21,6 +21,8 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 READ_SECONDS = 2.0
 """How long the metrics wait for the journal. Those that need no journal matter most while it is away."""
 
+_COUNTED = "as compressed, without greetings, handshakes, frames, signs of life, TLS and TCP"
+
 Sample = tuple[Mapping[str, str], float]
 
 
@@ -37,7 +39,10 @@ async def metrics(node: Node, traffic: Traffic, feeds: Feeds) -> str:
             [({"replica_id": peer}, ahead) for peer, ahead in sorted(node.clock_differences.items())],
         ),
         _family("calliope_peers", "gauge", "Replicas that are connected now.", len(node.peers)),
-        _family("calliope_sent_bytes", "counter", "Bytes of messages sent to peers.", node.sent_bytes),
+        _family("calliope_sent_bytes", "counter", f"Bytes of messages sent to peers, {_COUNTED}.", node.sent_bytes),
+        _family(
+            "calliope_received_bytes", "counter", f"Bytes of messages from peers, {_COUNTED}.", node.received_bytes
+        ),
         _family(
             "calliope_refusals", "counter", "Peers refused or disconnected because of their mistakes.", node.refusals
         ),

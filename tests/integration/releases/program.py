@@ -156,6 +156,9 @@ class NodeCommands:
     async def members(self) -> dict[str, str]:
         return {member.replica_id: member.state for member in await self._node.members()}
 
+    async def sent_bytes(self) -> int:
+        return self._node.sent_bytes
+
     async def why_not_ready(self) -> str:
         return await self._node.why_not_ready()
 

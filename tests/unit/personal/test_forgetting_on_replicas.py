@@ -8,6 +8,7 @@ import pytest
 
 from calliope.domain import Decider, InMemory, Projection, Repository
 from calliope.personal import KeyFile
+from replication.engine.compression import Compressor
 from replication.transports.memory import MemoryConnection
 from tests.unit.personal.people import ADA, GRACE, Happened, MessageSent, Registered, files_with
 from tests.unit.personal.replicas import agree, can_be_recovered, emails, has_forgotten, people, secret_of
@@ -21,6 +22,7 @@ BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 async def test_no_file_log_or_message_reveals_a_forgotten_person(cluster, monkeypatch, caplog):
     messages, send = [], MemoryConnection.send
     monkeypatch.setattr(MemoryConnection, "send", lambda self, data: messages.append(data) or send(self, data))
+    monkeypatch.setattr(Compressor, "compressed", lambda _self, _message, data: data)  # so that `seen` can be searched
     caplog.set_level(logging.DEBUG)
     cluster.network.cut("a", "b")
     async with cluster.node("hub", keys=None), cluster.node("a", "hub") as a:

@@ -12,6 +12,7 @@ from replication import Node, wire
 from replication.core.links import round_trips
 from replication.core.messages import Entries, Question, SnapshotRequest
 from replication.core.settings import Settings
+from replication.engine.compression import Inflater
 from replication.engine.greeting import is_greeting
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import Written, replica_store_of
@@ -38,7 +39,7 @@ def lose(monkeypatch):
         sent = []
 
         async def send_but_first(connection, data):
-            if not is_greeting(data) and is_of_kind(message := wire.decode(data)):
+            if not is_greeting(data) and is_of_kind(message := wire.decode(Inflater(is_allowed=True).inflated(data))):
                 sent.append(message)
                 if len(sent) == 1:
                     return

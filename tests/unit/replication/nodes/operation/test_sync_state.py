@@ -1,6 +1,7 @@
 """A node knows what no other member has confirmed, and `sync` waits for that or says why it cannot."""
 
 from functools import partial
+from random import Random
 
 import anyio
 import pytest
@@ -291,7 +292,7 @@ async def test_sync_waits_for_a_slow_link_unless_it_has_a_timeout(cluster, monke
         await send(self, message)
 
     monkeypatch.setattr(MemoryConnection, "send", slowly)
-    await write(cluster.nodes[writer], "b", "c", element=bytes(60_000))
+    await write(cluster.nodes[writer], "b", "c", element=Random(1).randbytes(60_000))
     with pytest.raises(QuorumTimeoutError):
         await device.sync(timeout=20)
     began = anyio.current_time()

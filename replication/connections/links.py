@@ -31,7 +31,7 @@ from replication.addresses import host_of, is_loopback
 from replication.complaints import Complaints
 from replication.connections.begun import begun, instance_of
 from replication.errors import ConnectionLostError, PeerError, PeerRefusedError
-from replication.transports.protocol import Connection, Transport
+from replication.transports.protocol import Connection, Transport, line_of
 
 ADDRESSES_MAX = 1024
 """How many addresses to dial at most."""
@@ -356,7 +356,8 @@ class Links:
         if address not in self._configured:
             return False
         found = [self._lives_at.get(each) for each in self._configured]
-        return bool(self._transport.address) or found.count(self._lives_at.get(address)) > 1
+        is_shared = bool(self._transport.address) and not _is_with_hub(self._links.get(self._lives_at.get(address, "")))
+        return is_shared or found.count(self._lives_at.get(address)) > 1
 
     async def _probe(self, address: str) -> None:
         """Dial an address again and again, and keep each connection with a process that is not connected yet."""
@@ -364,6 +365,8 @@ class Links:
         while True:
             in_vain += 1
             await self._clock.sleep(PROBING.pause_seconds(in_vain, self._random()))
+            if not self._is_probed(address):
+                continue
             try:
                 connection = await self._transport.connect(address)
             except PeerError as error:
@@ -413,6 +416,12 @@ class Links:
         finally:
             with anyio.CancelScope(shield=True):
                 await link.connection.aclose()
+
+
+def _is_with_hub(link: _Link | None) -> bool:
+    """Return whether a link is quiet, and its peer names no address. That is a hub, which needs no probes."""
+    line = None if link is None or link.connection.peer_address else line_of(link.connection)
+    return line is not None and line.is_quiet
 
 
 def _replaces(newer: _Link, older: _Link) -> bool:

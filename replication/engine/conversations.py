@@ -21,11 +21,12 @@ from replication.core.messages import Acknowledgement, Digest, Heartbeat, Sighti
 from replication.core.replica import ReplicaCore
 from replication.engine.compression import Compressor, Inflater
 from replication.engine.greeting import Greeter, Greeting, greeting_of
+from replication.engine.lines import Lines
 from replication.engine.outbox import Outbox
 from replication.engine.splits import Splits
 from replication.engine.twins import Twins
 from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
-from replication.transports.protocol import Connection, Line, line_of
+from replication.transports.protocol import Connection, line_of
 
 logger = logging.getLogger("calliope.replication")
 
@@ -42,6 +43,7 @@ class Conversations:
 
     Attributes:
         outboxes: what waits to be sent to each connected peer.
+        lines: reports arriving messages, and knows the quiet connections.
         complaints: counts and logs what was wrong with peers whose connections were closed.
         splits: finds a cluster that has split.
         twins: finds two running nodes with one replica id.
@@ -65,7 +67,7 @@ class Conversations:
         self._forget = forget
         self._refusals = refusals
         self.outboxes: dict[str, Outbox] = {}
-        self._lines: dict[str, Line] = {}
+        self.lines = Lines(core, clock, do)
         self.complaints = Complaints(logger, clock)
         self.splits = Splits(core)
         self.twins = Twins(core.replica_id, self.outboxes, self.send, clock)
@@ -78,21 +80,21 @@ class Conversations:
         is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
         told = witnesses.encoded() if witnesses.is_kept and not is_guest else b""
         ours = greeting_of(self.twins.run, told, inflates=self._core.settings.compress)
+        ours = self.lines.offered(ours, line := line_of(connection))
         peer, splits = connection.replica_id, None if is_guest else self.splits
         greeter = Greeter(connection, self._core.settings, ours, clocks, splits)
         if (theirs := await self._greeted(connection, greeter)) is None:
             return
         outbox = Outbox()
         self.outboxes[peer] = outbox
-        if (line := line_of(connection)) is not None:
-            self._lines[peer] = line
+        address, is_quiet = connection.peer_address, self.lines.add(peer, line, greeter, ours, theirs)
         self._refusals.pop(peer, None)
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._send_from, outbox, peer, greeter, theirs, tasks)
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
                 witnesses.adopt(b"" if is_guest else theirs.witnesses)
-                self._do(self._core.connected(self._clock(), peer, connection.peer_address, is_guest=is_guest))
+                self._do(self._core.connected(self._clock(), peer, address, is_guest=is_guest, is_quiet=is_quiet))
                 self.twins.meet(peer, theirs.run)
                 with suppress(ConnectionLostError):
                     await self._receive_from(connection, greeter, outbox)
@@ -100,19 +102,13 @@ class Conversations:
         finally:
             if self.outboxes.get(peer) is outbox:
                 del self.outboxes[peer]
-                self._lines.pop(peer, None)
+                self.lines.forget(peer)
                 self._forget(peer)
                 self.splits.hear(peer, 0)
                 self.on_report(peer, True)
                 self._do(self._core.disconnected(self._clock(), peer))
             with anyio.CancelScope(shield=True):
                 await connection.aclose(outbox.reason)
-
-    def tick(self) -> None:
-        """Tell the core of messages that are arriving. Call it before each gossip round."""
-        for peer, line in self._lines.items():
-            if line.has_advanced():
-                self._core.arriving(self._clock(), peer)
 
     def send(self, send: Send) -> None:
         """Put a message into the outbox of its peer, if that peer is connected."""

@@ -3,6 +3,8 @@
 A node is ready if it hears another member, and holds what its peers have reported. So is the last member of a
 cluster. A node that has never met another one must decide whether it is the first. It is, if it has no peer addresses,
 or if one of them leads to itself. A node that reports a fork is never ready.
+
+An open quiet connection proves nothing, so its peer must answer.
 """
 
 from collections.abc import Callable
@@ -67,7 +69,7 @@ class Readiness:
             return ""
         connected = self._engine.connected
         heard = [member for member in others if member.state == "alive" and member.replica_id in connected]
-        if not heard:
+        if not heard or not await self._engine.lines.hears_any([member.replica_id for member in heard]):
             return f"this replica reaches no other member of its cluster, which has {len(others) + 1}"
         with anyio.move_on_after(CATCHING_UP_SECONDS):
             while self._lacking(heard):

@@ -3,6 +3,9 @@
 A node cannot tell a dead member from its own isolation, nor a long silence from a jump of its clock. So silence counts
 towards a removal only while the node hears a majority of the members, and one check adds at most two pauses to it.
 The node must also hear a majority of the members that were there before the silence (`core/members/witnesses.py`).
+
+A member behind a quiet connection, here or at another replica, counts as heard for minutes after its link has died. So
+the majorities must also answer a question, directly before the removal.
 """
 
 import logging
@@ -13,8 +16,10 @@ import anyio
 
 from calliope.errors import CalliopeError, JournalClosedError
 from replication.complaints import printable
+from replication.core.agreement import Agreement
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
+from replication.errors import QuorumTimeoutError
 
 logger = logging.getLogger("calliope.replication")
 
@@ -43,7 +48,7 @@ class SilentMembers:
         self._counted: dict[str, float] = {}
         self._reported: dict[str, float] = {}
 
-    async def run(self, core: ReplicaCore, remove: Callable[[str], Awaitable[None]]) -> None:
+    async def run(self, core: ReplicaCore, remove: Callable[[str], Awaitable[None]], agreement: Agreement) -> None:
         """Check the members until cancelled."""
         # A replica that hears no member removes none. It only reports them, so it can check less often.
         alone_seconds = min(self._settings.dead_after_seconds, self._settings.report_silent_after_seconds)
@@ -56,6 +61,8 @@ class SilentMembers:
             is_alone = not any(member.state == "alive" for member in members[1:])
             due = self.check(members, core.member_count, now, core.witnesses.have_majority)
             for replica_id in due[:1]:  # the others may change meanwhile
+                if not await self._is_confirmed(replica_id, core, agreement):
+                    continue
                 logger.warning("member %s is removed, because it has been silent for too long", printable(replica_id))
                 try:
                     await remove(replica_id)
@@ -63,6 +70,18 @@ class SilentMembers:
                     raise
                 except CalliopeError as error:
                     logger.warning("the exchange of keys will learn of that removal later: %s", error)
+
+    async def _is_confirmed(self, silent: str, core: ReplicaCore, agreement: Agreement) -> bool:
+        """Ask the members that count as heard. Return whether enough answer, and the silent member is still silent."""
+        heard = {member.replica_id for member in core.members(monotonic()) if member.state == "alive"}
+        try:
+            await agreement.caught_up(len(heard), self._settings.dead_after_seconds)
+        except QuorumTimeoutError as error:
+            heard.intersection_update(error.acknowledged)
+        states = {member.replica_id: member.state for member in core.members(monotonic())}
+        heard = {each for each in heard if states.get(each) == "alive"}
+        is_silent = states.get(silent) in ("suspect", "dead") and silent not in core.forks and not core.is_removed
+        return is_silent and 2 * len(heard) > core.member_count and core.witnesses.have_majority(silent, heard)
 
     def check(
         self,

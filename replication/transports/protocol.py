@@ -73,6 +73,11 @@ class Line(Protocol):
     wants_quiet: bool
     is_quiet: bool
 
+    @property
+    def silent_seconds(self) -> float:
+        """How long ago bytes last arrived."""
+        ...
+
     def has_advanced(self) -> bool:
         """Return whether a part of an incomplete message has arrived since the last call."""
         ...

@@ -42,6 +42,11 @@ class TcpLine(asyncio.Protocol):
             if transport.get_extra_info("ssl_object") is not None:
                 self._below_tls = transport.get_extra_info("socket")
 
+    @property
+    def silent_seconds(self) -> float:
+        """How long ago bytes last arrived."""
+        return self._time() - self.heard_at
+
     def has_advanced(self) -> bool:
         """Return whether a part of an incomplete message has arrived since the last call."""
         self.look_below_tls()

@@ -29,7 +29,7 @@ from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members
 from replication.core.messages import Cursor, Digest, Fork, Row, SnapshotChunk
-from replication.core.settings import Settings
+from replication.core.settings import QUIET_SECONDS_MAX, Settings
 
 
 @dataclass(slots=True)
@@ -119,7 +119,8 @@ class Forks:
     @property
     def _mended_after_seconds(self) -> float:
         """For how long a peer must be heard. One with another branch is heard only until each replica has compared."""
-        return self._settings.suspect_after_seconds + self._settings.dead_after_seconds
+        presumed = QUIET_SECONDS_MAX if self._neighbours.quiet else 0.0  # it may be heard only over a dead link
+        return self._settings.suspect_after_seconds + self._settings.dead_after_seconds + presumed
 
     # Comparing -----------------------------------------------------------------------------------------------------
 

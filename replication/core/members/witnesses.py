@@ -23,6 +23,10 @@ from replication.core.settings import Settings
 WITNESSES = "witnesses"
 """The name of the fact."""
 
+DOUBT_SECONDS = 20.0
+"""How long after a change of the members a dead quiet link can still make a member seem heard. The change is sent on
+every link, and a connection ends 15 seconds after a message that did not arrive."""
+
 
 class Witnesses:
     """Keeps the witnesses of each member, if the settings let this replica remove silent members.
@@ -96,7 +100,8 @@ class Witnesses:
         if self._seen_since[0] != members.fingerprint:
             self._seen_since = members.fingerprint, now
         # A report that was delayed on its way makes a member seem to have been heard later than it was.
-        certain_at, everybody = self._seen_since[1] + self._settings.suspect_after_seconds, self._everybody()
+        certain_at = self._seen_since[1] + self._settings.suspect_after_seconds + DOUBT_SECONDS
+        everybody = self._everybody()
         for member in members:
             is_open = self._of.get(member) is not everybody and members.is_alive(member)
             if is_open and members.get(member).heard_at > certain_at:

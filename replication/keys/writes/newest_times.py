@@ -103,11 +103,14 @@ class NewestTimes:
     @property
     def can_catch_up(self) -> bool:
         """Whether enough members for an update seem to be alive."""
+        return self._are_alive(self._quorum())
+
+    def _are_alive(self, replicas: Replicas) -> bool:
         cluster = self._cluster
         if cluster is None:
             return True
         alive = 1 + sum(map(cluster.is_alive, cluster.member_logs()))
-        return alive >= required(self._quorum(), cluster.member_count)
+        return alive >= required(replicas, cluster.member_count)
 
     def is_trusted(self, log_id: str, patience_seconds: float) -> bool:
         """Return whether the only member can rely on a time that a log has set, after some patience with members."""
@@ -182,7 +185,7 @@ class NewestTimes:
 
     async def known_through(self, time: float) -> float:
         """Return up to which time this replica knows every renewal; at most `time`, which must have passed."""
-        if self.can_catch_up and await self._has_caught_up():
+        if self._are_alive("all") and await self._has_caught_up():  # else the questions would keep idle links busy
             return time
         called = await self._answered_call()
         if called is not None and called < time:

@@ -20,6 +20,7 @@ from replication.testing import (
     draw_newcomers,
     draw_old_images,
     draw_restarts,
+    draw_slow_links,
     draw_tidying,
 )
 from tests.scale import FULL, scaled
@@ -28,7 +29,7 @@ QUICK_SEEDS = 96
 SOAK_PARTS = 20 if FULL else 4
 
 SOAK_SEEDS = {draw: 2600, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600, draw_forks: 600}
-SOAK_SEEDS[draw_old_images] = 600
+SOAK_SEEDS |= {draw_old_images: 600, draw_slow_links: 400}
 """How many seeds of each plan a full run tries."""
 
 BROKEN_ONCE = [47, 70, 91, 237, 262, 367, 629, 722, 744, 770, 855]

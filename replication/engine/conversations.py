@@ -95,6 +95,8 @@ class Conversations:
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
                 witnesses.adopt(b"" if is_guest else theirs.witnesses)
                 self._do(self._core.connected(self._clock(), peer, address, is_guest=is_guest, is_quiet=is_quiet))
+                if self._core.settings.compress and theirs.inflates:
+                    self._core.compressing(peer)
                 self.twins.meet(peer, theirs.run)
                 with suppress(ConnectionLostError):
                     await self._receive_from(connection, greeter, outbox)

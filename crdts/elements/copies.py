@@ -139,6 +139,11 @@ def unwatched(owner: Any) -> Iterator[None]:
         table.copies = places
 
 
+def lists_read(owner: Any) -> list[Any]:
+    """Return the items that a list had when it was read as a whole: the first time, and some of the later ones."""
+    return [copy.contents[0][1] for copy in (owner._clock.table.copies or {}).get((id(owner), OUTLINE), ())]
+
+
 def forget_outlines(owner: Any) -> None:
     """Drop the copies of a list that is cleared."""
     places = owner._clock.table.copies
@@ -260,7 +265,8 @@ def _append(places: Places, copy: Copy) -> None:
         if copy.key is OUTLINE:
             copies[:] = [each for each in copies if not _is_unused(each)]
             note_items(places, copy.owner)
-        copies[:] = [each for each in copies if each.is_needed()]
+        kept = int(copy.key is OUTLINE and not isinstance(copy.owner, Mapping))  # see `lists_read`
+        copies[kept:] = [each for each in copies[kept:] if each.is_needed()]
     copies.append(copy)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Set as AbstractSet
 from typing import Any, TypeAlias
 
 from crdts.causality.operation import Operation
-from crdts.elements.copies import same, unwatched
+from crdts.elements.copies import lists_read, same, unwatched
 from crdts.elements.equal import has_hash
 from crdts.elements.forms import restored_item
 
@@ -23,6 +23,8 @@ _OF_ONE_KEY = frozenset({"add", "assign", "update", "remove", "delete"})
 
 def is_reworked(value: Any, result: Any, changes: Changes) -> bool:
     """Return whether a result is the value after some changes, with more, less or other content or in another order."""
+    if isinstance(value, Sequence) and any(same(result, earlier) for earlier in lists_read(value)):
+        return False
     with unwatched(value):
         if isinstance(value, AbstractSet | Mapping):
             if not value or any(action not in _OF_ONE_KEY for action, _ in changes):
@@ -57,24 +59,25 @@ def _is_other_map(value: Any, result: Any, changes: Changes) -> bool:
 
 
 def _list_changes(value: Any, changes: Changes) -> tuple[list[Any], set[str]]:
-    """Return the items that were inserted, and the kinds of changes to the order."""
+    """Return the items that were inserted, and the kinds of changes."""
     if value.type_name != "ORList":
         inserted = [restored_item(item) for action, argument in changes if action == "insert" for item in argument[0]]
         return inserted, {action for action, _ in changes}
     names, kinds = set[Any](), set[str]()
     for action, parts in changes:
-        actions = {part[1]: part[2] for _, part in parts} if action == "change" else {"RGA": ()}
+        actions = {part[1]: part[2] for _, part in parts} if action == "change" else {}
         added = [name for nested, name in actions.get("ORSet", ()) if nested == "add"]
         names.update(added)
-        if actions.keys() != {"ORMap"}:
-            kinds.add("insert" if added else "delete" if "ORSet" in actions else "move")
+        kinds.add("insert" if added else action)
     return [item for name, item in zip(value._names(), value.value, strict=True) if name in names], kinds
 
 
 def _is_other_list(now: list[Any], result: Sequence[Any], changes: tuple[list[Any], set[str]]) -> bool:
     inserted, kinds = changes
+    if not now or "clear" in kinds:  # what was read before is forgotten
+        return False
     if len(result) > len(now):
-        return kinds <= {"insert"} and same(result[: len(now)], now)
+        return same(result[: len(now)], now)
     if isinstance(result, tuple):  # often the results of several calls
         return False
     if len(result) < len(now):
@@ -83,7 +86,7 @@ def _is_other_list(now: list[Any], result: Sequence[Any], changes: tuple[list[An
         return False
     if kinds == {"insert"}:  # the list was shorter before
         return len(now) > len(inserted) and set(map(type, result)) <= set(map(type, now))
-    return kinds <= {"delete"} and Counter(map(repr, result)) == Counter(map(repr, now))
+    return Counter(map(repr, result)) == Counter(map(repr, now))
 
 
 def _is_other_text(now: str, result: str, changes: Changes) -> bool:

@@ -12,7 +12,7 @@ import msgspec
 from typing_extensions import is_typeddict
 
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, field_names
-from calliope.runtime.hints import unaliased
+from calliope.runtime.hints import is_alias, unaliased
 
 _EMPTY_WHEN_CALLED = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool)
 
@@ -93,14 +93,18 @@ def split(hint: Any) -> tuple[Any, list[Any]]:
     return hint, notes
 
 
-def within(hint: Any, visited: set[type] | None = None) -> Iterator[Any]:
+def within(hint: Any, visited: list[Any] | None = None) -> Iterator[Any]:
     """Yield a type and all types and annotations in it, also those of the fields of classes."""
-    visited = set() if visited is None else visited
+    visited = [] if visited is None else visited
+    if is_alias(get_origin(hint) or hint):  # it can contain itself, as a class can
+        if hint in visited:
+            return
+        visited.append(hint)
     hint, notes = split(hint)
     yield from (hint, *notes)
     inner = [*get_args(hint), *filter(None, [get_origin(hint)])]
     if isinstance(hint, type) and hint not in visited:
-        visited.add(hint)
+        visited.append(hint)
         if is_typeddict(hint) or hasattr(hint, "_fields"):
             inner += _hints_of(hint).values()
         inner += [field.hint for field in declared_in(hint) or ()]
@@ -108,15 +112,24 @@ def within(hint: Any, visited: set[type] | None = None) -> Iterator[Any]:
         yield from within(each, visited)
 
 
+def with_sorted_sets(value: Any, plain: Any) -> Any:
+    """Return the JSON form of a value in which equal sets are equal lists, whatever their history."""
+    if isinstance(value, set | frozenset) and type(plain) in (list, tuple) and len(plain) == len(value):
+        pairs = sorted(zip(value, plain, strict=True), key=lambda pair: repr(pair[0]))
+        return [with_sorted_sets(*pair) for pair in pairs]
+    parts = {key: with_sorted_sets(part, plain[key]) for key, part in children(value, plain)}
+    return plain if not parts else plain | parts if type(plain) is dict else [*parts.values()]
+
+
 def children(value: Any, plain: Any) -> list[tuple[Any, Any]]:
-    """Return the parts of a value, each with its key or index in the JSON form of the value."""
+    """Return the parts of a value, each with its key or index in the JSON form of the value, which has sorted sets."""
     if type(plain) is dict:
         if isinstance(value, dict):
             return list(zip(plain, value.values(), strict=True)) if len(plain) == len(value) else []
         fields = declared_in(type(value)) or ()
         return [(field.key, getattr(value, field.name, None)) for field in fields if field.key in plain]
     if type(plain) in (list, tuple) and isinstance(value, list | tuple | set | frozenset) and len(plain) == len(value):
-        return list(enumerate(value))
+        return list(enumerate(value if isinstance(value, list | tuple) else sorted(value, key=repr)))
     return []
 
 

@@ -16,7 +16,7 @@ from replication.records.form import to_json
 
 DATE_LENGTH = 10
 
-TIME_KINDS = {DATE_LENGTH: "a date", 26: "a datetime without a zone", 32: "a datetime with a zone"}
+TIME_KINDS = {DATE_LENGTH: "a date", 15: "a time", 26: "a datetime without a zone", 32: "a datetime with a zone"}
 """The values that cannot be compared with each other, by the length of their text."""
 
 _AS_THEY_ARE = frozenset({str, bool, NoneType})

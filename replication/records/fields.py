@@ -55,10 +55,7 @@ def fields_of(kind: Any) -> list[Field]:
         TypeError: records cannot have this class.
     """
     declared = declared_in(kind) if isinstance(kind, type) else None
-    is_no_map = getattr(kind, "__pydantic_root_model__", False) or getattr(
-        getattr(kind, "__struct_config__", None), "array_like", False
-    )
-    if not declared or is_no_map:
+    if not declared or getattr(kind, "__pydantic_root_model__", False) or any(map(_is_array_like, within(kind))):
         raise TypeError(
             "a record is a dataclass, or a class of pydantic, attrs or msgspec, with fields that are stored by name;"
             f" not {shortened(kind)}"
@@ -91,6 +88,10 @@ def _field(place: str, declared: Declared) -> Field:
             )
         crdt = rule
     return Field(declared.name, declared.key, names[-1] if names else declared.key, hint, crdt)
+
+
+def _is_array_like(part: Any) -> bool:
+    return bool(getattr(getattr(part, "__struct_config__", None), "array_like", False))
 
 
 def _is_rule(part: Any) -> bool:

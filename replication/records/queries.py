@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from datetime import date
+from datetime import date, time
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -94,13 +94,15 @@ def time_mismatch(parameter: str, length: int, field: str, found: int) -> ValueE
     given = TIME_KINDS.get(length, "neither a date nor a datetime")
     return ValueError(
         f":{parameter} is {given}, but a record has {TIME_KINDS[found]} in {field}, and these cannot be compared."
-        f" Pass a value of that kind, or compare date({field}) with a date"
+        f" Pass a value of that kind; date({field}) gives the date of a datetime"
     )
 
 
 def _bound(name: str, value: Any, unpacked: Collection[str]) -> Any:
     if isinstance(value, list | tuple | set | frozenset) and name not in unpacked:
         raise TypeError(f":{name} has several values; write `IN (SELECT value FROM json_each(:{name}))`")
+    if isinstance(value, list | tuple | set | frozenset) and bytes in map(type, value):
+        raise TypeError(f":{name} has bytes, which json_each cannot return; pass each value as a parameter")
     try:
         bound = column(value)
         if isinstance(bound, str):
@@ -113,7 +115,7 @@ def _bound(name: str, value: Any, unpacked: Collection[str]) -> Any:
 def _lengths(value: Any, *, is_unpacked: bool) -> set[int]:
     values = value if is_unpacked and isinstance(value, list | tuple | set | frozenset) else [value]
     return {
-        len(column(each)) if isinstance(each, date) else DATE_LENGTH if _is_text_of_date(each) else 0
+        len(column(each)) if isinstance(each, date | time) else DATE_LENGTH if _is_text_of_date(each) else 0
         for each in values
         if each is not None
     }

@@ -32,7 +32,9 @@ class Origin:
         self._text = to_json(plain)
         self._stored = stored
         self._unknown: dict[str, Any] = {}
+        self._twins: list[Any] = []  # further elements of its set that differ from it only in unknown fields
         self._defaults: dict[str, bytes] = {}
+        left: list[Any] = []
         if type(plain) is dict and type(stored) is dict:
             if not isinstance(value, dict):
                 self._defaults = {key: to_json(item) for key, item in plain.items() if key not in stored}
@@ -40,11 +42,14 @@ class Origin:
             if not isinstance(value, dict) or stored.keys() > plain.keys():  # a `TypedDict` drops keys too
                 self._unknown = {key: item for key, item in stored.items() if key not in plain}
         else:
-            counterparts = _aligned(plain, stored) if _is_array(plain) and _is_array(stored) else {}
+            counterparts, left = _aligned(plain, stored) if _is_array(plain) and _is_array(stored) else ({}, [])
         self._parts = {
             key: Origin(part, plain[key], counterparts.get(key, plain[key]), self._by_identity)
             for key, part in children(value, plain)
         }
+        for item in left if isinstance(value, set | frozenset) else ():
+            for index in [index for index in self._parts if _agrees(plain[index], item)][:1]:
+                self._parts[index]._twins.append(item)
         self._has_unknown: bool = bool(self._unknown) or any(part._has_unknown for part in self._parts.values())
         if self._has_unknown:
             self._by_identity[id(value)] = self
@@ -73,10 +78,14 @@ def _kept(origin: Origin | None, value: Any, plain: Any, by_identity: dict[int, 
     elif parts:
         matched = _matched(origins, parts, plain, by_identity)
         whole = [_kept(matched.get(index), part, plain[index], by_identity) for index, part in parts]
+        found = (by_identity.get(id(part)) or matched.get(index) for index, part in parts)
+        if isinstance(value, set | frozenset):
+            whole += [twin for each in found if each is not None for twin in each._twins]
     if origin is None or origin._text != to_json(plain):
         return whole
     # Items that differ only in unknown fields can have changed places.
-    return whole if origin._has_unknown and not _agrees(whole, origin._stored) else origin._stored
+    may_be_reordered = origin._has_unknown and not isinstance(value, set | frozenset)
+    return whole if may_be_reordered and not _agrees(whole, origin._stored) else origin._stored
 
 
 def _matched(
@@ -108,16 +117,16 @@ def _is_array(plain: Any) -> bool:
     return type(plain) in (list, tuple)
 
 
-def _aligned(plain: Any, stored: Any) -> dict[int, Any]:
-    """Return the stored form of each item. A set, or a validator, can have changed their order."""
+def _aligned(plain: Any, stored: Any) -> tuple[dict[int, Any], list[Any]]:
+    """Return the stored form of each item, and the other stored items. A set or a validator can reorder them."""
     if len(plain) == len(stored) and all(map(_agrees, plain, stored)):
-        return dict(enumerate(stored))
+        return dict(enumerate(stored)), []
     exact = {to_json(item) for item in plain} & {to_json(item) for item in stored}
     left, found = [item for item in stored if to_json(item) not in exact], {}
     for index, item in enumerate(plain):
         if to_json(item) not in exact and left:
             found[index] = left.pop(next((at for at, each in enumerate(left) if _agrees(item, each)), 0))
-    return found
+    return found, left
 
 
 def _agrees(plain: Any, stored: Any) -> bool:

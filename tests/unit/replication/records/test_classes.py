@@ -169,3 +169,13 @@ async def test_a_frozen_class_is_changed_with_replace(tmp_path):
         record_id = await things.insert(Point(1))
         await things.replace(record_id, replace(Point(1), x=2), was=Point(1))
         assert await things.get(record_id) == Point(2)
+
+
+async def test_replace_takes_an_equal_value_for_no_change(tmp_path):
+    kind = make_dataclass("Holder", [("weight", float), ("sizes", frozenset[int])])
+    was, equal, later = kind(1.0, frozenset([0, 8])), kind(1, frozenset([8, 0])), kind(2.0, frozenset())
+    assert list(was.sizes) != list(equal.sizes)
+    async with alone(tmp_path, kind) as (_, _, things):
+        record_id = await things.insert(later)
+        await things.replace(record_id, equal, was=was)
+        assert await things.get(record_id) == later

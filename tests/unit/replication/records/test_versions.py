@@ -89,6 +89,16 @@ async def test_an_old_class_cannot_replace_an_item_that_has_unknown_fields(tmp_p
         assert await both.anna.things.get(record_id) == expected
 
 
+async def test_an_old_class_keeps_elements_of_a_set_that_look_equal_to_it(tmp_path):
+    async with pair(tmp_path, New, Old) as both:
+        record_id = await both.anna.things.insert(New("Mill", spares={NewPart("a", 1), NewPart("a", 2)}))
+        await both.meet()
+        async with both.ben.things.edit(record_id) as old:
+            old.spares.add(OldPart("b"))
+        await both.meet()
+        assert (await both.anna.things.get(record_id)).spares == {NewPart("a", 1), NewPart("a", 2), NewPart("b")}
+
+
 async def test_a_new_class_writes_no_default_that_an_edit_left_alone(tmp_path):
     async with pair(tmp_path, New, Old) as both:
         record_id = await both.ben.things.insert(Old("Mill", parts=[OldPart("a")]))

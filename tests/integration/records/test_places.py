@@ -1,0 +1,81 @@
+"""Records on each store, from synchronous code, and on a hub."""
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing
+
+import pytest
+
+from calliope.synchronous import background_loop
+from replication import Node
+from replication.records import Collection, Records
+from replication.spaces import Hub, Space
+from replication.transports.memory import MemoryNetwork
+from tests import nats, postgres
+from tests.unit.replication.records.devices import Inspection, Part
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def nats_url() -> Iterator[str]:
+    with nats.server() as url:
+        yield url
+
+
+@pytest.fixture(params=["sqlite", "postgres", "nats"])
+def url(request, tmp_path) -> str:
+    if request.param == "postgres":
+        return postgres.url_of_schema(request.getfixturevalue("postgres_url"), postgres.new_schema())
+    if request.param == "nats":
+        return nats.url_of_journal(request.getfixturevalue("nats_url"), nats.new_journal())
+    return str(tmp_path / "journal.db")
+
+
+@pytest.mark.anyio
+async def test_records_last_over_restarts_with_and_without_their_index(url, tmp_path):
+    expected: dict[str, Inspection] = {}
+    for index in ("first.db", "first.db", "second.db"):
+        async with (
+            MemoryNetwork() as network,
+            Node.open(url, replica_id="anna", transport=network.transport("anna", address="anna")) as node,
+            Records.open(node, tmp_path / index) as records,
+        ):
+            things = await records.collection("things", Inspection)
+            assert await things.find() == expected
+            kept, deleted = await things.insert([Inspection("Mill"), Inspection("Dam")])
+            await node.replicator.checkpoint()
+            await things.delete(deleted)
+            async with things.edit(kept) as expected[kept]:
+                expected[kept].parts.append(Part("valve"))
+            assert await things.find() == expected
+            assert await things.unsynced() >= {deleted, *expected}
+
+
+def test_synchronous_devices_sync_with_a_hub_that_queries_each_space(tmp_path):
+    @asynccontextmanager
+    async def running(space: Space) -> AsyncIterator[Collection[Inspection]]:
+        async with Records.open(space.node, space.folder / "index.db") as records:
+            yield await records.collection("things", Inspection)
+
+    hub = Hub.open(tmp_path / "hub", listen="127.0.0.1:0", running=running)
+    with background_loop() as bridge, bridge.entered(hub) as hub:
+        for name in ("acme", "zenith"):
+            bridge.call(hub.registry.add_space, name)
+            secret = bridge.call(hub.registry.add_device, name, "van")
+            device = Node.open(tmp_path / name, cluster=name, replica_id="van", secret=secret, peers=[hub.address])
+            with (
+                bridge.entered(device) as node,
+                bridge.entered(Records.open(node, tmp_path / f"{name}.index")) as records,
+            ):
+                things = bridge.call(records.collection, "things", Inspection)
+                with closing(bridge.iterate(things.watch("visits > 0"))) as results:
+                    assert next(results) == {}
+                    record_id = bridge.call(things.insert, Inspection(name))
+                    for _ in range(2):
+                        with bridge.entered(things.edit(record_id)) as record:
+                            record.visits += 1
+                    assert next(results) == {record_id: Inspection(name, visits=2)}
+                bridge.call(records.sync)
+                assert bridge.call(things.unsynced) == set()
+            with bridge.entered(hub.space(name)) as space:
+                assert bridge.call(space.state.find) == {record_id: record}

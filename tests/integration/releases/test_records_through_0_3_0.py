@@ -1,0 +1,56 @@
+"""A hub of 0.3.0 passes records on, although it knows nothing of them."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from replication import Node
+from replication.records import Records
+from tests.integration.releases.driver import CLUSTER
+from tests.unit.replication.records.devices import Inspection, Part
+
+pytestmark = pytest.mark.soak
+
+
+def test_two_devices_merge_their_records_through_an_old_hub(old, site, tmp_path):
+    hub = site.hub().start(old)
+    hub.do("add_space")
+    secrets = {name: hub.do("add_device", name) for name in ("till", "van")}
+
+    @asynccontextmanager
+    async def visit(name, *, fetches=True):
+        options = {"cluster": CLUSTER, "replica_id": name, "secret": secrets[name], "peers": [hub.address] * fetches}
+        async with (
+            Node.open(tmp_path / name, **options) as node,
+            Records.open(node, tmp_path / f"{name}.index") as records,
+        ):
+            things = await records.collection("things", Inspection)
+            if fetches:
+                await records.sync()
+            yield things
+            if fetches:
+                await records.sync()
+                assert await things.unsynced() == set()
+
+    async def story():
+        async with visit("till") as things:
+            kept, deleted = await things.insert([Inspection("Mill", notes="Leaks."), Inspection("Dam")])
+        async with visit("van") as things:
+            pass
+        async with visit("till") as things:
+            await things.delete(deleted)
+            async with things.edit(kept) as record:
+                record.notes, record.visits, record.tags = "Old. Leaks.", 1, {"urgent"}
+        async with visit("van", fetches=False) as things:
+            for record_id in (kept, deleted):
+                async with things.edit(record_id) as record:
+                    record.status, record.visits, record.parts = "done", 1, [Part("valve")]
+        merged = Inspection(
+            "Mill", status="done", tags={"urgent"}, parts=[Part("valve")], notes="Old. Leaks.", visits=2
+        )
+        for name in ("van", "till"):
+            async with visit(name) as things:
+                assert await things.find() == {kept: merged}
+
+    asyncio.run(story())

@@ -4,8 +4,13 @@ Not all replicas need a connection to each other: entries reach every replica al
 directly or through others, is not dialled. A member that is not heard may be dead. Or the replica between it and us is
 dead, and the member can still be reached at its address. So it is dialled, a few members at a time.
 An unrelated replica may have the address by now, so the shell is told which member to accept there.
+
+A replica that lacks CPU time hears all members late. Further connections would add work, and make more members look
+silent, until each replica is connected with all others. So a replica whose rounds are late waits longer before it dials,
+unless it has no connection at all.
 """
 
+from collections import deque
 from collections.abc import Sequence
 
 from replication.core.effects import Dial, Effects
@@ -15,6 +20,12 @@ from replication.core.settings import Settings
 
 DIALLED_MAX = 8
 """How many silent members are dialled at a time."""
+
+LATE_ROUNDS = 8
+"""How many of the last rounds show whether this replica is overloaded."""
+
+LATE_FACTOR = 16
+"""The patience with a silent member grows by this multiple of a round's delay. News waits as long at each step."""
 
 _Sought = tuple[str, str]
 """An address, and the member that listened there."""
@@ -35,6 +46,11 @@ class Dialling:
         self._settings = settings
         self._dialled: tuple[_Sought, ...] = ()
         self._chosen_at = float("-inf")
+        self._delays = deque([0.0], LATE_ROUNDS)
+
+    def note_delay(self, seconds: float) -> None:
+        """Note how long after its time a round begins."""
+        self._delays.append(seconds)
 
     def tick(self, now: float, effects: Effects) -> None:
         """Announce which addresses to dial, if they have changed."""
@@ -43,8 +59,10 @@ class Dialling:
             return
         dialled = tuple([sought for sought in self._dialled if sought in silent])
         if len(silent) > len(dialled) and (not dialled or now - self._chosen_at > self._settings.dead_after_seconds):
-            dialled = self._next(silent)
-            self._chosen_at = now
+            patience = LATE_FACTOR * max(self._delays) if self._neighbours.ids else 0.0
+            if overdue := self._silent(now - patience):
+                dialled = self._next(overdue)
+                self._chosen_at = now
         if dialled != self._dialled:
             self._dialled = dialled
             effects.announce.append(Dial(dialled))

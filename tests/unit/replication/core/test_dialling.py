@@ -69,3 +69,17 @@ def test_a_peer_that_listens_on_all_interfaces_is_known_by_the_address_of_its_co
     said = digest("ben")
     anna.hear("ben", type(said)(type(said.own)("ben", 1, "ben~1", said.own.vector, "0.0.0.0:7401"), said.floor))
     assert anna.core.members(0.0)[1].address == "10.0.0.7:7401"
+
+
+def test_a_replica_whose_rounds_were_late_dials_when_they_are_on_time_again():
+    anna = introduced("carla").wait(2)
+    anna.do(anna.core.tick(anna.now, late_seconds=60))
+    assert dialled(anna.wait(3)) == []
+    assert dialled(anna.wait(3)) == [("carla:1",)]
+
+
+def test_a_replica_without_connections_dials_however_late_it_is():
+    anna = introduced("carla").wait(2)
+    anna.do(anna.core.disconnected(anna.now, "ben"))
+    anna.do(anna.core.tick(anna.now, late_seconds=60))
+    assert "carla:1" in dialled(anna.wait(3))[-1]

@@ -6,8 +6,8 @@ dead, and the member can still be reached at its address. So it is dialled, a fe
 An unrelated replica may have the address by now, so the shell is told which member to accept there.
 
 A replica that lacks CPU time hears all members late. Further connections would add work, and make more members look
-silent, until each replica is connected with all others. So a replica whose rounds are late waits longer before it dials,
-unless it has no connection at all.
+silent, until each replica is connected with all others. So a replica whose rounds are late waits longer before it
+dials, unless it has no connection at all.
 """
 
 from collections import deque

@@ -88,6 +88,7 @@ async def test_metrics_tell_what_a_node_does():
         assert found["calliope_cached_keys"] == 1
         assert found["calliope_refusals_total"] == found["calliope_http_feeds"] == found["calliope_duplicate_ids"] == 0
         assert found["calliope_sent_bytes_total"] > 0
+        assert found["calliope_received_bytes_total"] > 0
         assert found['calliope_http_requests_total{method="POST",status="200"}'] == 2
         assert found['calliope_http_requests_total{method="POST",status="400"}'] == 1
         later = await samples(berlin)

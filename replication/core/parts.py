@@ -77,7 +77,7 @@ class Parts:
         self.questions = Questions(
             me, holdings, scrutiny, members, links, self.anti_entropy, tally, settings, start.fresh_log_id
         )
-        self.recovery = Recovery(said, holdings, tally, self.questions, facts)
+        self.recovery = Recovery(said, holdings, members, tally, self.questions, facts)
         self.source = SnapshotSource(holdings, checksums, settings)
         self.takeover = takeover = Takeover(holdings)
         progress = facts.get("bootstrap")

@@ -94,6 +94,8 @@ class Conversations:
                 tasks.start_soon(self._send_from, outbox, peer, greeter, theirs, tasks)
                 tasks.start_soon(self._end_when_closed, outbox, tasks)
                 witnesses.adopt(b"" if is_guest else theirs.witnesses)
+                if not is_guest:
+                    self._core.watch_for_loss(peer, recovers=theirs.recovers)
                 self._do(self._core.connected(self._clock(), peer, address, is_guest=is_guest, is_quiet=is_quiet))
                 if self._core.settings.compress and theirs.inflates:
                     self._core.compressing(peer)
@@ -154,7 +156,7 @@ class Conversations:
                 self.received_bytes += size_on_the_way(data)
                 message = wire.decode(inflater.inflated(data))
             except MalformedMessageError as error:
-                self.refuse(Refuse(peer, str(error)))
+                self.refuse(Refuse(peer, f"sent a {error}"))
                 return
             if type(message) is Sighting:
                 self.twins.hear(peer, message)

@@ -66,6 +66,7 @@ class PersistLane:
         self._work_came = anyio.Event()
         self._fact_tried = anyio.Event()
         self._fact_errors: dict[str, Exception | None] = {}
+        self._logged: dict[str, str] = {}  # the last error of each kind of effect, until one is stored
         self._has_stopped = False
 
     def do(self, effects: Effects) -> None:
@@ -116,17 +117,22 @@ class PersistLane:
             self._fact_tried.set()
 
     async def _carry_out(self, persist: Persist) -> None:
+        name = (
+            f"the fact {persist.name.partition('/')[0]!r}" if isinstance(persist, Remember) else type(persist).__name__
+        )
         try:
             await self._persist(persist)
         except JournalClosedError:
             raise
         except (CalliopeError, MalformedOperationError) as error:
-            if not isinstance(error, FAULTS_OF_PEERS):
-                logger.warning("%s was not stored: %s", type(persist).__name__, error)
+            if not isinstance(error, FAULTS_OF_PEERS) and self._logged.get(name) != str(error):
+                self._logged[name] = str(error)
+                logger.warning("%s was not stored: %s", name, error)
             self._note_tried(persist, error)
             if self._queue.failed(error):
                 await anyio.sleep(RETRY_SECONDS)
         else:
+            self._logged.pop(name, None)
             self._note_tried(persist, None)
             self._queue.stored()
 

@@ -1,8 +1,12 @@
-"""Says why a quorum was not reached: one sentence for each replica that is missing, and for each silent address."""
+"""Says why a quorum was not reached: one sentence for each replica that is missing, and for each silent address.
+
+It also says why a quorum that was reached may not hold.
+"""
 
 from collections.abc import Collection, Mapping
 
 from replication.complaints import printable
+from replication.core.effects import Doubted
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.errors import PeerRefusedError
 
@@ -49,6 +53,24 @@ def reasons_for(
         if address not in addresses and (is_short or isinstance(error, PeerRefusedError)):
             reasons.append(f"{address} {_failure(error)}")
     return [printable(reason, 300) for reason in reasons]
+
+
+def doubt_report(doubted: Doubted, own_id: str) -> str:
+    """Return why reads at a majority may have missed updates, and what to do."""
+    name = printable(doubted.replica_id)
+    if doubted.is_proven:
+        return (
+            f"replica {name} has lost its disk or was restored, which shows only now. Reads at a majority that it has"
+            ' answered since its start may have missed updates: repeat them at "all"'
+        )
+    sign = "writes a new log, and its release does not notice a lost disk"
+    if doubted.replica_id == own_id:
+        sign = "runs on copied files, or does not end at its mark"
+    return (
+        f"a read at a majority relies on replica {name}, which {sign}. If it lost its disk or was restored, such reads"
+        ' can miss updates until it has caught up: start the missing members, or read at "all". If it was only moved'
+        " or restarted, nothing is wrong"
+    )
 
 
 def _own_reason(core: ReplicaCore) -> str:

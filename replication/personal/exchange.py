@@ -11,7 +11,7 @@ import anyio
 
 from calliope.errors import JournalClosedError
 from calliope.personal.forgetting import in_portions
-from calliope.shared_keys.events import NOWHERE, KeyEvent, KeysWanted, ReplicaRemoved, new_key
+from calliope.shared_keys.events import NOWHERE, KeyEvent, KeysSent, KeysWanted, ReplicaRemoved, new_key
 from calliope.shared_keys.ledger import Receiver
 from calliope.shared_keys.shared_keys import SharedKeys
 from replication.core.replica import MemberReport, ReplicaCore
@@ -123,7 +123,10 @@ class KeyExchange:
         owed = [key_id for key_id in self._owed_to(receiver) if for_others or keys[key_id].maker == self._replica_id]
         for some in in_portions(owed):
             if secrets := await self._shared.held(self._owed_to(receiver).intersection(some)):
-                await self._write(self._shared.sent_to(receiver, secrets))
+                if receiver.public_key == NOWHERE:  # without an envelope, which tells it from an answer of 0.3.0
+                    await self._write(KeysSent(receiver.id, tuple(secrets), b""))
+                else:
+                    await self._write(self._shared.sent_to(receiver, secrets))
 
     def _owed_to(self, receiver: Receiver) -> set[bytes]:
         if self.is_leaving and receiver.public_key == NOWHERE:

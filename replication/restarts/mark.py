@@ -36,9 +36,13 @@ class Mark:
         place: identifies what this node has locked: its mark file, or else its journal. So a node on a copy of the
             journal cannot take the mark from a running node.
         file: the mark file, if there is one.
+
+    Attributes:
+        is_missed: whether the mark file shows a clean stop at another entry than the one given to `take`.
     """
 
     def __init__(self, place: str, file: MarkFile | None = None) -> None:
+        self.is_missed = False
         self._place = place
         self._file = file
         self._log_id = ""
@@ -56,6 +60,7 @@ class Mark:
         is_reached = memory_marks.claim(mark_of(self._place, log_id, number))
         if self._file is not None:
             is_reached = self._file.said(RUNNING if is_reached else mark_of(_IN_FILE, log_id, number))
+            self.is_missed = not is_reached and self._file.has_mark
             self._file.write(RUNNING)
         if is_reached:
             self.raise_to(log_id, number)

@@ -55,6 +55,11 @@ class MarkFile:
         """Return whether the file contained this mark, or `RUNNING`, when it was opened."""
         return self._content == _content_of(line)
 
+    @property
+    def has_mark(self) -> bool:
+        """Whether the file contained the mark of a clean stop when it was opened."""
+        return self._content.startswith(HEADER) and not self.said(RUNNING)
+
     def write(self, line: str) -> None:
         """Store a mark, or `RUNNING`, durably.
 

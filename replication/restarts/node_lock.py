@@ -56,10 +56,9 @@ def held(journal: Path | None) -> Iterator[None]:
     if journal is None:
         yield
         return
-    real = Path(os.path.realpath(journal))  # the same lock file for every name of the journal
-    path = real.with_name(f"{real.name}-node")
+    path = lock_file_of(journal)
     try:
-        descriptor = open_beside(path, real)
+        descriptor = open_beside(path, Path(os.path.realpath(journal)))
     except PermissionError:  # another user made the lock file; reading it is enough to lock it
         descriptor = open_to_read(str(path))
     try:
@@ -68,6 +67,11 @@ def held(journal: Path | None) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
+
+
+def lock_file_of(journal: Path) -> Path:
+    """Return the file that the node of a journal locks. It is the same for every name of the journal."""
+    return Path(f"{os.path.realpath(journal)}-node")
 
 
 def file_of(store: EventStore) -> Path | None:

@@ -1,14 +1,26 @@
-"""Tells the core of a restore that the journal has recorded. No peer may be able to show that entries were lost."""
+"""Tells the core of a restore, or of signs of one. No peer may be able to show that entries were lost.
 
+A journal records a restore by `calliope restore` or by SQLite. A plain copy of its files shows in the node's lock file:
+each start changes that file, and the journal remembers the time of this change, which no program can set or copy. A
+journal that was only moved to another disk looks the same, so it is only doubted (`core/quorums/recovery.py`).
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
 from typing import cast
 
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
-from replication.core.quorums.recovery import RECOVERING
+from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
+from replication.restarts.node_lock import file_of, lock_file_of
 
 KNOWN_RESTORE = "known_restore"
 """The name of the fact that names the last restore of the journal after which a node has started."""
+
+LOCK_CHANGED = "lock_changed"
+"""The name of the fact that says when the last node changed the lock file, in nanoseconds as text."""
 
 
 async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
@@ -20,6 +32,35 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
     """
     name = (await last_restore(store)).name.encode()
     if name != facts.get(KNOWN_RESTORE, b""):
-        for fact, value in ((RECOVERING, b"1"), (KNOWN_RESTORE, name)):  # a crash in between only repeats this
-            await cast(ReplicaStore, store).remember(fact, value)
-            facts[fact] = value
+        await _remember(store, facts, RECOVERING, b"1")  # a crash in between only repeats this
+        await _remember(store, facts, KNOWN_RESTORE, name)
+
+
+async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> None:
+    """Doubt this replica if its journal may be an older copy.
+
+    Args:
+        store: the journal's store. This node holds its lock.
+        facts: what the journal remembers. This call keeps it current.
+        replica_id: this replica.
+        has_missed_mark: whether a mark file names another entry than the journal's last.
+    """
+    lock = None if (file := file_of(store)) is None else lock_file_of(file)
+    is_copy = lock is not None and LOCK_CHANGED in facts and facts[LOCK_CHANGED] != _changed(lock)
+    if (is_copy or has_missed_mark) and "members" in facts:
+        doubts = doubts_in(facts)
+        doubts.doubted.add(replica_id)
+        await _remember(store, facts, DOUBTS, doubts.encoded())
+    if lock is not None:
+        with suppress(PermissionError):  # another user made the file
+            os.utime(lock)
+        await _remember(store, facts, LOCK_CHANGED, _changed(lock))
+
+
+def _changed(lock: Path) -> bytes:
+    return str(lock.stat().st_ctime_ns).encode()
+
+
+async def _remember(store: EventStore, facts: dict[str, bytes], name: str, fact: bytes) -> None:
+    await cast(ReplicaStore, store).remember(name, fact)
+    facts[name] = fact

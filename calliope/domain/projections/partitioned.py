@@ -115,8 +115,9 @@ class PartitionedRun(Generic[View]):
         """Handle the events that are stored now, in all partitions that no other process runs."""
         self._begin()
         try:
-            await self._stop.unless_requested(partial(self._first.outages.through, self._establish))
-            head = await self._stop.unless_requested(partial(self._first.outages.through, self._first.journal.head))
+            through = partial(self._first.outages.through, ends_outage=False)  # neither call uses the view
+            await self._stop.unless_requested(partial(through, self._establish))
+            head = await self._stop.unless_requested(partial(through, self._first.journal.head))
             if head is not None:
                 await _catch_up(self._runs, head, self._stop)
         finally:

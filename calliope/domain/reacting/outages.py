@@ -126,10 +126,11 @@ class Outages:
         self._backoff = backoff
         self._failures = 0
 
-    async def through(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def through(self, work: Callable[[], Awaitable[T]], *, ends_outage: bool = True) -> T:
         """Call `work` and return its result. During an outage, pause and call it again.
 
-        Repeating the work must be safe: an event that it persists needs an event id.
+        Repeating the work must be safe: an event that it persists needs an event id. Pass `ends_outage=False` if
+        the work does not use everything that may be away: a success at the first attempt then shows nothing.
 
         Raises:
             Exception: the error of the work, unless it is an outage.
@@ -138,9 +139,11 @@ class Outages:
             try:
                 result = await work()
             except Exception as error:
+                ends_outage = True
                 await self.wait(error)
             else:
-                self.over()
+                if ends_outage:
+                    self.over()
                 return result
 
     @counted

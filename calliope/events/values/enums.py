@@ -1,10 +1,14 @@
 """Warns of enums with `auto()` in events. An event stores a member's value, which a new member can change."""
 
 import logging
-from contextlib import suppress
+import sys
+from dataclasses import is_dataclass
 from enum import Enum
 from typing import Any, get_args, get_type_hints
 from weakref import WeakSet
+
+from msgspec import Struct
+from typing_extensions import Format, get_annotations
 
 from calliope.errors import shortened
 from calliope.runtime.hints import is_alias
@@ -34,11 +38,31 @@ def warn_of_numbered_enums(event_class: type) -> None:
 
 
 def _field_types(declared: Any) -> list[Any]:
-    with suppress(Exception):  # a hint can fail in any way; the encoder reports those that it needs
-        if hasattr(declared, "model_fields"):  # pydantic
-            return [field.annotation for field in declared.model_fields.values()]
-        return [*get_type_hints(declared).values()]
-    return []
+    if isinstance(fields := getattr(declared, "model_fields", None), dict):  # pydantic
+        return [getattr(field, "annotation", None) for field in fields.values()]
+    found = []
+    for owner in declared.__mro__:
+        for name, hint in get_annotations(owner, format=Format.FORWARDREF).items():
+            try:
+                found.append(_evaluated(hint, owner))
+            except Exception as error:  # a hint can fail in any way
+                if (is_dataclass(declared) or issubclass(declared, Struct)) and "ClassVar" not in str(hint):
+                    _logger.warning(
+                        "the type of %s.%s cannot be read (%s), so it is not searched for enums that auto() has "
+                        "numbered; define its names in the module before the first use of the event",
+                        declared.__name__,
+                        name,
+                        error,
+                    )
+    return found
+
+
+def _evaluated(hint: Any, owner: type) -> Any:
+    """Evaluate one hint of a class, so that a faulty one does not hide the others."""
+    names = {each.__name__: each for each in (owner, *getattr(owner, "__type_params__", ()))}
+    alone = type("Alone", (), {"__annotations__": {"field": hint}})
+    module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
+    return get_type_hints(alone, dict(vars(owner)) | module | names)["field"]
 
 
 def _warn_if_numbered(enum: type[Enum]) -> None:

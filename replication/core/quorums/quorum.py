@@ -5,7 +5,7 @@ entries of a log up to it. An acknowledgement that arrives twice is not counted 
 messages.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from crdts import VersionVector
@@ -77,11 +77,11 @@ class Inquiry:
     number: int = 0
     repetitions: int = 0
 
-    def is_short(self, members: int, *, is_recovering: bool) -> bool:
-        """Return whether too few replicas have answered. An asker that recovers is no part of a majority."""
+    def is_short(self, members: int, asker: str = "", uncounted: Collection[str] = ()) -> bool:
+        """Return whether too few replicas have answered. Some are no part of a majority, unless all have answered."""
         needed = required(self.replicas, members)
-        if is_recovering and self.replicas == "majority":
-            needed = min(needed + 1, members)
+        if uncounted and self.replicas == "majority":
+            needed = min(needed + sum(each in uncounted for each in (asker, *self.answers)), members)
         return len(self.answers) + 1 < needed
 
 
@@ -132,15 +132,15 @@ class Quorums:
                     del self.waits[log_id]
         return tokens
 
-    def answered(self, held: VersionVector, members: int, *, is_recovering: bool = False) -> list[Hashable]:
+    def answered(self, held: VersionVector, is_short: Callable[[Inquiry], bool]) -> list[Inquiry]:
         """Return and forget the fulfilled inquiries: enough replicas have answered, and we hold what they held."""
-        tokens: dict[Hashable, None] = {}
+        found: dict[Hashable, Inquiry] = {}
         for number, inquiry in list(self.inquiries.items()):
-            enough = not inquiry.is_short(members, is_recovering=is_recovering)
+            enough = not is_short(inquiry)
             if enough and held.descends(inquiry.target) and all(map(held.descends, inquiry.answers.values())):
                 del self.inquiries[number]
-                tokens[inquiry.token] = None
-        return list(tokens)
+                found[inquiry.token] = inquiry
+        return list(found.values())
 
     def ask(self, number: int, inquiry: Inquiry) -> None:
         """Note that a question was asked for an inquiry. Beyond `QUESTIONS_MAX`, its oldest question is forgotten."""

@@ -10,13 +10,30 @@ only peers can show the loss:
 
 The replica then asks the others what they hold, as in Viewstamped Replication (Liskov and Cowling 2012, section 4.3).
 It counts again once it holds what a majority holds without it, or what all members hold. A restart does not end this.
+
+A peer of release 0.3.0 does not do that. If it returns with less than it had, this replica catches up in its place, and
+does not count its answers until then.
+
+Some signs fit a loss as well as correct use: the files of this journal are copies, or such a peer writes a new log.
+That replica is *doubted* until the same catching up ends. It counts, but a read that needs it causes a warning.
+
+Empty replicas that meet only each other look like a first start, and a disk image looks like a restart. They count. If
+the loss shows later, that causes a warning too.
 """
 
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import msgspec
+
 from calliope.stores.versioned import replica_of
-from replication.core.effects import Effects, Remember
+from crdts import VersionVector
+from replication.core.effects import Doubted, Effects, Remember
 from replication.core.holdings import Holdings
 from replication.core.identity.incarnation import Incarnation
-from replication.core.messages import Digest
+from replication.core.members.members import Members
+from replication.core.members.recalled import Held
+from replication.core.messages import Digest, Row
 from replication.core.quorums.questions import Questions
 from replication.core.quorums.quorum import RECOVERY
 from replication.core.quorums.tally import Tally
@@ -24,40 +41,93 @@ from replication.core.quorums.tally import Tally
 RECOVERING = "recovering"
 """The name of the fact that is b"1" while this replica may lack entries that it has acknowledged, and else empty."""
 
+DOUBTS = "doubts"
+"""The name of the fact that stores `Doubts`; empty if there are none."""
+
+
+class Doubts(NamedTuple):
+    """The peers that have lost entries and do not know it, and the replicas that may have."""
+
+    lost: set[str]
+    doubted: set[str]
+
+    def encoded(self) -> bytes:
+        """Return the fact."""
+        return msgspec.msgpack.encode([sorted(self.lost), sorted(self.doubted)])
+
+
+def doubts_in(facts: dict[str, bytes]) -> Doubts:
+    """Return the doubts that a journal remembers."""
+    return msgspec.msgpack.decode(facts[DOUBTS], type=Doubts) if facts.get(DOUBTS) else Doubts(set(), set())
+
 
 class Recovery:
-    """Notices that this replica has lost entries, and lets it catch up.
+    """Notices that this replica or a peer has lost entries, and lets this replica catch up.
 
     Args:
         incarnation: our own incarnation.
         holdings: what this journal holds.
-        tally: counts the answers, and says whether this replica counts.
+        members: the other replicas.
+        tally: counts the answers, and says which replicas count.
         questions: asks the other replicas.
         facts: the facts that the journal remembers.
     """
 
     def __init__(
-        self, incarnation: Incarnation, holdings: Holdings, tally: Tally, questions: Questions, facts: dict[str, bytes]
+        self,
+        incarnation: Incarnation,
+        holdings: Holdings,
+        members: Members,
+        tally: Tally,
+        questions: Questions,
+        facts: dict[str, bytes],
     ) -> None:
         self._incarnation = incarnation
         self._holdings = holdings
+        self._members = members
         self._tally = tally
         self._questions = questions
         self._number = incarnation.number + 1  # of this start; only a peer that knows more of us raises it
         self._has_met = "members" in facts
         self._is_asking = False
+        self._has_vouched = False
+        self._warned: set[str] = set()
+        self._expected: dict[str, tuple[Held, bool]] = {}
+        self._logs: dict[str, str] = {}
         tally.is_recovering = bool(facts.get(RECOVERING))
-        tally.on_recovery = self._end
+        tally.lost, tally.doubted = doubts_in(facts)
+        tally.on_recovery, tally.on_reliance = self._end, self._rely_on
+
+    def watch(self, peer: str, *, recovers: bool) -> None:
+        """Note what a peer must hold, and whether it recovers by itself. Call this before its connection begins."""
+        members, held = self._members, Held(0, VersionVector())
+        if peer in members:
+            own = {log_id: number for log_id, number in self._holdings.vector.items() if replica_of(log_id) == peer}
+            before = members.counted().get(peer, held)
+            vector = before.vector.merge(members.get(peer).vector).merge(VersionVector.wrap(own))
+            held = Held(max(before.incarnation, members.incarnation(peer)), vector)
+        self._expected[peer] = held, recovers
 
     def hear(self, now: float, digest: Digest, effects: Effects) -> None:
         """Look for signs of a loss in a digest that `Membership` has taken in."""
         is_lost = self._incarnation.number > self._number or (digest.is_first and self._shows_loss(digest))
         self._number, self._has_met = self._incarnation.number, True
         if is_lost and not self._tally.is_recovering:
-            self._tally.is_recovering = True
+            self._tally.is_recovering, self._is_asking = True, False
             effects.persist.append(Remember(RECOVERING, b"1"))
-        if self._tally.is_recovering and not self._is_asking and self._tally.member_count > 1:
+            if self._has_vouched:
+                self._has_vouched = False
+                effects.announce.append(Doubted(self._incarnation.replica_id, is_proven=True))
+        if digest.own.replica_id in self._expected:
+            expected, recovers = self._expected.pop(digest.own.replica_id)
+            if not recovers:
+                self._compare(digest.own, expected, effects)
+            elif self._has_begun_anew(digest, expected):
+                effects.announce.append(Doubted(digest.own.replica_id, is_proven=True))
+        is_due = self._tally.is_recovering or self._tally.lost or self._tally.doubted
+        if is_due and not self._is_asking and self._tally.member_count > 1:
             self._is_asking = True
+            self._tally.give_up(RECOVERY)  # earlier answers say nothing about a later loss
             # Replicas that recover at the same time do not answer each other's first question, but the second.
             self._questions.ask(now, RECOVERY, "majority", effects)
             self._questions.ask(now, RECOVERY, "all", effects)
@@ -68,7 +138,43 @@ class Recovery:
             return True
         return any(replica_of(log_id) == me for log_id in digest.own.vector.beyond(self._holdings.vector))
 
+    def _has_begun_anew(self, digest: Digest, expected: Held) -> bool:
+        """Return whether a peer has lost its disk, met others first, and will find no later incarnation here."""
+        row, known = digest.own, {each.replica_id for each in digest.introductions}
+        has_met_others = bool(known - {row.replica_id, self._incarnation.replica_id})
+        return (
+            has_met_others and row.incarnation == expected.incarnation == 1 and not row.vector.descends(expected.vector)
+        )
+
+    def _compare(self, row: Row, expected: Held, effects: Effects) -> None:
+        peer, tally = row.replica_id, self._tally
+        if peer not in self._members:
+            return
+        logs = [self._logs[peer]] if peer in self._logs else [log for log in expected.vector if replica_of(log) == peer]
+        self._logs[peer] = row.log_id
+        if row.incarnation < expected.incarnation or not row.vector.descends(expected.vector):
+            tally.lost.add(peer)
+        elif logs and row.log_id not in logs:
+            tally.doubted.add(peer)
+        else:
+            return
+        self._is_asking = False
+        effects.persist.append(Remember(DOUBTS, Doubts(tally.lost, tally.doubted).encoded()))
+
+    def _rely_on(self, replicas: Iterable[str], effects: Effects) -> None:
+        """Note that a read at a majority needs the answers of some replicas."""
+        for replica_id in replicas:
+            self._has_vouched |= replica_id == self._incarnation.replica_id
+            if replica_id in self._tally.doubted and replica_id not in self._warned:
+                self._warned.add(replica_id)
+                effects.announce.append(Doubted(replica_id, is_proven=False))
+
     def _end(self, effects: Effects) -> None:
-        self._tally.give_up(RECOVERY)
-        self._tally.is_recovering = self._is_asking = False
-        effects.persist.append(Remember(RECOVERING, b""))
+        tally = self._tally
+        tally.give_up(RECOVERY)
+        if tally.is_recovering:
+            effects.persist.append(Remember(RECOVERING, b""))
+        if tally.lost or tally.doubted:
+            effects.persist.append(Remember(DOUBTS, b""))
+        tally.is_recovering = self._is_asking = False
+        tally.lost, tally.doubted = set(), set()

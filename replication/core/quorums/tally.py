@@ -21,6 +21,9 @@ class Tally:
 
     Attributes:
         is_recovering: whether this replica may lack entries that it has acknowledged; see `recovery.py`.
+        lost: the peers of which only this replica knows that they may.
+        doubted: the replicas that show signs of it. They count, except for catching up.
+        on_reliance: called with the replicas that a read at a majority may rely on, because some have not answered.
         on_recovery: called when an inquiry with the token `RECOVERY` is fulfilled.
     """
 
@@ -39,6 +42,9 @@ class Tally:
         self._expected = expected
         self._quorums = Quorums()
         self.is_recovering = False
+        self.lost: set[str] = set()
+        self.doubted: set[str] = set()
+        self.on_reliance: Callable[[Iterable[str], Effects], None] = lambda _replicas, _effects: None
         self.on_recovery: Callable[[Effects], None] = lambda _: None
 
     @property
@@ -93,14 +99,18 @@ class Tally:
 
     def is_short(self, inquiry: Inquiry) -> bool:
         """Return whether too few replicas have answered an inquiry."""
-        return inquiry.is_short(self.member_count, is_recovering=self.is_recovering)
+        return self._is_short_without(inquiry, self.doubted if inquiry.token == RECOVERY else ())
+
+    def _is_short_without(self, inquiry: Inquiry, others: Iterable[str]) -> bool:
+        uncounted = self.lost.union(others, [self._replica_id] if self.is_recovering else ())
+        return inquiry.is_short(self.member_count, self._replica_id, uncounted)
 
     def give_up(self, token: Hashable) -> set[str]:
         """Forget a caller's wait; return the replicas that had answered its inquiry, ourselves included."""
         answered = {self._replica_id}
         for inquiry in self._quorums.inquiries.values():
             if inquiry.token == token:
-                answered |= inquiry.answers.keys()
+                answered |= inquiry.answers.keys() - (self.lost if inquiry.replicas == "majority" else set())
         self._quorums.give_up(token)
         return answered
 
@@ -125,8 +135,13 @@ class Tally:
     def announce_answered(self, effects: Effects) -> None:
         """Announce the fulfilled inquiries."""
         if self._quorums.inquiries:
-            tokens = self._quorums.answered(self._holdings.vector, self.member_count, is_recovering=self.is_recovering)
-            effects.announce += [Agreed(token) for token in tokens if token != RECOVERY]
-            if RECOVERY in tokens:
+            answered = self._quorums.answered(self._holdings.vector, self.is_short)
+            reads = [inquiry for inquiry in answered if inquiry.token != RECOVERY]
+            if len(reads) < len(answered):
                 self.on_recovery(effects)
-                self.announce_answered(effects)  # this replica counts again
+            for read in reads:
+                if self._is_short_without(read, self.doubted | {self._replica_id}):
+                    self.on_reliance([self._replica_id, *read.answers], effects)
+                effects.announce.append(Agreed(read.token))
+            if len(reads) < len(answered):
+                self.announce_answered(effects)  # all replicas count again

@@ -219,7 +219,7 @@ async def test_invalid_messages_end_the_connection(message: bytes, caplog: pytes
         watched = Watched(node, caplog)
         await mallory.connection.send(message)
         assert "malformed message" in await mallory.is_dropped()
-        await watched.check_unchanged("malformed message", of="mallory")
+        await watched.check_unchanged("it sent a malformed message", of="mallory")
 
 
 async def test_a_repeated_frame_ends_the_connection(caplog: pytest.LogCaptureFixture) -> None:

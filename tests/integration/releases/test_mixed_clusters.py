@@ -113,6 +113,7 @@ def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, 
     lisbon.stop()
 
     ledger.write(oslo)
+    site.expected_warnings.append("0.3.0 has confirmed")
     oslo.do("leave")
     oslo.stop()
     see({"oslo": "removed"}, berlin)

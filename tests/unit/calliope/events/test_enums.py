@@ -2,10 +2,12 @@
 
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
+from typing import ClassVar
 
 import pydantic
 
 from calliope.events.encryption import guarded_encoder
+from calliope.events.values.enums import warn_of_numbered_enums
 
 
 def test_only_numbers_from_auto_are_logged_and_only_once(caplog):
@@ -51,3 +53,20 @@ def test_the_fields_of_a_pydantic_model_are_examined(caplog):
 
     guarded_encoder(Promoted, None)
     assert "the enum Role is numbered by auto()" in caplog.text
+
+
+def test_a_hint_that_cannot_be_read_is_logged_and_hides_no_other(caplog):
+    class Role(Enum):
+        ADMIN = auto()
+
+    @dataclass
+    class Promoted:
+        by: "Missing"  # noqa: F821
+        role: Role
+        cache: "ClassVar[Missing]" = None  # noqa: F821
+
+    warn_of_numbered_enums(Promoted)
+
+    unreadable, numbered = caplog.messages
+    assert "Promoted.by cannot be read (name 'Missing' is not defined)" in unreadable
+    assert "the enum Role" in numbered

@@ -2,20 +2,24 @@
 
 import os
 import sqlite3
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
 from random import Random
 
+import anyio
 import pytest
 from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from calliope import StorageError
-from calliope.domain import Outbox, OutboxError
+from calliope import Journal, StorageError
+from calliope.domain import Outbox, OutboxError, Projection
 from calliope.domain.outbox.database import Database, connector
 from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.sql_view import SqlView
+from calliope.testing import ManualClock
 from tests.outboxes import Placed
 
 pytestmark = [
@@ -230,3 +234,52 @@ async def test_a_view_that_is_overwritten_right_after_a_checkpoint_goes_back_as_
         with pytest.raises(OffsetMovedError):
             await advance(view, 3)
         await advance(view, 1)
+
+
+async def test_a_projection_does_not_say_that_it_continues_while_its_view_is_lost(tmp_path, caplog):
+    async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as view:
+        clock = ManualClock()
+        (tmp_path / "view.db").unlink()
+
+        async def give_up(seconds: float) -> None:
+            scope.cancel()
+            await anyio.lowlevel.checkpoint()
+
+        clock.sleep = give_up
+        projection = Projection("p", journal, view, clock=clock)
+        projection.on(Placed)(lambda record, transaction: None)
+        for _ in range(2):
+            with anyio.CancelScope() as scope:
+                await projection.catch_up()
+    [warning] = caplog.messages
+    assert "waits because of an outage" in warning
+
+
+DJANGO = """
+import os, shutil, sys
+import django, pytest
+from django.conf import settings
+from django.db import connection, transaction
+from calliope.domain import Outbox, OutboxError
+from tests.outboxes import Placed
+
+path = sys.argv[1]
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": path}})
+django.setup()
+add = transaction.atomic(lambda: Outbox(Placed).add(connection, "order", Placed(1)))
+shutil.copy(path, path + "~")
+add()
+for end in ("-wal", "-shm"):
+    os.remove(path + end)
+os.replace(path + "~", path)
+with pytest.raises(OutboxError, match="was replaced"):
+    add()
+connection.close()
+add()
+"""
+
+
+@pytest.mark.slow
+def test_no_event_is_added_to_a_replaced_database_of_django(tmp_path):
+    command = [sys.executable, "-c", DJANGO, shop_at(tmp_path / "shop.db")]
+    subprocess.run(command, cwd=Path(__file__).parents[4], check=True, timeout=120)

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from calliope import StorageFullError
+from calliope import StorageError, StorageFullError
 from crdts import GCounter
 from replication.engine import persist_lane
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, node_of
@@ -32,3 +32,21 @@ async def test_a_replica_whose_disk_is_full_for_a_moment_blames_no_peer_and_catc
         assert b.refusals == 0
         assert b.peers == {"a"}
     assert "Receive was not stored: there is no room left" in caplog.text
+
+
+async def test_a_fact_that_cannot_be_stored_is_logged_once(caplog):
+    async with MemoryNetwork() as network, node_of(network, "a") as a:
+        async with node_of(network, "b", ("a",)):
+            await a.replicator.update("n", GCounter, GCounter.increment, replicas=2)
+
+        async def fail(name, fact):
+            raise StorageFullError("there is no room left")
+
+        a.journal.store.remember = fail
+        for _ in range(3):
+            with pytest.raises(StorageError):
+                await a.remove("b")
+        async with node_of(network, "c", ("a",)) as c:
+            await c.replicator.update("n", GCounter, GCounter.increment, replicas=2)
+        del a.journal.store.remember
+    assert caplog.messages.count("the fact 'members' was not stored: there is no room left") == 1

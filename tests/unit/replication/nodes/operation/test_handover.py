@@ -119,3 +119,10 @@ async def test_a_node_that_has_left_warns_of_its_plain_streams(cluster, caplog, 
         await b.journal.event_stream("orders", UntypedEvent).persist(UntypedEvent("Placed", 1))
     await b.leave()
     assert ("it has 'orders'; keep the journal" in caplog.text) == bool(caplog.text) == has_plain_stream
+
+
+@in_virtual_time
+async def test_keys_that_a_member_of_this_release_confirms_cause_no_warning(cluster, caplog):
+    a, _ = await tablets(cluster, "ab")
+    await a.leave()
+    assert "has confirmed" not in caplog.text

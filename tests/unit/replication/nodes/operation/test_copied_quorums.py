@@ -1,0 +1,131 @@
+"""A read at a majority that relies on a replica which may be an older copy causes a warning. No other read does."""
+
+import json
+import shutil
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import anyio
+import pytest
+
+from calliope import Journal
+from crdts import ORSet
+from replication import Node
+from replication.restarts import restores
+from replication.transports.memory import MemoryNetwork
+from tests.unit.replication.nodes.operation.clusters import add, in_virtual_time
+
+pytestmark = pytest.mark.slow
+
+PATIENCE = 60
+DOUBT = "a read at a majority relies on replica b, which runs on copied files"
+SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "doubts-1.json"
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+@asynccontextmanager
+async def nodes_in(folder, **options_of_b):
+    """Yield a function that opens a, b or c. Only a and b have the milk, and "backup" has the files of b without it."""
+
+    def node(name):
+        (folder / name).mkdir(exist_ok=True)
+        options = {"transport": network.transport(name, address=name), "peers": sorted({*"abc"} - {name})}
+        return Node.open(folder / name / "j.db", replica_id=name, **options, **(options_of_b if name == "b" else {}))
+
+    async with MemoryNetwork() as network:
+        async with node("a") as a:
+            async with node("b"), node("c"):
+                await add(a, "tea", replicas=3)
+            shutil.copytree(folder / "b", folder / "backup")
+            async with node("b") as b:
+                await add(b if options_of_b else a, "milk", replicas=2)
+        yield node
+
+
+async def read(node, replicas="majority"):
+    return (await node.replicator.get("set", ORSet, replicas, PATIENCE)).value
+
+
+def doubts(caplog):
+    return [each for each in caplog.messages if "majority" in each]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("reader", "bc")
+@pytest.mark.parametrize("files", ["j.db*", "j.db"])
+async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_caught_up(
+    tmp_path, caplog, reader, files
+):
+    async with nodes_in(tmp_path) as node:
+        (tmp_path / "b/j.db-mark").unlink()
+        for file in (tmp_path / "backup").glob(files):
+            shutil.copy2(file, tmp_path / "b")
+        for run in (1, 2):
+            async with node("b") as b, node("c") as c:
+                assert await read(b, 2) == {"tea"}
+                assert len(doubts(caplog)) == run - 1
+                for _ in range(2):
+                    assert await read({"b": b, "c": c}[reader]) == {"tea"}
+            assert [DOUBT in each for each in doubts(caplog)] == [True] * run
+        async with node("b") as b, node("c"), node("a"):
+            assert await read(b, "all") == {"tea", "milk"}
+            with anyio.fail_after(PATIENCE):
+                while (await b.journal.store.remembered())["doubts"]:  # noqa: ASYNC110 - nothing announces it
+                    await anyio.sleep(0.01)
+        caplog.clear()
+        async with node("b") as b, node("c") as c:
+            assert await read(b) == await read(c) == {"tea", "milk"}
+        assert not doubts(caplog)
+
+
+@pytest.mark.anyio
+async def test_a_mark_file_shows_a_disk_image(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
+    async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:
+        shutil.copytree(tmp_path / "backup", tmp_path / "b", dirs_exist_ok=True)
+        async with node("b") as b, node("c"):
+            assert await read(b) == {"tea"}
+    assert DOUBT in caplog.text
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("has_mark_file", [False, True])
+async def test_a_restart_causes_no_warning(tmp_path, caplog, has_mark_file):
+    options = {"mark_file": tmp_path / "mark"} if has_mark_file else {}
+    async with nodes_in(tmp_path, **options) as node, node("b") as b, node("c") as c:
+        assert await read(b) == await read(c) == {"tea", "milk"}
+    assert not doubts(caplog)
+
+
+@pytest.mark.anyio
+async def test_a_stored_doubt_goes_on(tmp_path, caplog):
+    async with nodes_in(tmp_path) as node:
+        async with Journal.open(tmp_path / "b/j.db") as journal:
+            for name, fact in json.loads(SAMPLE.read_text()).items():
+                await journal.store.remember(name, bytes.fromhex(fact))
+        async with node("b") as b, node("c"):
+            await read(b)
+    assert DOUBT in caplog.text
+
+
+@pytest.mark.parametrize("had_disks", [False, True])
+@in_virtual_time
+async def test_empty_replicas_that_met_only_each_other_report_their_reads_when_the_loss_shows(
+    cluster, caplog, had_disks
+):
+    if had_disks:
+        await cluster.form("abc")
+        await anyio.sleep(30)  # the replicas store what the others hold
+        await cluster.stop(*"abc")
+        del cluster.stores["b"], cluster.stores["c"]
+    b, _ = await cluster.start("b", "a", "c"), await cluster.start("c", "a", "b")
+    assert await read(b) == set()
+    assert not doubts(caplog), "this looks exactly like a first start"
+    await cluster.start("a", "b", "c")
+    await anyio.sleep(30)
+    late = {each.partition(" has lost its disk or was restored, which shows only now")[0] for each in doubts(caplog)}
+    assert late == ({"replica b", "replica c"} if had_disks else set())

@@ -54,6 +54,7 @@ class LogWatch:
     def __init__(self, database: Borrowed, log: Borrowed, index: Borrowed) -> None:
         self._database, self._log, self._index = database, log, index
         self._is_blind = False
+        self._parsed: tuple[bytes, Index | None] = b"", None
         self._last: tuple[Index | None, tuple[int, int] | None] = None, None
 
     def index(self) -> Index | None:
@@ -62,9 +63,11 @@ class LogWatch:
         if found is None:
             self._is_blind = True  # each attempt would search all descriptors
             return None
-        data = found[0]
-        is_whole = len(data) == _INDEX.size and data[:_COPY_BYTES] == data[_COPY_BYTES : 2 * _COPY_BYTES]
-        return Index._make(_INDEX.unpack(data)) if is_whole else None
+        data, parsed = found[0], self._parsed
+        if data != parsed[0]:
+            is_whole = len(data) == _INDEX.size and data[:_COPY_BYTES] == data[_COPY_BYTES : 2 * _COPY_BYTES]
+            parsed = self._parsed = data, Index._make(_INDEX.unpack(data)) if is_whole else None
+        return parsed[1]
 
     def is_log_cut(self, index: Index | None) -> bool:
         """Return whether the log lacks frames that the index had just before."""

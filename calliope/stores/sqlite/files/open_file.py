@@ -139,19 +139,19 @@ class OpenFile:
             return self._report(*self._damage[:2], outcome, self._damage[2])
         if self._written != written:
             if not self._is_intact():
-                return self._report(self.path, "overwritten", outcome, self._how_to_go_on())
+                return self._report(self.path, "overwritten", outcome, self._how_to_start_again())
             self._written, self._was_written = written, self._was_written or self._written != (0, 0)
         return ""
 
     def _look_for_damage(self, watch: LogWatch, index: Index | None, *, was_written: bool) -> None:
         if watch.is_log_cut(index):
             remedy = (
-                "The newest writes were in it. Stop all programs that use the file, and keep a copy of its folder. Then"
-                f" restore a backup, or start again with the older writes in {self.path}"
+                f"The newest writes were in it. Copy {self.path}, which has the older ones, before you stop the"
+                " programs that use it. Then go on with that copy, or restore a backup"
             )
             self._damage = f"{self.path}-wal", "truncated or overwritten", remedy
         elif self._is_sqlite_only and watch.is_overwritten(index, was_written=was_written):
-            self._damage = self.path, "overwritten", self._how_to_go_on()
+            self._damage = self.path, "overwritten", self._how_to_start_again()
 
     def _loss_of_log(self, outcome: str) -> str:
         for path, identity in self._log:
@@ -175,6 +175,12 @@ class OpenFile:
         return (
             "Do not stop the process yet: it may hold the only copy. If the file was moved, move it back. Otherwise"
             f" copy it and its -wal file to another folder; on Linux, /proc/{os.getpid()}/fd has links to them"
+        )
+
+    def _how_to_start_again(self) -> str:
+        return (
+            "It may now be a mix of both contents, even after a restart. Stop all programs that use it. Move it to"
+            " another folder with its -wal, -shm and -mark files. Then copy the backup to its place again"
         )
 
     def _how_to_go_on(self) -> str:

@@ -220,7 +220,7 @@ async def test_an_overwritten_view_takes_no_batch(tmp_path):
     async with SqlView(path, TABLE) as view:
         await advance(view, 2)
         path.write_bytes(backup)
-        with pytest.raises(StorageError, match=r"view\.db was overwritten"):
+        with pytest.raises(StorageError, match=r"view\.db was overwritten.*copy the backup to its place again"):
             await advance(view, 3)
 
 

@@ -106,6 +106,7 @@ async def test_both_sides_report_a_fork_and_exchange_nothing(opened, fork, caplo
                 await node.wait_until_held(2, 0.02)
             [report] = node.forks
             assert report.startswith(f"log {next(iter(server.journal.store.vector))} has forked")
+            await until(lambda report=report: report in caplog.text)  # the line can wait for a commit
             assert caplog.text.count(report) == 1
 
 

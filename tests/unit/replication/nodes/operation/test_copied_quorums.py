@@ -11,8 +11,10 @@ import pytest
 from calliope import Journal
 from crdts import ORSet
 from replication import Node
+from replication.core.quorums.questions import Questions
 from replication.restarts import restores
 from replication.transports.memory import MemoryNetwork
+from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import add, in_virtual_time
 
 pytestmark = pytest.mark.slow
@@ -129,3 +131,18 @@ async def test_empty_replicas_that_met_only_each_other_report_their_reads_when_t
     await anyio.sleep(30)
     late = {each.partition(" has lost its disk or was restored, which shows only now")[0] for each in doubts(caplog)}
     assert late == ({"replica b", "replica c"} if had_disks else set())
+
+
+@in_virtual_time
+async def test_a_doubt_does_not_ask_for_ever_while_a_member_is_away(cluster, monkeypatch):
+    await cluster.form("abc")
+    await cluster.stop("a", "b")
+    cluster.stores["b"] = store = copy_of(cluster.stores["b"])
+    await store.remember("doubts", bytes.fromhex(json.loads(SAMPLE.read_text())["doubts"]))
+    asked, answer = [], Questions.answer
+    monkeypatch.setattr(Questions, "answer", lambda *arguments: (asked.append(arguments), answer(*arguments)))
+    await cluster.start("b", "c")
+    await anyio.sleep(200)
+    count = len(asked)
+    await anyio.sleep(200)
+    assert len(asked) == count > 0

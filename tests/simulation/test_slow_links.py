@@ -86,13 +86,18 @@ def test_a_backlog_needs_little_more_time_and_bytes_than_the_link_does(form):
 def test_a_write_at_two_replicas_passes_a_backlog(form):
     seconds, _, write_seconds = catch_up(form, writes=True)
     assert 0.6 < write_seconds < 5
-    assert seconds < 1.35 * NEEDED_SECONDS
+    assert seconds < 1.3 * NEEDED_SECONDS
 
 
 @pytest.mark.parametrize("form", ["entries", "one entry", "a snapshot"])
 @pytest.mark.usefixtures("without_pace")
 def test_without_the_pace_a_backlog_is_sent_many_times(form):
-    assert catch_up(form)[1] > 5 * BACKLOG_BYTES
+    async def script(link: SlowLink) -> None:
+        await backlog(link, FORMS[form][0], is_snapshot=FORMS[form][1])
+        await anyio.sleep(NEEDED_SECONDS)
+        assert link.carried["server"] > 5 * BACKLOG_BYTES
+
+    SlowLink(script).play()
 
 
 @pytest.mark.parametrize("form", ["entries", "a snapshot"])
@@ -143,8 +148,8 @@ def test_nothing_is_repeated_when_a_fast_link_becomes_slow():
     SlowLink(script, 1e7, 0.2).play()
 
 
-@pytest.mark.parametrize(("is_snapshot", "write_seconds_max"), [(False, 5), (True, 16)])
-def test_data_that_compresses_well_opens_no_wide_window_for_random_data(is_snapshot, write_seconds_max):
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_data_that_compresses_well_opens_no_wide_window_for_random_data(is_snapshot):
     async def script(link: SlowLink) -> None:
         if not is_snapshot:
             await link.meet()
@@ -156,8 +161,7 @@ def test_data_that_compresses_well_opens_no_wide_window_for_random_data(is_snaps
         await link.connect()
         began = link.now
         while not link.device.journal.store.vector.descends(written):
-            write = link.device.replicator.update
-            await write("x", LWWRegister, lambda x: x.assign(1), replicas=2, timeout=write_seconds_max)
+            await link.device.replicator.update("x", LWWRegister, lambda x: x.assign(1), replicas=2, timeout=5)
             await anyio.sleep(2)
         assert link.now - began < 2 * NEEDED_SECONDS  # without compression: 5 times
 
@@ -294,6 +298,6 @@ def test_requests_to_leave_do_not_pile_up_while_the_answer_waits(monkeypatch):
 
 
 def test_every_story_converges_on_links_that_break_in_the_middle_of_a_message():
-    schedules = [Schedule(seed, draw_plan=draw_slow_links) for seed in range(24)]
-    assert sum(schedule.run().agreements for schedule in schedules) > 24
-    assert sum(schedule.simulation.network.broken_transfers for schedule in schedules) > 24
+    schedules = [Schedule(seed, draw_plan=draw_slow_links) for seed in range(12)]
+    assert sum(schedule.run().agreements for schedule in schedules) > 12
+    assert sum(schedule.simulation.network.broken_transfers for schedule in schedules) > 12

@@ -1,6 +1,7 @@
 """The WebSocket transport with its default limits, on slow, dead and quiet links."""
 
 import asyncio
+import re
 import ssl
 import sys
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -121,6 +122,17 @@ async def test_parts_of_a_message_are_reported_and_signs_of_life_are_not():
 
 
 @in_virtual_time
+async def test_a_connection_that_ends_within_a_slow_message_is_reported(caplog):
+    async with linked(bytes_a_second=2500) as (berlin, connection, relay):
+        await connection.send(bytes(400_000))
+        await asyncio.sleep(40)
+        for task in relay.tasks:
+            task.cancel()
+        await berlin.has_ended.wait()
+    assert re.search(r"ended after 3\d s within one message, at \d{5} of 400000 bytes", caplog.text)
+
+
+@in_virtual_time
 async def test_a_trickler_keeps_its_room_only_until_another_message_waits_for_it():
     async with listening(**DEFAULTS) as berlin, AsyncExitStack() as stack:
 
@@ -174,6 +186,7 @@ async def test_an_idle_connection_survives_a_proxy_that_closes_after_a_minute(qu
 @pytest.mark.parametrize(("quiet", "at_dialler", "at_listener"), [(False, 15, 15), (True, 70, 180)])
 @in_virtual_time
 async def test_a_dead_link_is_noticed_in_time_and_logged(quiet, at_dialler, at_listener, caplog):
+    caplog.set_level("INFO" if quiet else "WARNING")
     async with linked(quiet=quiet) as (berlin, connection, relay):
         relay.is_dead, began = True, now()
         assert "berlin was silent" in await end_of(connection)

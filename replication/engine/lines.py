@@ -39,11 +39,13 @@ class Lines:
         self.quiet: dict[str, Greeter] = {}
 
     def offered(self, ours: Greeting, line: Line | None) -> Greeting:
-        """Return our greeting with what it says about a quiet connection."""
+        """Return our greeting with what it says about the line."""
         settings = self._core.settings
-        if line is None or not settings.allows_quiet:
-            return ours
-        return replace(ours, allows_quiet=True, wants_quiet=line.wants_quiet or bool(settings.quiet))
+        if line is not None and settings.ordered:
+            ours = replace(ours, allows_window=True, wants_window=line.wants_window)
+        if line is not None and settings.allows_quiet:
+            ours = replace(ours, allows_quiet=True, wants_quiet=line.wants_quiet or bool(settings.quiet))
+        return ours
 
     def add(self, peer: str, line: Line | None, greeter: Greeter, ours: Greeting, theirs: Greeting) -> bool:
         """Note a new connection, and return whether it is quiet."""
@@ -51,6 +53,7 @@ class Lines:
         if line is None:
             return False
         self._lines[peer] = line
+        line.has_window = ours.allows_window and theirs.allows_window and (ours.wants_window or theirs.wants_window)
         line.is_quiet = ours.allows_quiet and theirs.allows_quiet and (ours.wants_quiet or theirs.wants_quiet)
         if line.is_quiet:
             self.quiet[peer] = greeter

@@ -68,10 +68,14 @@ class Line(Protocol):
         is_quiet: whether both ends have agreed on that. The engine sets it, and then takes the peer for alive. So the
             connection must end within 180 seconds after the link has died, and within 15 seconds after a message
             that did not arrive.
+        wants_window: whether this end asks that little is on its way at a time (`replication.transports.window`).
+        has_window: whether both ends have agreed on that. The engine sets it before it sends or reads a second message.
     """
 
     wants_quiet: bool
     is_quiet: bool
+    wants_window: bool
+    has_window: bool
 
     @property
     def silent_seconds(self) -> float:

@@ -18,7 +18,7 @@ class TcpLine(asyncio.Protocol):
 
     Args:
         transport: the connection. Without one, only `hear` shows that bytes have arrived.
-        wants_quiet: see the protocol.
+        wants_quiet, wants_window: see the protocol.
 
     Attributes:
         heard_at: when bytes last arrived, by the clock of the event loop.
@@ -26,12 +26,14 @@ class TcpLine(asyncio.Protocol):
         is_unfinished: whether the last bytes may be a part of a message.
     """
 
-    def __init__(self, transport: asyncio.BaseTransport | None, *, wants_quiet: bool = False) -> None:
+    def __init__(
+        self, transport: asyncio.BaseTransport | None, *, wants_quiet: bool = False, wants_window: bool = False
+    ) -> None:
         self._time = asyncio.get_running_loop().time
         self._reported_at = self.heard_at = self._time()
         self.asked_at = inf
-        self.wants_quiet = wants_quiet
-        self.is_unfinished = self.is_quiet = False
+        self.wants_quiet, self.wants_window = wants_quiet, wants_window
+        self.is_unfinished = self.is_quiet = self.has_window = False
         self._below_tls: socket.socket | None = None
         self._received: bytes | None = None  # the count of the system, unless bytes were passed on since
         if transport is not None and not transport.is_closing():

@@ -11,8 +11,9 @@ import trustme
 
 from replication.errors import ConnectionLostError
 from replication.transports import websocket_connection
-from replication.transports.framing import FRAME_BYTES_MAX
+from replication.transports.framing import FRAME_BYTES_MAX, SENT_FRAME_BYTES_MAX
 from replication.transports.room import Room
+from replication.transports.seal import MAC_BYTES
 from replication.transports.websocket_connection import Patience
 from replication.wire import MESSAGE_BYTES_MAX
 from tests.integration.lines.virtual_sockets import in_virtual_time, now, relay_to
@@ -24,7 +25,7 @@ DEFAULTS = {"patience": Patience(), "secret": "secret"}
 
 
 @asynccontextmanager
-async def linked(*, tls: bool = False, quiet: bool = False, reads: bool = True, **link: float):
+async def linked(*, tls: bool = False, quiet: bool = False, window: bool = False, reads: bool = True, **link: float):
     """Yield the listener, the dialler's connection, and the relay between them."""
     server = client = None
     if tls:
@@ -40,6 +41,7 @@ async def linked(*, tls: bool = False, quiet: bool = False, reads: bool = True, 
         connection = await paris.connect(relay.address)
         await asyncio.sleep(1)
         connection.line.is_quiet = berlin.connections[0].line.is_quiet = quiet
+        connection.line.has_window = berlin.connections[0].line.has_window = window
         yield berlin, connection, relay
 
 
@@ -87,6 +89,36 @@ async def test_a_sender_waits_while_it_hears_a_peer_that_does_not_read_but_not_f
         await connection.send(bytes(MESSAGE_BYTES_MAX))
         assert "has not read for 300.0 s" in await end_of(connection)
         assert now() - began >= 300
+
+
+@pytest.mark.parametrize("quiet", [False, True])
+@in_virtual_time
+async def test_with_a_window_a_ping_never_waits_long_behind_messages_in_both_directions(quiet):
+    async with linked(window=True, quiet=quiet, bytes_a_second=2500) as (berlin, connection, _):
+        reading, began = asyncio.create_task(connection.receive()), now()
+        far = berlin.connections[0]
+        await connection.send(bytes(400_000))
+        await far.send(bytes(400_000))
+        while not reading.done():
+            await asyncio.sleep(1)
+            for sender, receiver in (connection, far), (far, connection):
+                assert sender._sealing._number - receiver._opening._number <= 5  # with receipts
+        assert len(await reading) == len(await arrival(berlin)) == 400_000
+        assert now() - began < 1.3 * 400_000 / 2500
+
+
+@in_virtual_time
+async def test_a_window_opens_on_a_fast_link_and_takes_no_frame_for_a_receipt():
+    async with linked(window=True, delay_seconds=0.01) as (berlin, connection, _):
+        reading = asyncio.create_task(end_of(connection))
+        payload_bytes = SENT_FRAME_BYTES_MAX - MAC_BYTES
+        for size in (0, 1, payload_bytes - 4, payload_bytes - 3, 600 * payload_bytes - 3):
+            began = now()
+            await connection.send(bytes(size))
+            assert len(await berlin.arrived.get()) == size
+        assert now() - began < 2  # with the smallest window it would take six seconds
+        await connection.aclose()
+        await reading
 
 
 @in_virtual_time

@@ -132,6 +132,7 @@ async def test_the_workers_of_an_asgi_server_share_one_hub(tmp_path, caplog):
                 "memory://", replica_id="ana", cluster="acme", secret=secret, peers=peers, settings=QUICK
             ) as node:
                 await add(node, "milk", 2)
+                assert node._links.connections["hub"].line.has_window  # or the server's pings end slow transfers
                 assert "milk" in (await asked(f"{server.url}/sync/spaces/acme/keys/items", token))[1]
                 assert (await asked(f"{server.url}/sync/spaces/acme/keys/items"))[0] == 401
                 await registry.revoke("acme", "ana")

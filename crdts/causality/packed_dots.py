@@ -18,7 +18,7 @@ from crdts.causality.operation import Operation
 from crdts.causality.owners import ONE_ID_EACH
 from crdts.causality.version_vector import NOTHING_SEEN, VersionVector
 from crdts.causality.wire import REPLICAS_MAX, expect
-from crdts.errors import CrdtError
+from crdts.errors import CrdtError, MalformedOperationError
 
 INDEX_BITS = 20
 INDEX_MASK = (1 << INDEX_BITS) - 1
@@ -269,9 +269,11 @@ class Decoder:
 
     def dot(self, plain: Any) -> int:
         """Return one packed dot."""
-        expect(type(plain) is int and self._width > 0, "a dot")
-        counter, place = divmod(int(plain), self._width)
-        expect(0 < counter <= self._counters[place], "a dot that the version has seen")
+        if type(plain) is not int or not self._width:  # two calls of `expect` would take as long as the rest
+            raise MalformedOperationError("malformed: expected a dot")
+        counter, place = divmod(plain, self._width)
+        if not 0 < counter <= self._counters[place]:
+            raise MalformedOperationError("malformed: expected a dot that the version has seen")
         return counter << INDEX_BITS | self._index[place]
 
     def dots(self, plain: Any) -> Dots:

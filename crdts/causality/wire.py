@@ -93,6 +93,8 @@ def plain(decoded: Any, depth: int = 0) -> Any:
     if depth == DEPTH_MAX:
         raise MalformedOperationError(f"malformed: nested more than {DEPTH_MAX} containers deep")
     if type(decoded) is list:
+        if _ATOMS.issuperset(map(type, decoded)):
+            return tuple(decoded)
         return tuple([item if type(item) in _ATOMS else plain(item, depth + 1) for item in decoded])
     if type(decoded) is dict:
         if not decoded or _ATOMS.issuperset(map(type, decoded.values())):

@@ -39,7 +39,12 @@ def changes_since(before: Any, crdt: CrdtType) -> tuple[ValueChange, ...]:
         before: an earlier value; the value of an empty CRDT returns everything as added.
         crdt: the CRDT.
     """
-    return tuple(_changes((), before, crdt.value, crdt))
+    return changes_between(before, crdt.value, crdt)
+
+
+def changes_between(before: Any, after: Any, crdt: CrdtType) -> tuple[ValueChange, ...]:
+    """Return what `changes_since` does, for a caller that has the value of the CRDT already."""
+    return tuple(_changes((), before, after, crdt))
 
 
 def _changes(path: tuple[Any, ...], before: Any, after: Any, crdt: CrdtType | None) -> Iterator[ValueChange]:
@@ -52,8 +57,10 @@ def _changes(path: tuple[Any, ...], before: Any, after: Any, crdt: CrdtType | No
     elif isinstance(crdt, ORList) and isinstance(before, list):
         yield from _changed_items(path, before, after)
     elif isinstance(before, frozenset) and isinstance(after, frozenset):
-        if before != after:
-            yield ValueChange(path, before - after, after - before)
+        added = after - before
+        removed = before - after if len(before) + len(added) != len(after) else frozenset()  # saves a pass
+        if removed or added:
+            yield ValueChange(path, removed, added)
     elif isinstance(before, dict) and isinstance(after, dict):
         yield from _changes_of_map(path, before, after, crdt)
     elif type(before) is not type(after) or before != after:

@@ -4,7 +4,7 @@ import logging
 from array import array
 from bisect import bisect_left, insort
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, MutableMapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, Literal
 
@@ -12,8 +12,8 @@ from typing_extensions import TypeVar
 
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, ValueChange
-from crdts.value_changes import changes_since
 from replication.errors import UnreadableKeyError
+from replication.keys.following.steps import Step
 from replication.keys.names import KeyNames, is_hidden
 from replication.keys.watching import PrefixWatch, Watch, Watches
 
@@ -101,7 +101,7 @@ class UpdatesInlet:
         end_of_present: bool = False,
     ) -> None:
         self._empty = empty
-        self._yielded = Yielded(exists)
+        self._yielded = Yielded(exists, steps=watches.shared)
         self._owes_end = end_of_present
         self._watches = watches
         self._key = key
@@ -132,6 +132,7 @@ class UpdatesInlet:
         """Stop following the key."""
         if self._watch is not None:
             self._watches.drop(self._key, self._watch)
+        self._yielded.clear()
 
 
 class PrefixUpdatesInlet:
@@ -153,7 +154,7 @@ class PrefixUpdatesInlet:
         unreadable: OnUnreadable = "skip",
     ) -> None:
         self._empty = empty
-        self._yielded = Yielded(exists, unreadable)
+        self._yielded = Yielded(exists, unreadable, watches.shared)
         self._owes_end = end_of_present
         self._watches = watches
         self._prefix = prefix
@@ -189,6 +190,7 @@ class PrefixUpdatesInlet:
         """Stop following the keys."""
         if self._watch is not None:
             self._watches.drop_prefix(self._watch)
+        self._yielded.clear()
         await self._names.aclose()
 
     async def _next_present(self) -> str | None:
@@ -202,32 +204,37 @@ class PrefixUpdatesInlet:
 
 
 class Yielded:
-    """The values that a stream yielded last, of a limited number of keys. An empty value counts like no value."""
+    """The values that a stream yielded last, of a limited number of keys. An empty value counts like no value.
 
-    def __init__(self, exists: Exists, unreadable: OnUnreadable = "skip") -> None:
+    The streams of one node share their `steps`: the first one that comes to a new value does the work for all.
+    """
+
+    def __init__(
+        self, exists: Exists, unreadable: OnUnreadable = "skip", steps: MutableMapping[str, Step] | None = None
+    ) -> None:
+        self._steps = steps
         self._on_unreadable = unreadable
         self._warned: set[str] = set()
         self._exists = exists
-        self._values: OrderedDict[str, tuple[str, Any]] = OrderedDict()
+        self._values: OrderedDict[str, Step] = OrderedDict()
         self._dropped = array("q")  # the sorted hashes of the keys that have left `_values`
         self._has_forgotten_names = False
 
     def type_name(self, key: str) -> str:
         """Return the type of the value that is remembered of a key; empty if there is none."""
-        return self._values.get(key, ("", None))[0]
+        return self._values[key].type_name if key in self._values else ""
 
     def update(self, key: str, value: Crdt, origin: str | None, *, is_new: bool = False) -> Update:
         """Return the update with the new value of a key, and remember the value.
 
         `is_new` says that the stream has certainly not yielded the key before.
         """
-        empty, shown = type(value)("-").value, value.value
-        type_name, before = self._values.pop(key, ("", None))
+        step, before = self._step(key, value), self._values.pop(key, None)
         changes: tuple[ValueChange, ...] | None = None
-        if type_name or is_new or not self._take_dropped(key):
-            changes = changes_since(before if type_name == value.type_name else empty, value)
-        if type(shown) is not type(empty) or shown != empty:
-            self._values[key] = value.type_name, shown
+        if before is not None or is_new or not self._take_dropped(key):
+            changes = step.changes_since(before, value)
+        if not step.is_empty:
+            self._values[key] = step
         if len(self._values) > REMEMBERED_MAX:
             self._drop_oldest()
         is_deleted = not (value.version and self._exists(key))  # the value of an expired key is a new, empty one
@@ -250,6 +257,18 @@ class Yielded:
             self._warned.add(key)
             _log.warning("a stream of updates leaves a key out; with unreadable=True it reports such keys: %s", error)
         return ()
+
+    def clear(self) -> None:
+        """Drop the values. Without a watch of its key, nothing would tell that a shared step is out of date."""
+        self._values.clear()
+
+    def _step(self, key: str, value: Crdt) -> Step:
+        if self._steps is None:
+            return Step(value)
+        step = self._steps.get(key)
+        if step is None or not step.is_of(value):
+            step = self._steps[key] = Step(value)
+        return step
 
     def _drop_oldest(self) -> None:
         key, _ = self._values.popitem(last=False)

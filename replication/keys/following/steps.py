@@ -1,0 +1,68 @@
+"""`Step`: the plain value of a key at one moment, which its followers work out once and share.
+
+Invariant: no follower gets a list or dictionary of a step. It could change them, and with them what others see.
+"""
+
+from copy import deepcopy
+from itertools import count
+from typing import Any
+
+from crdts import Crdt, ValueChange
+from crdts.value_changes import changes_between
+
+_IMMUTABLE = frozenset({type(None), bool, int, float, str, bytes, frozenset})
+
+_numbers = count(1)
+
+
+class Step:
+    """A value of a key, and its changes since the earlier values that followers have.
+
+    Attributes:
+        type_name: the type of the value.
+        is_empty: whether it equals that of a key without changes.
+    """
+
+    __slots__ = ("__weakref__", "_changes", "_number", "_shown", "_version", "is_empty", "type_name")
+
+    def __init__(self, value: Crdt) -> None:
+        self.type_name = value.type_name
+        self._version = value.version
+        self._shown = value.value
+        self._number = next(_numbers)
+        self._changes: dict[int, tuple[ValueChange, ...]] = {}  # by the number of the earlier step
+        empty = _empty_like(value)
+        self.is_empty = type(self._shown) is type(empty) and self._shown == empty
+
+    def is_of(self, value: Crdt) -> bool:
+        """Return whether this is the step of a value, given that its key has not changed since the step was made."""
+        return self.type_name == value.type_name and self._version == value.version
+
+    def changes_since(self, earlier: "Step | None", value: Crdt) -> tuple[ValueChange, ...]:
+        """Return a follower's own copy of the changes since an earlier step, or since an empty value."""
+        if earlier is not None and earlier.type_name != self.type_name:
+            earlier = None
+        number = 0 if earlier is None else earlier._number  # noqa: SLF001 - another step
+        if number not in self._changes:
+            before = _empty_like(value) if earlier is None else earlier._shown  # noqa: SLF001 - another step
+            self._changes[number] = changes_between(before, self._shown, value)
+        return tuple([ValueChange(path, _own(removed), _own(added)) for path, removed, added in self._changes[number]])
+
+
+def _empty_like(value: Crdt) -> Any:
+    return type(value)("-").value
+
+
+def _own(part: Any) -> Any:
+    """Return an independent copy of a part of a value. `deepcopy` would copy every element of a large set."""
+    kind = type(part)
+    if kind in _IMMUTABLE:
+        return part
+    if kind is list:
+        return [item if type(item) in _IMMUTABLE else _own(item) for item in part]
+    if kind is dict:
+        return {key: item if type(item) in _IMMUTABLE else _own(item) for key, item in part.items()}
+    try:
+        return deepcopy(part)
+    except TypeError:  # a view that an application's type returns, such as a `MappingProxyType`
+        return part

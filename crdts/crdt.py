@@ -107,10 +107,11 @@ from typing import Any, Self
 import msgspec
 
 from crdts.causality.clock import Clock, Listener, Time
+from crdts.causality.log_vector import check_version
 from crdts.causality.operation import Operation
 from crdts.causality.owners import Owners
 from crdts.causality.packed_dots import EVERYTHING, NO_REPLICAS, Decoder, Encoder, Join, ReplicaTable, Stable
-from crdts.causality.version_vector import NOTHING_SEEN, VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN, VersionVector, of_one_value
 from crdts.causality.wire import (
     FORMAT,
     NAME_LENGTH_MAX,
@@ -172,7 +173,7 @@ class Crdt(CrdtType):
     @property
     def version(self) -> VersionVector:
         """The operations seen here."""
-        return self._root.version
+        return of_one_value(self._root.version)
 
     @property
     def is_tidy(self) -> bool:
@@ -266,6 +267,7 @@ class Crdt(CrdtType):
         Returns:
             The operation, or None if there is nothing to forget.
         """
+        check_version(version)
         covers = EVERYTHING if version is None else Stable(self._root.table, version).covers
         argument = self._waste(covers, most)
         if not argument:
@@ -286,6 +288,7 @@ class Crdt(CrdtType):
         Raises:
             CausalityError: This object has not seen the version; nothing has changed.
         """
+        check_version(version)
         clock = self._root
         missing = {r: c for r, c in version.items() if c > clock.seen(r)}
         if missing:

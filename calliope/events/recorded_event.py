@@ -10,6 +10,7 @@ from calliope.events.values.offsets import times_from_text
 from calliope.stores.record import ReplicatedAttributes, StoredRecord, minted_id, replicated_id
 from calliope.stores.replica.log_state import replica_id_of
 from crdts import VersionVector
+from crdts.causality.version_vector import of_one_value
 
 E_co = TypeVar("E_co", covariant=True)
 
@@ -72,7 +73,7 @@ class RecordedEvent(Generic[E_co]):
         A plain stream has only one writer, the journal, which knows all events.
         """
         if self._record.writer:
-            return VersionVector.wrap(self._record.version)
+            return of_one_value(VersionVector.wrap(self._record.version))
         return VersionVector({self._journal_id: self._record.sequence_number})
 
     @property

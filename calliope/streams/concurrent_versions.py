@@ -16,7 +16,7 @@ from calliope.errors import shortened
 from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from crdts import VersionVector
-from crdts.causality.version_vector import NOTHING_SEEN
+from crdts.causality.version_vector import NOTHING_SEEN, of_one_value
 
 E = TypeVar("E")
 V = TypeVar("V")
@@ -70,7 +70,7 @@ class ConcurrentVersions(Collection[RecordedEvent[E]], Generic[E]):
     @property
     def version(self) -> VersionVector:
         """The version of a writer that has observed all of these events."""
-        return reduce(VersionVector.merge, map(attrgetter("version"), self._records), NOTHING_SEEN)
+        return of_one_value(reduce(VersionVector.merge, map(attrgetter("version"), self._records), NOTHING_SEEN))
 
     def last_written(self) -> RecordedEvent[E]:
         """Return the event with the latest timestamp; of equal timestamps, the one with the greatest replica id.

@@ -13,6 +13,7 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.run import Run
 from calliope.streams.reading import RecordDecoder
 from crdts import VersionVector
+from crdts.causality.version_vector import of_one_value
 
 T = TypeVar("T")
 
@@ -26,7 +27,7 @@ class Observed:
     @property
     def version(self) -> VersionVector:
         """The counters as a version vector."""
-        return VersionVector(self.counters)
+        return of_one_value(VersionVector(self.counters))
 
     def note(self, version: Mapping[str, int]) -> None:
         """Mark an event with this version as observed."""

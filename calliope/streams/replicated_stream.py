@@ -35,6 +35,8 @@ from calliope.streams.reading import (
 )
 from calliope.streams.write_gate import WriteGate
 from crdts import VersionVector
+from crdts.causality.log_vector import check_version
+from crdts.causality.version_vector import of_one_value
 
 E = TypeVar("E")
 T = TypeVar("T")
@@ -234,6 +236,7 @@ class ReplicatedEventStream(Generic[E]):
         for one in seen:
             if not isinstance(one, RecordedEvent | VersionVector):
                 raise TypeError(f"observe takes RecordedEvents and VersionVectors, not {shortened(one)}")
+            check_version(one)
             if isinstance(one, RecordedEvent) and one.stream_id != self.stream_id:
                 raise ValueError(f"{one!r} does not belong to stream {self.stream_id!r}; nothing was observed")
         for one in seen:
@@ -241,7 +244,7 @@ class ReplicatedEventStream(Generic[E]):
 
     async def version(self) -> VersionVector:
         """Return the version of the stream in this journal: the counter of each writer's last event."""
-        return await self._store.stream_version(self.stream_id)
+        return of_one_value(await self._store.stream_version(self.stream_id))
 
     async def sequence_number(self) -> int:
         """Return the last sequence number in this journal, as for `expected_version`; 0 if there are no events."""

@@ -12,7 +12,7 @@ Eventually Consistent Stores" (2014).
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from dataclasses import dataclass
 from enum import Enum
-from typing import Self
+from typing import ClassVar, Self
 
 COUNTER_MAX = 2**63 - 1
 
@@ -48,10 +48,12 @@ class VersionVector(Mapping[str, int]):
         ValueError: A counter is negative or does not fit 63 bits.
     """
 
-    __slots__ = ("_counters", "_hash")
+    __slots__ = ("_counters", "_hash", "_is_of_one_value")
 
     _counters: dict[str, int]
     _hash: int | None
+    _is_of_one_value: bool  # set only on the version of a CRDT or of an event; see `log_vector.py`
+    _counts_entries: ClassVar[bool] = False
 
     def __init__(self, counters: Mapping[str, int] | Iterable[tuple[str, int]] = ()) -> None:
         checked = dict(counters)
@@ -132,6 +134,8 @@ class VersionVector(Mapping[str, int]):
 
     def beyond(self, other: Self) -> dict[str, int]:
         """Return the counters that are greater than in `other`."""
+        if self._counts_entries is not other._counts_entries:
+            self._check_fits(other)
         mine, theirs = self._counters, other._counters
         if mine is theirs or mine == theirs:
             return {}
@@ -143,6 +147,8 @@ class VersionVector(Mapping[str, int]):
 
     def merge(self, other: Self) -> Self:
         """Return the pointwise maximum (least upper bound): the operations that either version has seen."""
+        if self._counts_entries is not other._counts_entries:
+            self._check_fits(other)
         mine, theirs = self._counters, other._counters
         if not theirs or mine is theirs or mine == theirs:
             return self
@@ -160,6 +166,8 @@ class VersionVector(Mapping[str, int]):
 
     def meet(self, other: Self) -> Self:
         """Return the pointwise minimum (greatest lower bound): the operations that both versions have seen."""
+        if self._counts_entries is not other._counts_entries:
+            self._check_fits(other)
         mine, theirs = self._counters, other._counters
         if not mine or mine == theirs:
             return self
@@ -172,6 +180,8 @@ class VersionVector(Mapping[str, int]):
 
     def descends(self, other: Self) -> bool:
         """Return whether this version has seen everything that `other` has."""
+        if self._counts_entries is not other._counts_entries:
+            self._check_fits(other)
         mine, theirs = self._counters, other._counters
         if not theirs or mine is theirs or mine == theirs:
             return True
@@ -184,15 +194,23 @@ class VersionVector(Mapping[str, int]):
 
     def compare(self, other: Self) -> CausalOrder:
         """Return how this version relates to `other`: BEFORE means that `other` has seen more."""
-        if self._counters == other._counters:
-            return CausalOrder.EQUAL
         if self.descends(other):
-            return CausalOrder.AFTER
+            return CausalOrder.EQUAL if self._counters == other._counters else CausalOrder.AFTER
         return CausalOrder.BEFORE if other.descends(self) else CausalOrder.CONCURRENT
 
     def concurrent(self, other: Self) -> bool:
         """Return whether each has seen something that the other has not."""
         return not self.descends(other) and not other.descends(self)
+
+    def _check_fits(self, other: "VersionVector") -> None:
+        """Raise `TypeError` if the vectors are known to count different things. One of them is a `LogVector`."""
+        other._check_fits(self)  # noqa: SLF001 - another vector
+
+
+def of_one_value(version: VersionVector) -> VersionVector:
+    """Return a vector, after noting that it counts the changes of one key or stream."""
+    version._is_of_one_value = True  # noqa: SLF001 - the two belong together
+    return version
 
 
 NOTHING_SEEN = VersionVector()

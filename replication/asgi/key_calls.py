@@ -11,6 +11,7 @@ The node submits the operations as changes to the value from `get` that it has k
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
@@ -34,6 +35,7 @@ from replication.keys.version_token import VersionToken
 from replication.keys.writes.inheriting import Logs
 from replication.keys.writes.local_changes import changes_of
 from replication.keys.writes.request_id import RequestId
+from replication.node import Node
 
 FUNCTION_SECONDS = 30.0
 """How long a worker may take to run the function of an update. Other updates of the key wait meanwhile."""
@@ -48,9 +50,9 @@ class _IsNewError(Exception):
 
 
 class KeyCalls:
-    """Answers the calls that arrive at a socket."""
+    """Answers the calls that arrive at a socket; with a `node`, also those about its sync state."""
 
-    def __init__(self, replicator: Replicator) -> None:
+    def __init__(self, replicator: Replicator, node: Node | None = None) -> None:
         self._replicator = replicator
         self._locks = WeakValueDictionary[str, anyio.Lock]()
         self._changing: set[Channel] = set()
@@ -63,6 +65,12 @@ class KeyCalls:
             "keys": self._keys,
             "updates": self._updates,
         }
+        if node is not None:
+            self._calls |= {
+                "sync": partial(_sync, node),
+                "unsynced": partial(_unsynced, node),
+                "confirmed": partial(_confirmed_entries, node),
+            }
 
     @asynccontextmanager
     async def serving(self, path: Path) -> AsyncIterator[None]:
@@ -192,6 +200,21 @@ class KeyCalls:
                         await channel.send(update.key, update.error.actual, update.error.reason)
                     else:
                         await channel.send(update.key, _plain(update.value), update.origin, update.is_deleted)
+
+
+async def _sync(node: Node, channel: Channel, timeout: float | None) -> None:
+    async with owned(channel.receive):  # it raises when the caller has left, and so ends a wait without a limit
+        await node.sync(timeout)
+    await channel.send()
+
+
+async def _unsynced(node: Node, channel: Channel, prefix: str) -> None:
+    state = await node.unsynced(prefix)
+    await channel.send(list(state.keys), state.events, state.is_complete)
+
+
+async def _confirmed_entries(node: Node, channel: Channel) -> None:
+    await channel.send((await node.confirmed()).to_dict())
 
 
 async def _confirmed(channel: Channel) -> None:

@@ -13,6 +13,7 @@ from calliope import JournalClosedError
 from calliope.limits import checked_number
 from calliope.stores.opening import is_on_server, path_of
 from calliope.stores.shown_url import without_password
+from crdts.causality.log_vector import LogVector
 from replication.asgi.key_calls import KeyCalls
 from replication.asgi.shared_application import SharedApplication
 from replication.asgi.shared_replicator import SharedReplicator
@@ -22,7 +23,9 @@ from replication.http_api.feeds import FEEDS, FEEDS_MAX
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import application
 from replication.http_api.tokens import TOKEN, Tokens, tokens_of
+from replication.keys.arguments import checked_key, checked_timeout_or_none
 from replication.node import Node
+from replication.operation.unsynced import Unsynced
 
 
 class SharedNode(SharedApplication):
@@ -71,9 +74,27 @@ class SharedNode(SharedApplication):
             "each worker of a SharedNode has its own copy; restart all workers, or use Access(decide=…)"
         )
 
+    async def sync(self, timeout: float | None = None) -> None:
+        """Fetch and send, as `Node.sync` does. It covers what any worker has written before the call."""
+        await self._ask("sync", checked_timeout_or_none(timeout))
+
+    async def unsynced(self, prefix: str = "") -> Unsynced:
+        """Return the keys and replicated events that no other member has confirmed, as `Node.unsynced` does."""
+        keys, events, is_complete = await self._ask(
+            "unsynced", prefix if prefix == "" else checked_key(prefix, "prefix")
+        )
+        return Unsynced(frozenset(keys), {stream_id: list(ids) for stream_id, ids in events.items()}, is_complete)
+
+    async def confirmed(self) -> LogVector:
+        """Return the log entries that another member was last known to hold, as `Node.confirmed` does."""
+        return LogVector(*await self._ask("confirmed"))
+
+    async def _ask(self, *call: object) -> Any:
+        return await self.replicator._ask(*call)  # noqa: SLF001 - both use one socket
+
     @asynccontextmanager
     async def _served(self) -> AsyncIterator[web.Application]:
-        async with self._open() as node, KeyCalls(node.replicator).serving(self._key_socket()):
+        async with self._open() as node, KeyCalls(node.replicator, node).serving(self._key_socket()):
             served = application(node, self._tokens, page=self._page)
             served[FEEDS].limit = self._feeds_max
             served.middlewares.insert(0, _only_with_token)

@@ -40,7 +40,7 @@ class MemberReport:
         replica_id: its replica id.
         state: alive, suspect, dead or removed.
         address: where it listens; empty if that is not known.
-        vector: what it is known to hold.
+        vector: the log entries that it is known to hold; from `Node.members`, a `LogVector`.
         age_seconds: how long ago it was last heard; 0 for ourselves.
         lag: how many log entries we hold that it is not known to hold; 0 for a removed replica, which gets no entries.
         protocol_version: the newest protocol version that it speaks; 0 if it has not been heard since our start.

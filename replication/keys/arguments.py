@@ -7,6 +7,7 @@ from typing import Any, get_origin
 
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from crdts import Crdt, VersionVector
+from crdts.causality.log_vector import check_version
 from replication.keys.states.key_state import known_type
 from replication.keys.version_token import VersionToken
 
@@ -146,6 +147,7 @@ def checked_until(until: object) -> None:
     """
     if not isinstance(until, VersionVector | datetime):
         raise TypeError(f"until must be the version of a value or a datetime, not {until!r:.100}")
+    check_version(until)
     if isinstance(until, datetime) and until.utcoffset() is None:
         raise ValueError(f"the time {until} has no offset: use a datetime with a time zone, such as UTC")
 

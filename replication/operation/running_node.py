@@ -75,7 +75,9 @@ class RunningNode:
         Until a member is heard, its `vector` and `lag` are by its last report before the start, if that is stored.
         """
         await self._confirmations.save_retractions()
-        return [self._with_transfers(self._confirmations.completed(member)) for member in self._engine.members()]
+        members = [self._with_transfers(self._confirmations.completed(member)) for member in self._engine.members()]
+        vectors = {vector: LogVector.wrap(vector.to_dict()) for vector in {member.vector for member in members}}
+        return [replace(member, vector=vectors[member.vector]) for member in members]
 
     def _with_transfers(self, member: MemberReport) -> MemberReport:
         transfers = self._core.transfers.of(member.replica_id)

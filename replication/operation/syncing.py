@@ -27,7 +27,7 @@ PATIENCE_SECONDS = 15.0
 node dials again within 10 seconds."""
 
 STALLED_SECONDS = 300.0
-"""How long it waits in an unbroken exchange in which nothing arrives completely …"""
+"""How long it waits in an unbroken exchange in which nothing is on its way …"""
 
 STALLED_BYTES = 64 * 1024
 """… and fewer bytes than these are sent. A peer that is sent a snapshot confirms nothing before its end."""
@@ -127,7 +127,7 @@ class Syncing:
             exchanges = exchanges or current
             if any(each in exchanges for each in current):
                 unbroken_at = now
-            if self._engine.sent_bytes >= sent_bytes + STALLED_BYTES:
+            if self._engine.sent_bytes >= sent_bytes + STALLED_BYTES or self._is_busy():
                 sent_bytes, moved_at = self._engine.sent_bytes, now
         scope.cancel()
 
@@ -136,6 +136,9 @@ class Syncing:
         reports = self._core.peer_reports
         connections = self._links.connections.items()
         return [(each, report.beginnings) for peer, each in connections if (report := reports.of(peer)) is not None]
+
+    def _is_busy(self) -> bool:
+        return any(report.is_busy for report in map(self._core.peer_reports.of, self._engine.connected) if report)
 
     def _received(self) -> object:
         """Return a value that changes when something has arrived, and not when this journal is written."""

@@ -19,11 +19,13 @@ class PeerReport(NamedTuple):
         vector: what it holds.
         is_compared: whether checksums have shown that its logs are the ones here, as far as both hold them.
         beginnings: how often either side has asked on this connection to be sent everything again.
+        is_busy: whether entries are on their way to it, or a message of it has arrived in part.
     """
 
     vector: VersionVector
     is_compared: bool
     beginnings: int
+    is_busy: bool
 
 
 class PeerReports:
@@ -50,7 +52,8 @@ class PeerReports:
         if link is None or link.is_guest or not link.holdings.is_known or peer not in self._members:
             return None
         is_compared = not (link.is_comparing or link.is_doubted(self._holdings.vector))
-        return PeerReport(self._held(link), is_compared, link.wanted + link.delivery.beginning)
+        is_busy = bool(link.delivery.on_the_way) or link.delivery.incoming.is_amid_message
+        return PeerReport(self._held(link), is_compared, link.wanted + link.delivery.beginning, is_busy)
 
     def _held(self, link: Link) -> VersionVector:
         # The link also takes the vector of a question, which has no checksums. The members also take rumours.

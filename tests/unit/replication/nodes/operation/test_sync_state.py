@@ -1,6 +1,8 @@
 """A node knows what no other member has confirmed, and `sync` waits for that or says why it cannot."""
 
+import json
 from functools import partial
+from pathlib import Path
 from random import Random
 
 import anyio
@@ -8,7 +10,7 @@ import pytest
 
 from calliope.errors import StorageFullError
 from calliope.stores.memory import MemoryStore
-from crdts import ORSet
+from crdts import ORSet, VersionVector
 from replication import Node, QuorumTimeoutError, ReplicaRemovedError
 from replication import node as node_module
 from replication.core.links.peer_reports import CONFIRMED
@@ -18,6 +20,8 @@ from replication.operation.syncing import PATIENCE_SECONDS
 from replication.transports.memory import MemoryConnection
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import Cluster, in_virtual_time
+
+SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "confirmations-1.json"
 
 
 async def write(node: Node, *keys: str, element: object = 1) -> None:
@@ -271,6 +275,44 @@ async def test_sync_with_a_full_disk_here_says_that_this_replica_lacks_entries(c
     with pytest.raises(QuorumTimeoutError, match="this replica is catching up"):
         await device.sync()
     assert anyio.current_time() - began < 2 * PATIENCE_SECONDS
+
+
+@in_virtual_time
+async def test_a_stored_sample_of_confirmations_is_read(cluster):
+    _, device = await pair(cluster, "a")
+    await write(device, "b")
+    await device.sync()
+    await cluster.stop("device", "hub")
+    store = cluster.stores["device"] = copy_of(cluster.stores["device"])
+    sample = json.loads(SAMPLE.read_text())
+    await store.remember(CONFIRMED, bytes.fromhex(sample[CONFIRMED]).replace(b"device~00000000", store.log_id.encode()))
+    assert await unsynced(await cluster.start("device")) == {"b"}
+
+
+@in_virtual_time
+async def test_the_entries_of_a_member_cannot_be_compared_with_the_version_of_a_value(cluster):
+    _, device = await pair(cluster, "a", "b")
+    cluster.part(["device"], ["hub"])
+    token = await device.replicator.update("unsent", ORSet, lambda value: value.add(1))
+    value = await device.replicator.get("unsent", ORSet)
+    ours, hub = await device.members()
+    for entries in (hub.vector, await device.confirmed(), ours.vector):
+        for method in ("descends", "compare", "concurrent", "beyond", "merge", "meet"):
+            for one, other in ((entries, value.version), (value.version, entries)):
+                with pytest.raises(TypeError, match="counts the entries of replica logs"):
+                    getattr(one, method)(other)
+    for call in (value.tidy, value.stabilize):
+        with pytest.raises(TypeError, match="counts the entries of replica logs"):
+            call(hub.vector)
+    with pytest.raises(TypeError, match="counts the entries of replica logs"):
+        await device.replicator.get_past("a", ORSet, hub.vector)
+
+    written = VersionVector({token.log_id: token.number})
+    assert (ours.vector, hash(ours.vector)) == (written, hash(written))
+    assert written.descends(hub.vector)
+    assert not hub.vector.descends(written)
+    assert ours.vector.descends(device.replicator.stable())
+    assert hub.vector.descends(ORSet("empty").version)
 
 
 @in_virtual_time

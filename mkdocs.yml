@@ -84,6 +84,8 @@ nav:
       - replicas/records.md
       - replicas/keys.md
       - replicas/replicated-events.md
+      - replicas/sync-state.md
+      - replicas/mirrors.md
       - replicas/members.md
       - replicas/repeating-changes.md
       - replicas/archiving.md

@@ -8,6 +8,7 @@ from uuid import UUID
 from calliope import Journal
 from calliope.inspection import Remains
 from calliope.retention.replicated.whole_log import WholeLog
+from calliope.shared_keys.stream import STREAM_ID
 from calliope.stores.replica_store import ReplicaStore
 from crdts.causality.log_vector import LogVector
 from replication.connections.cluster import JournalCluster
@@ -120,7 +121,13 @@ class RunningNode:
             checked_key(prefix, "prefix")
         await self._confirmations.save_retractions()
         store = cast(ReplicaStore, self.journal.store)
-        return await unsynced(store, self._whole_log, self._confirmations.confirmed(), prefix)
+        # First, because keys that are sent meanwhile are then found in the log.
+        exchange = self._key_exchange if STREAM_ID.startswith(prefix) else None
+        owes_keys = exchange is not None and await exchange.may_owe(is_behind=self._confirmations.is_behind)
+        found = await unsynced(store, self._whole_log, self._confirmations.confirmed(), prefix)
+        if owes_keys:
+            found.events.setdefault(STREAM_ID, [])
+        return found
 
     async def confirmed(self) -> LogVector:
         """Return the log entries here that `unsynced` leaves out. Compare it with a `VersionToken` or a `KeyChange`."""

@@ -35,8 +35,8 @@ class Unsynced:
 
     Attributes:
         keys: the keys that were changed or deleted, or given another time to expire.
-        events: the ids of the replicated events, by stream. Streams that Calliope writes itself are among them, such as
-            the one that sends the keys of personal data.
+        events: the ids of the replicated events, by stream. Streams that Calliope writes itself are among them.
+            `calliope:keys` is there while another replica has to be sent keys of personal data that were made here.
         is_complete: False if some of the changes are no longer in the log. A deleted key or a new time to expire may
             then be missing in `keys`. That needs megabytes of changes, and a restored member or none at all.
     """

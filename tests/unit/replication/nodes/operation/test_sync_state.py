@@ -1,14 +1,17 @@
 """A node knows what no other member has confirmed, and `sync` waits for that or says why it cannot."""
 
 import json
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import Annotated
 
 import anyio
 import pytest
 
 from calliope.errors import StorageFullError
+from calliope.personal import Personal
 from calliope.stores.memory import MemoryStore
 from crdts import ORSet, VersionVector
 from replication import Node, QuorumTimeoutError, ReplicaRemovedError
@@ -244,6 +247,25 @@ async def test_a_full_disk_ends_nothing_and_the_confirmations_are_stored_later(c
     errors.clear()
     await anyio.sleep(2 * RETRY_SECONDS)
     assert not await (await offline_again(cluster, is_killed=True)).unsynced()
+
+
+@dataclass(frozen=True)
+class Enrolled:
+    person: str
+    name: Annotated[str, Personal("person")]
+
+
+@in_virtual_time
+async def test_a_confirmed_event_is_not_synced_while_its_encryption_key_has_to_be_sent(cluster):
+    device = await cluster.start("device", keys=True)
+    await device.journal.replicated_event_stream("people", Enrolled, replica_id="device").persist(Enrolled("1", "Ana"))
+    with pytest.MonkeyPatch.context() as patch:
+        refuse_entries(patch, cluster.stores["device"])  # so the hub's request for keys does not arrive
+        await cluster.start("hub", "device", keys=True)
+        await anyio.sleep(10)
+        assert (await device.unsynced()).events == {"calliope:keys": []}
+    await device.sync()
+    assert not await device.unsynced()
 
 
 @in_virtual_time

@@ -56,6 +56,7 @@ def test_a_hub_serves_devices_of_both_releases(releases, site, ledger):
 
 
 def test_a_hub_is_upgraded_before_a_device_that_was_offline(old, new, site, ledger):
+    site.expected_warnings.append("the hub stops")  # 0.3.0 logs it if a device is just connecting
     hub = site.hub().start(old)
     hub.do("add_space")
     till, van = site.device("till", hub).start(old), site.device("van", hub).start(old)

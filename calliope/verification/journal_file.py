@@ -45,6 +45,8 @@ class Verification:
         event_count: the number of events.
         stream_count: the number of streams.
         snapshot_count: the number of snapshots.
+        has_keys: whether it has states or operations of CRDT keys. Their checksums are checked; `calliope verify` also
+            decodes and counts them.
     """
 
     path: Path
@@ -53,6 +55,7 @@ class Verification:
     event_count: int = 0
     stream_count: int = 0
     snapshot_count: int = 0
+    has_keys: bool = False
 
     @property
     def is_whole(self) -> bool:
@@ -97,6 +100,7 @@ def _walked(path: Path) -> tuple[Verification, bool]:
         verification.event_count = contents.event_count
         verification.stream_count = contents.stream_count
         verification.snapshot_count = contents.snapshot_count
+        verification.has_keys = contents.has_keys
         return verification, view.has_changed
 
 

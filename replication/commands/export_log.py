@@ -32,6 +32,7 @@ from replication.commands.journals import (
     skip_removed_option,
 )
 from replication.commands.output import counted, note, progress
+from replication.commands.output.key_notes import mention_keys
 from replication.commands.output.progress import STEP
 
 FORMS = ("jsonl", "csv", "tsv", "msgpack")
@@ -39,6 +40,11 @@ FORMS = ("jsonl", "csv", "tsv", "msgpack")
 _NOT_WRITTEN = (".xes", ".xlsx", ".xls", ".ods", ".gz")
 """Suffixes of formats that this command cannot write. Other programs could not open such a file if it contained JSON
 lines."""
+
+_LEFT_OUT = (
+    "Not exported: {}. An export has only events. `calliope backup JOURNAL FOLDER` saves keys and records too, and"
+    " `calliope ui JOURNAL` shows them."
+)
 
 Records = Source[RecordedEvent[UntypedEvent]]
 
@@ -89,7 +95,8 @@ def export_log(
 ) -> None:
     """Export the events of JOURNAL as an event log that `calliope import` reads.
 
-    Events keep the order of the journal.
+    Events keep the order of the journal. CRDT keys and records are no events, so they are left out. If the journal has
+    some and you select no events, a note on standard error counts them. `calliope backup` saves them.
 
     JSON lines and msgpack preserve every event: type, data, tags, metadata, id and timestamp. JSON cannot represent
     bytes, NaN and keys other than text. An event with such a value is refused; use msgpack for it.
@@ -108,10 +115,11 @@ def export_log(
             columns = replace(EXACT_JSON_LINES, stream=stream_column, type=type_column, time=time_column)
     opened = existing(chosen(named, journal), read_only=True, archive=archive)
     select = partial(_selected, stream=stream, prefix=prefix, types=types, tags=tags, skip_removed=skip_removed)
+    is_whole = stream is None and not (prefix or types or tags)
     with _output(output) as file:
         if not file.seekable() or file.isatty():  # the first lines may reach the terminal, also through `head`
             progress.hide()
-        written = anyio.run(_export, opened, select, file, form, columns)
+        written = anyio.run(partial(_export, opened, select, file, form, columns, is_whole=is_whole))
         file.flush()
     note(f"{counted(written, 'event')} exported" + ("" if output in (None, "-") else f" to {output}"))
 
@@ -144,27 +152,41 @@ def _check_output(output: str | None, *journals: str | None) -> None:
 
 
 async def _export(
-    opened: Journal, selected: Callable[[Journal], Records], file: BinaryIO, form: str, columns: Columns
+    opened: Journal,
+    selected: Callable[[Journal], Records],
+    file: BinaryIO,
+    form: str,
+    columns: Columns,
+    *,
+    is_whole: bool,
 ) -> int:
     async with opened as journal:
         with checked_arguments():
             records = selected(journal)
-        if sys.stderr.isatty() and not file.isatty():
-            records = _with_progress(records, twice=form in ("csv", "tsv"))
-        if form == "msgpack":
-            if file.isatty():
-                raise click.UsageError("msgpack is binary, and could control the terminal; name a file with --output.")
-            return await export_msgpack(records, file)
-        text = TextIOWrapper(file, encoding="utf-8", newline="")  # keeps line ends as they are
-        try:
-            if form == "jsonl":
-                written = await export_json_lines(records, text, columns)
-            else:
-                written = await export_csv(records, text, columns, delimiter="\t" if form == "tsv" else ",")
-        except ExportError as error:
-            raise CalliopeError(f"{error} (--format msgpack)" if error.option else str(error)) from error
-        text.detach()
+        written = await _write(records, file, form, columns)
+        if is_whole:
+            file.flush()
+            await mention_keys(journal, _LEFT_OUT)
         return written
+
+
+async def _write(records: Records, file: BinaryIO, form: str, columns: Columns) -> int:
+    if sys.stderr.isatty() and not file.isatty():
+        records = _with_progress(records, twice=form in ("csv", "tsv"))
+    if form == "msgpack":
+        if file.isatty():
+            raise click.UsageError("msgpack is binary, and could control the terminal; name a file with --output.")
+        return await export_msgpack(records, file)
+    text = TextIOWrapper(file, encoding="utf-8", newline="")  # keeps line ends as they are
+    try:
+        if form == "jsonl":
+            written = await export_json_lines(records, text, columns)
+        else:
+            written = await export_csv(records, text, columns, delimiter="\t" if form == "tsv" else ",")
+    except ExportError as error:
+        raise CalliopeError(f"{error} (--format msgpack)" if error.option else str(error)) from error
+    text.detach()
+    return written
 
 
 def _with_progress(records: Records, *, twice: bool) -> Records:

@@ -22,6 +22,7 @@ from replication.commands.journals import (
     skip_removed_option,
 )
 from replication.commands.output import Listing, format_option, note
+from replication.commands.output.key_notes import mention_keys
 from replication.complaints import printable
 from replication.http_api.plain_values import as_json
 
@@ -63,7 +64,10 @@ def show_events(
 @click.option("--prefix", default="", metavar="PREFIX", help="Only streams whose ids begin with this text.")
 @format_option
 def show_streams(named: str | None, journal: str | None, prefix: str, form: str) -> None:
-    """Show the streams of JOURNAL in the order of their ids, with their number of events."""
+    """Show the streams of JOURNAL in the order of their ids, with their number of events.
+
+    Without --prefix, a note on standard error counts the journal's CRDT keys and records, if it has some.
+    """
     opened = existing(chosen(named, journal), read_only=True)
     anyio.run(
         _show_streams, opened, prefix, Listing("stream", ("   events", "stream"), _stream_cells, _stream_as_json, form)
@@ -102,7 +106,9 @@ async def _show_streams(opened: Journal, prefix: str, listing: Listing[StreamSum
         with checked_arguments():
             streams = journal.streams(prefix)
         await streams.run_for_each(listing.add)
-    listing.end()
+        listing.end()
+        if not prefix:
+            await mention_keys(journal, "Besides its streams, the journal has {}. `calliope ui JOURNAL` shows them.")
 
 
 def _event_cells(record: RecordedEvent[UntypedEvent]) -> list[str]:

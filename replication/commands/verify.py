@@ -3,13 +3,18 @@
 import sys
 from pathlib import Path
 
+import anyio
 import click
 
+from calliope.errors import JournalBusyError
+from calliope.journal import Journal
 from calliope.stores.opening import is_on_server, path_of
 from calliope.stores.shown_url import without_password
-from calliope.verification import Verification, verify_journal
+from calliope.verification import Damage, Verification, verify_journal
 from replication.commands.journals import checked_arguments, chosen, journal_option
 from replication.commands.output import echo, progress
+from replication.commands.output.key_notes import described
+from replication.records.inspection.counts import count_keys
 
 SHOWN_MAX = 100
 """How many damaged places to list."""
@@ -21,9 +26,11 @@ SHOWN_MAX = 100
 def verify(file: str | None, journal: str | None) -> None:
     """Read JOURNAL completely, and report whether it is whole.
 
-    This reads every page, including free ones, the write-ahead log, every record and every index. It changes nothing,
-    and other programs can write meanwhile. The exit code is 0 if the journal is whole, 1 if it is damaged (with a list
-    of what and where), and 2 if the file is not a journal.
+    This reads every page, including free ones, the write-ahead log, every event and every index, and decodes every CRDT
+    key and record. It changes nothing, and other programs can write meanwhile. The exit code is 0 if the journal is
+    whole, 1 if it is damaged (with a list of what and where), and 2 if the file is not a journal.
+
+    It does not have your classes, so it cannot tell whether a record fits its class, or decode a CRDT of your own.
     """
     file = chosen(file, journal)
     if is_on_server(file):
@@ -35,12 +42,30 @@ def verify(file: str | None, journal: str | None) -> None:
         path = path_of(file)
     progress.show("checking every page, record and index")
     verification = verify_journal(path if path and file.startswith("sqlite:") else Path(file))
+    keys = ""
+    if verification.is_whole and verification.has_keys:
+        progress.show("decoding every key and record")
+        keys = anyio.run(_check_keys, verification)
     for damage in verification.damages[:SHOWN_MAX]:
         echo(damage)
     if len(verification.damages) > SHOWN_MAX:
         echo(f"… and {len(verification.damages) - SHOWN_MAX:,} more")
-    echo(f"{file} is {_described(verification)}")
+    echo(f"{file} is {_described(verification)}{keys if verification.is_whole else ''}")
     sys.exit(0 if verification.is_whole else 1)
+
+
+async def _check_keys(verification: Verification) -> str:
+    """Decode the keys of a file whose checksums are right, add damaged ones to its verification, and describe them."""
+    try:
+        async with Journal.open(verification.path, read_only=True) as journal:
+            counts = await count_keys(journal, decodes_all=True)
+    except JournalBusyError as error:
+        return f"; its keys have the right checksums, but were not decoded: {error}"
+    verification.damages += [Damage(f"key {key!r}", reason) for key, reason in counts.damaged.items()]
+    if not counts:
+        return ""
+    rest = f" but {counts.unreadable:,}, whose type or changes this command does not know" if counts.unreadable else ""
+    return f"; {described(counts)}, all decoded{rest}"
 
 
 def _described(found: Verification) -> str:

@@ -10,7 +10,7 @@ from calliope.journal import Journal
 from replication.http_api.access import PAGE, PAGE_FILES
 from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.node_key import NODE
-from replication.http_api.page import event_routes, follower_routes, key_routes
+from replication.http_api.page import event_routes, follower_routes, key_routes, record_routes
 from replication.http_api.page.settings import JOURNAL, LAG_SEARCH, SETTINGS, PageSettings
 from replication.http_api.rights import ANY_CALLER, OPEN, RIGHTS, needs
 
@@ -40,7 +40,8 @@ routes = web.RouteTableDef()
 def add_page(app: web.Application, journal: Journal, settings: PageSettings) -> None:
     """Add the web page of a journal to an application."""
     app[JOURNAL], app[SETTINGS], app[LAG_SEARCH] = journal, settings, LagSearch(LAG_SEARCH_SECONDS)
-    for table in (routes, event_routes.routes, follower_routes.routes, key_routes.routes):
+    app[record_routes.COUNTING] = record_routes.Counting()
+    for table in (routes, event_routes.routes, follower_routes.routes, key_routes.routes, record_routes.routes):
         app.add_routes(table)
     if NODE not in app:  # a node lists the routes of its API there
         app.router.add_get("/", lead_from_root)

@@ -16,6 +16,7 @@ from calliope.stores.sqlite.files.high_water_mark import Marked, shortfall
 from calliope.stores.sqlite.files.view import SqliteView
 
 _HELD = "SELECT (SELECT coalesce(max(position), 0) FROM event), coalesce((SELECT other_writes FROM meta), 0)"
+_HAS_KEYS = "SELECT EXISTS (SELECT 1 FROM crdt_state) OR EXISTS (SELECT 1 FROM log_entry WHERE kind = 'operations')"
 
 
 class ContentWalk:
@@ -29,6 +30,7 @@ class ContentWalk:
         event_count: the number of events.
         stream_count: the number of streams.
         snapshot_count: the number of snapshots.
+        has_keys: whether there are states or operations of CRDT keys.
     """
 
     def __init__(self, view: SqliteView, marked: Marked | None = None) -> None:
@@ -37,6 +39,7 @@ class ContentWalk:
         self.event_count = 0
         self.stream_count = 0
         self.snapshot_count = 0
+        self.has_keys = False
 
     def damages(self) -> Iterator[Damage]:
         """Yield everything that is damaged or missing, and count the events, streams and snapshots."""
@@ -55,6 +58,7 @@ class ContentWalk:
             self.event_count = walk.event_count
             self.stream_count = _count(connection, "stream")
             self.snapshot_count = _count(connection, "snapshot")
+            self.has_keys = bool(connection.execute(_HAS_KEYS).get)
 
 
 def _integrity(connection: apsw.Connection) -> Iterator[Damage]:

@@ -4,6 +4,7 @@ import { html, nothing, svg } from "./lit-html.js";
 import { ask } from "./data.js";
 import { noteProblems } from "./followers.js";
 import { counted, duration, table } from "./parts.js";
+import { mentionOfKeys } from "./records.js";
 import { isStuck, lag, lags, named, state, waited, workers } from "./standing.js";
 
 const tile = (title, value, note, tone, link) => html`<a class="tile" href=${link}>
@@ -59,15 +60,17 @@ function chart({ counts, seconds, is_complete: isComplete, types, newest, error 
 }
 
 export async function overview(page) {
-  const [answer, activity] = await Promise.all([
+  const [answer, activity, keys] = await Promise.all([
     ask("/ui/data/followers"),
     ask("/ui/data/activity").catch((error) => ({ error: error.message })), // a damaged event must not hide what is stuck
+    mentionOfKeys(),
   ]);
   noteProblems(page, answer);
   const { followers: found, now } = answer;
   const urgency = (each) => (isStuck(each) ? 0 : each.unserved ? 1 : lags(each, now) ? 2 : 3);
   return html`<h1>Overview</h1>
     ${tiles(activity, found, now, page)}
+    ${keys}
     ${chart(activity, now)}
     <h2>What reacts to events</h2>
     ${table(

@@ -6,13 +6,14 @@ import { TokenNeeded, ask, hasToken, keepToken } from "./data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "./events.js";
 import { followers, jobs, noteProblems } from "./followers.js";
 import { overview } from "./overview.js";
+import { oneCollection, oneRecord, recordsAndKeys } from "./records.js";
 import { oneKey, replicas } from "./replicas.js";
 
 const REFRESH_SECONDS = 2;
 
 const OUTCOME_SECONDS = 8;
 
-const CHANGE_WITHOUT_EVENTS = ["overview", "followers", "jobs", "replicas", "key"];
+const CHANGE_WITHOUT_EVENTS = ["overview", "followers", "jobs", "replicas", "key", "records", "collection", "record"];
 
 const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false, act };
 
@@ -24,6 +25,7 @@ const LINKS = [
   ["overview", "Overview"],
   ["events", "Events"],
   ["streams", "Streams"],
+  ["records", "Records and keys"],
   ["followers", "Views and processes"],
   ["jobs", "Jobs"],
   ["replicas", "Replicas"],
@@ -51,6 +53,9 @@ function viewOf({ view, argument, parameters }) {
     case "followers": return followers(page);
     case "jobs": return jobs(page);
     case "replicas": return replicas(parameters, page);
+    case "records": return recordsAndKeys(parameters, page);
+    case "collection": return oneCollection(parameters);
+    case "record": return oneRecord(parameters, page);
     case "key": return oneKey(parameters);
     default: return allEvents(parameters, page);
   }
@@ -58,7 +63,7 @@ function viewOf({ view, argument, parameters }) {
 
 function draw() {
   const { view } = place(), problems = page.parked + page.failedErasures;
-  const current = { event: "events", stream: "streams", key: "replicas" }[view] ?? view;
+  const current = { event: "events", stream: "streams", key: "replicas", collection: "records", record: "records" }[view] ?? view;
   render(
     html`<header><strong class="brand">Calliope</strong>
         <nav>${LINKS.filter(([name]) => isOffered(name)).map(([name, title]) => html`

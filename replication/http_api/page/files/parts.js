@@ -14,7 +14,7 @@ export function time(text) {
 }
 
 /** Escape the invisible characters that turn the direction of text: JSON would show its values in another order. */
-const inOrder = (text) => text?.replace(/[\u202a-\u202e\u2066-\u2069]/g, (found) => `\\u${found.charCodeAt(0).toString(16)}`);
+export const inOrder = (text) => text?.replace(/[\u202a-\u202e\u2066-\u2069]/g, (found) => `\\u${found.charCodeAt(0).toString(16)}`);
 
 export const json = (value) => inOrder(JSON.stringify(value, null, 2));
 

@@ -4,6 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
 import { drawing } from "./drawing.js";
 import { brief, counted, json, pill, table, time } from "./parts.js";
+import { keyLink } from "./records.js";
 
 /** How the clock of a connected member compares with the clock of this node. */
 function clockOf({ clock_ahead_seconds: ahead, clock_differs: differs }) {
@@ -52,7 +53,7 @@ export async function replicas(parameters, page) {
     <form @submit=${find}><label>Key begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
     ${table(
       [
-        ["Key", (each) => html`<a href="#/key?${new URLSearchParams({ name: each.key })}">${each.key}</a>`, "title"],
+        ["Key", (each) => keyLink(each.key), "title"],
         ["Type", (each) => each.type ?? ""],
         ["Value", (each) => (each.error ? html`<span class="bad">${each.error}</span>` : html`<code title=${json(each.value).slice(0, 2000)}>${brief(each.value, 300)}</code>`)],
       ],

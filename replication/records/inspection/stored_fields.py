@@ -1,0 +1,32 @@
+"""The fields of a record as its key stores them, for readers that lack its class."""
+
+from typing import Any
+
+from crdts import Crdt
+from crdts.lww_map import winners_in
+from crdts.maps import shown_at
+from replication.records import form
+from replication.records.fields import Field
+
+_RULES = {crdt.type_name: crdt for crdt in form.EMPTY}
+
+
+def stored_fields(value: Crdt | None) -> tuple[form.Plain, list[str]]:
+    """Return the fields of a record in their JSON form, by their stored names; and the names of the contested ones.
+
+    A field that merges is missing if it was always empty.
+
+    Raises:
+        ValueError: the value is no record, or has a form that this release does not write.
+    """
+    if not form.is_record(value):
+        raise ValueError(f"its key holds a value of the type {type(value).__name__} that is no record")
+    try:
+        singles: Any = shown_at(value, "")
+        rules: dict[str, Any] = dict.fromkeys(winners_in(singles))
+        rules |= {name: _RULES[shown_at(value, name).type_name] for name in value}
+        fields = [Field(name, name, name, Any, rules[name]) for name in sorted(rules) if name != ""]
+        plain = form.read(fields, value)
+        return plain, sorted({field.name for field, _, _ in form.conflicts_in(fields, value)})
+    except (TypeError, LookupError, RecursionError) as error:  # any member can write any map into such a key
+        raise ValueError(f"it does not have the form of a record: {error!r:.200}") from error

@@ -1,0 +1,33 @@
+"""Records on the web page of a journal that no node serves, in a real browser."""
+
+import anyio
+import pytest
+
+from calliope import Journal
+from replication.http_api.server import serving_journal
+from tests.acceptance.browser import expect, opened_page
+from tests.unit.replication.records.devices import Inspection, alone
+
+pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_a_reader_gets_from_the_overview_to_the_fields_of_a_record(tmp_path):
+    def look(url: str) -> None:
+        with opened_page(f"{url}/ui", 60) as page:
+            page.get_by_role("link", name="1 record").click()
+            page.get_by_role("link", name="things").click()
+            expect(page.get_by_role("cell", name="<b>Mill</b>")).to_be_visible()
+            page.get_by_role("link", name=mill).click()
+            expect(page.locator("dt:text-is('notes') + dd")).to_have_text('a "loose" valve')
+            expect(page.locator("dt:text-is('site') + dd")).to_have_text("<b>Mill</b>")
+            expect(page.locator("main b")).to_have_count(0)
+
+    async with alone(tmp_path) as device:
+        mill = await device.things.insert(Inspection("<b>Mill</b>", notes='a "loose" valve'))
+    async with (
+        Journal.open(tmp_path / "journal.db", read_only=True) as journal,
+        serving_journal(journal, "127.0.0.1:0") as url,
+    ):
+        await anyio.to_thread.run_sync(look, url)

@@ -7,13 +7,16 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from calliope.errors import shortened
-from replication.records.columns import DATE_LENGTH, TIME_KINDS, column
+from replication.records.columns import DATE_LENGTH, column
 
 _TOKEN = re.compile(
     r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('(?:[^']|'')*'|"(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w+|[<>=!]+|\S)""", re.DOTALL
 )
 
 _COMPARING = frozenset({"=", "==", "<", "<=", ">", ">=", "!=", "<>", "is", "not", "between", "in", "distinct", "from"})
+
+IN_JSON = "->>"
+"""Stands for the name of something that a query takes out of JSON."""
 
 _OPTIONS = ("order_by", "limit", "offset")
 
@@ -38,6 +41,7 @@ class Query:
     """A statement, or the condition of one, with the values of its parameters.
 
     Attributes:
+        sql: the text.
         names: all words and quoted names in it, in lower case.
         values: the parameters as SQLite gets them.
         times: the names that are compared with a parameter, each with that parameter and the length that tells its
@@ -58,6 +62,7 @@ class Query:
             raise ValueError(
                 f"{shortened(sql)} has no parameter :{unused[0]}; correct the name, or leave the value out"
             )
+        self.sql = sql
         self.names = text.names
         self.values = {name: _bound(name, value, text.unpacked) for name, value in values.items()}
         self.times = [
@@ -87,15 +92,6 @@ def ordering(order_by: str, names: Collection[str]) -> str:
         terms.append(quoted(name) + (" DESC" if term != name else ""))
     # In the direction of the last field, so that an index can be read backwards without sorting.
     return ", ".join([*terms, "id DESC" if terms[-1].endswith(" DESC") else "id"])
-
-
-def time_mismatch(parameter: str, length: int, field: str, found: int) -> ValueError:
-    """Return the error for a parameter that is compared with a time of another kind."""
-    given = TIME_KINDS.get(length, "neither a date nor a datetime")
-    return ValueError(
-        f":{parameter} is {given}, but a record has {TIME_KINDS[found]} in {field}, and these cannot be compared."
-        f" Pass a value of that kind; date({field}) gives the date of a datetime"
-    )
 
 
 def _bound(name: str, value: Any, unpacked: Collection[str]) -> Any:
@@ -163,13 +159,17 @@ def _compared_with(words: list[str], at: int) -> Iterator[str]:
     while before >= 0 and words[before] in _COMPARING:
         before -= 1
     if 0 <= before < start:
+        if words[before] == "value":  # that of `json_each`, or a field
+            yield IN_JSON
         yield _name_ending_at(words, before)
     after = at + 1
     while after < len(words) and words[after] in _COMPARING:
         after += 1
     if at + 1 < after < len(words):
         end = after + 2 if words[after + 1 : after + 2] == ["."] else after
-        yield _name_ending_at(words, min(end, len(words) - 1))
+        is_json = words[after] == "json_extract" or words[end + 1 : end + 3] == ["-", ">>"]
+        is_json |= words[after : after + 5] == ["(", "select", "value", "from", "json_each"]
+        yield IN_JSON if is_json else _name_ending_at(words, min(end, len(words) - 1))
         if words[after - 1] == "between" and words[end + 1 : end + 2] == ["and"] and end + 2 < len(words):
             yield words[end + 2]
 
@@ -178,4 +178,6 @@ def _name_ending_at(words: list[str], at: int) -> str:
     """Return a name, with its table if it has one, or the field of a `min` or `max`."""
     if at >= 3 and words[at] == ")" and words[at - 3] in ("min", "max"):
         return words[at - 1]
+    if words[at - 1 : at] == [">>"] or (at >= 5 and words[at - 5] == "json_extract" and words[at] == ")"):
+        return IN_JSON
     return f"{words[at - 2]}.{words[at]}" if at >= 2 and words[at - 1] == "." else words[at]

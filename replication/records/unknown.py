@@ -45,7 +45,7 @@ class Origin:
             counterparts, left = _aligned(plain, stored) if _is_array(plain) and _is_array(stored) else ({}, [])
         self._parts = {
             key: Origin(part, plain[key], counterparts.get(key, plain[key]), self._by_identity)
-            for key, part in children(value, plain)
+            for key, part in (children(value, plain) if self._text != to_json(stored) else ())
         }
         for item in left if isinstance(value, set | frozenset) else ():
             for index in [index for index in self._parts if _agrees(plain[index], item)][:1]:
@@ -67,6 +67,8 @@ def _kept(origin: Origin | None, value: Any, plain: Any, by_identity: dict[int, 
     origin = by_identity.get(id(value), origin)
     if origin is not None and type(origin._value) is not type(value):
         origin = None
+    if not by_identity and (origin is None or not (origin._parts or origin._defaults)):  # it is stored as it is read
+        return origin._stored if origin is not None and origin._text == to_json(plain) else plain
     parts, origins = children(value, plain), {} if origin is None else origin._parts
     whole = plain
     if type(plain) is dict:

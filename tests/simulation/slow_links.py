@@ -97,9 +97,8 @@ class SlowLink(Story):
         await anyio.sleep(1)
 
     async def compact(self) -> None:
-        """Wait until the server, which is alone, has compacted its log."""
-        store = self.server.journal.store
-        await self.until(lambda: store.floor == store.vector)
+        """Wait until the server, which is alone, has compacted its log, and its digests say so."""
+        await self.until(lambda: self.server._core.floor == self.server.journal.store.vector)
 
     async def connect(self) -> None:
         """Connect the nodes, and count bytes from now on."""

@@ -27,6 +27,7 @@ FORMS = {
     "entries": (200, False),
     "one entry": (1, False),
     "a snapshot": (200, True),
+    "a snapshot of larger keys": (50, True),
     "a snapshot of one key": (1, True),
 }
 

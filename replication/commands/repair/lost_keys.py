@@ -66,7 +66,7 @@ class LostKeys:
         self._ours: dict[str, list[_Logged]] = defaultdict(list)
         self._theirs: dict[str, list[_Logged]] = {}
         self._plans: list[_Plan] = []
-        self._retries = Retries(self._kept)
+        self._retries = Retries(self._losing, self._kept)
 
     async def find(self) -> None:
         """Find the keys that the losing journal has changed after the common entries."""
@@ -120,6 +120,9 @@ class LostKeys:
                 finding.end_as("left out", str(error))
             else:
                 finding.outcome = "partly written" if finding.reasons else "written"
+        left_out = [each.name for each in self.findings if each.kind == "key" and each.outcome != "written"]
+        changes = [(each.log_id, each.change) for key in left_out for each in self._ours[key]]
+        await self._retries.write(updating, changes)
 
     async def _consider(
         self, kind: str, name: str, key: str, plan: Callable[[Finding, Actions | None, Done], Awaitable[None]]

@@ -229,3 +229,14 @@ async def test_a_request_whose_receipt_the_kept_side_may_have_removed_is_left_ou
         "left out",
         "paid",
     )
+
+
+async def test_a_request_that_is_repeated_after_the_repair_counts_once():
+    await fork(nothing, nothing, retry)
+    for _ in range(2):
+        assert (await calliope(f"repair {WRITE}")).exit_code == 0
+
+    async with server() as node:
+        await retry(node)
+
+    assert (await kept_value("cash"), await kept_value("note")) == (5, "paid")

@@ -1,0 +1,23 @@
+"""The record that tablets and the hub share."""
+
+from dataclasses import dataclass, field
+from datetime import date
+from typing import Annotated
+
+from crdts import PNCounter, Text
+from replication.records import Collection, Records
+
+
+@dataclass
+class Inspection:
+    site: str
+    due: date
+    status: str = "open"  # no enum: a later version can add values, and old tablets still read the record
+    checklist: dict[str, bool] = field(default_factory=dict)
+    notes: Annotated[str, Text] = ""
+    minutes: Annotated[int, PNCounter] = 0
+    photos: set[str] = field(default_factory=set)  # the SHA-256 of each; see `photos.py`
+
+
+async def inspections_in(records: Records) -> Collection[Inspection]:
+    return await records.collection("inspections", Inspection, indexes=[("status", "due")])

@@ -47,6 +47,7 @@ nav:
   - index.md
   - Learn:
       - learn/tutorial.md
+      - learn/offline-application.md
       - learn/crdt-tutorial.md
       - learn/examples.md
       - learn/when-not-to-use.md

@@ -15,10 +15,12 @@ from __future__ import annotations
 from crdts.dots import Join
 from crdts.runs.decoder import find_origins
 from crdts.runs.reset import integrate_all, move_to_start
+from crdts.runs.returning import is_returned
 from crdts.runs.run import START, Deletion, Run, by_replica, dot_of
 from crdts.runs.sequence import Place, RunSequence, can_hang, hang
 from crdts.runs.settling import Covers, cut, is_gone, joined
 from crdts.runs.store import Range
+from crdts.runs.swaps import warn_of_swaps
 
 _ON_START = Place(START, True)
 
@@ -43,7 +45,9 @@ def merge_runs(mine: RunSequence, other: RunSequence, join: Join, covers: Covers
     for run in fresh:
         if not run.clock:  # a version was declared stable too early
             mine.append(run)
+    returned = [(run.start, run.end - run.step) for run in fresh if run.visible and is_returned(run.start)]
     integrate_all(mine, (run for run in fresh if run.clock))
+    warn_of_swaps(mine, returned, lambda dot: not join.unseen_there(dot))
 
 
 def _take_over_resets(mine: RunSequence, theirs: RunSequence, join: Join, covers: Covers, *, is_folded: bool) -> None:

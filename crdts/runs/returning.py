@@ -11,8 +11,8 @@ operation takes effect. If two are equal by chance, replicas still agree.
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator
-from functools import cached_property
+from collections.abc import Iterable, Iterator
+from functools import cached_property, lru_cache
 from hashlib import blake2b
 from itertools import accumulate, pairwise
 from math import inf
@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 
 from crdts.dots import INDEX_MASK
 from crdts.runs.run import COUNTER_STEP, OFFSET_STEP, START, Run, counter_of, offset_of
-from crdts.runs.store import RunStore
+from crdts.runs.store import Range, RunStore
 
 TAG_MIN: Final = 1 << 31
 _HASHES: Final = 1 << 30
@@ -35,8 +35,17 @@ def tag_of(element: int, step: int, replica_ids: list[str]) -> int:
     if offset >= TAG_MIN:
         return offset
     series, number = (0, counter) if step == COUNTER_STEP else (counter, offset)
-    digest = blake2b(f"{series} {replica_ids[element & INDEX_MASK]}".encode(), digest_size=4).digest()
-    return TAG_MIN + int.from_bytes(digest) % _HASHES + number % _NUMBERS
+    return _first_tag(series, replica_ids[element & INDEX_MASK]) + number % _NUMBERS
+
+
+@lru_cache(maxsize=256)
+def _first_tag(series: int, replica_id: str) -> int:
+    return TAG_MIN + int.from_bytes(blake2b(f"{series} {replica_id}".encode(), digest_size=4).digest()) % _HASHES
+
+
+def is_returned(element: int) -> bool:
+    """Return whether an undo has inserted an element."""
+    return bool(element & TAG_MIN * OFFSET_STEP)
 
 
 class Homes:
@@ -79,8 +88,48 @@ class Homes:
                 break
         return index
 
+    def is_known(self, element: int) -> bool:
+        """Return whether an element of the sequence has a home: it has not returned, or its first trace is left."""
+        return not is_returned(self._home(element))
+
+    def are_in_order(self, first: int, second: int) -> bool:
+        """Return whether an element does not belong after another one."""
+        return self._key(first) <= self._key(second)
+
+    @property
+    def has_returns(self) -> bool:
+        """Whether an undo has inserted any element, visible or not."""
+        return bool(self._returned)
+
+    def shown_again(self) -> Iterator[Run]:
+        """Yield the visible runs that have returned."""
+        return (run for run in self._returned.runs if run.visible)
+
+    def around(self, elements: Iterable[int], margin: int) -> list[Range]:
+        """Return the homes from that of one element to that of another, with `margin` runs on each side, in order."""
+        present = [each for each in elements if self._sequence.run_of(each)]
+        ranks = [self._ranks[self._run_of(each)] for each in {*present, *map(self._home, present)}]
+        if not ranks:
+            return []
+        runs = list(self._ranks)[max(min(ranks) - margin, 0) : max(ranks) + margin + 1]
+        if not any(is_returned(run.start) for run in runs):
+            return [Range(run.start, run.step, run.length) for run in runs]
+        cuts = {run: {0, run.length} for run in runs if not is_returned(run.start)}
+        for run in runs:  # what was typed into returned text belongs into its traces
+            traces = () if run in cuts else self._deleted.overlapping(offset_of(run.start), run.length)
+            for trace, offset, _, length in traces:
+                cuts.get(trace, set()).update((offset, offset + length))
+        parts = (
+            Range(run.start + start * run.step, run.step, stop - start)
+            for run, offsets in cuts.items()
+            for start, stop in pairwise(sorted(offsets))
+        )
+        return sorted(parts, key=lambda part: self._key(part.start))
+
     def deleters_around(self, trace: int, index: int) -> tuple[int, int]:
         """Return how often the deleting replica changes before and after a trace, among the traces at an index."""
+        if len(self._deleters) < 2:
+            return 0, 0
         keys, changes = self._traces
         first = bisect_left(keys, (*self._key_at(index - 1), 0)) if index else 0
         stop = bisect_left(keys, self._key_at(index)) if index < len(self._sequence) else len(keys)
@@ -102,7 +151,7 @@ class Homes:
         return *self._prefix(run), self._ranks[run], home, 0
 
     def _home(self, element: int) -> int:
-        if offset_of(element) < TAG_MIN:
+        if not is_returned(element):
             return element
         age = _age(self._run_of(element))
         older = [(_age(run), twin) for run, twin in self._deleted.with_tag(offset_of(element)) if _age(run) < age]
@@ -145,6 +194,10 @@ class Homes:
         return {run: rank for rank, run in enumerate(self._sequence.runs())}
 
     @cached_property
+    def _deleters(self) -> set[int]:
+        return {dot & INDEX_MASK for run in self._sequence.runs() for dot, _ in run.deletions}
+
+    @cached_property
     def _traces(self) -> tuple[list[Key], list[int]]:
         """The keys of the deleted runs in order, and for each one how often the deleting replica has changed."""
         ids = self._sequence.replica_ids
@@ -156,16 +209,16 @@ class Homes:
         return [key for key, _ in found], list(accumulate(changes, initial=0))
 
     @cached_property
-    def _returned(self) -> "_ByTag":
-        runs = [run for run in self._sequence.runs() if run.start & TAG_MIN * OFFSET_STEP]
-        return _ByTag(runs, self._sequence.replica_ids)
+    def _returned(self) -> "ByTag":
+        runs = [run for run in self._sequence.runs() if is_returned(run.start)]
+        return ByTag(runs, self._sequence.replica_ids)
 
     @cached_property
-    def _deleted(self) -> "_ByTag":
-        return _ByTag([run for run in self._sequence.runs() if not run.visible], self._sequence.replica_ids)
+    def _deleted(self) -> "ByTag":
+        return ByTag([run for run in self._sequence.runs() if not run.visible], self._sequence.replica_ids)
 
 
-class _ByTag:
+class ByTag:
     """Finds the elements of some runs by their tags. A run is in one or two buckets that are at least as long as it."""
 
     def __init__(self, runs: list[Run], replica_ids: list[str]) -> None:
@@ -186,6 +239,15 @@ class _ByTag:
             for first, run in self._buckets.get((bits, tag >> bits), ()):
                 if 0 <= tag - first < run.length:
                     yield run, run.start + (tag - first) * run.step
+
+    def overlapping(self, tag: int, count: int) -> Iterator[tuple[Run, int, int, int]]:
+        """Yield each run with some of `count` tags, where they begin in the run and among the tags, and how many."""
+        for bits in self._sizes:
+            for bucket in range(tag >> bits, (tag + count - 1 >> bits) + 1):
+                for first, run in self._buckets.get((bits, bucket), ()):
+                    start, stop = max(first, tag), min(first + run.length, tag + count)
+                    if start < stop and start >> bits == bucket:
+                        yield run, start - first, start - tag, stop - start
 
 
 def _age(run: Run) -> tuple[int, int]:

@@ -9,6 +9,7 @@ from crdts.causality.clock import Renumbering
 from crdts.causality.operation import Operation
 from crdts.causality.version_vector import VersionVector
 from crdts.crdt import Crdt
+from crdts.elements.copies import check_stored
 from crdts.errors import CrdtError
 from crdts.shortening import shortened
 from crdts.undo.names import Additions, Change, Name, Picture, Recording, Reverting
@@ -24,12 +25,28 @@ def may_be_renumbered(value: Crdt) -> bool:
     return isinstance(listener, Renumbering)
 
 
+@contextmanager
+def _checking_copies(value: Crdt) -> Iterator[None]:
+    """Check that the changes to copies within a block were stored. A copy that the program keeps causes a warning."""
+    table = value._clock.table
+    if table.copies is not None or not value._keeps_dots:  # a node checks them; or all values share the table
+        yield
+        return
+    table.copies = {}
+    try:
+        yield
+        check_stored(value, may_keep_copies=True)
+    finally:
+        table.copies = table.result = None
+
+
 class _Step(NamedTuple):
     """A change, the present names of its pieces, and a type that keeps it from being undone, if any."""
 
     change: Change | None
     names: dict[Name, Name]
     irreversible: str
+    familiar: tuple[set[int], ...] = ()  # see `Reverting`
 
     @classmethod
     def since(cls, before: Picture, value: Crdt) -> "tuple[_Step, ...]":
@@ -42,6 +59,9 @@ class _Step(NamedTuple):
         if renamed.keys().isdisjoint(self.names.values()):
             return self
         return self._replace(names={name: renamed.get(now, now) for name, now in self.names.items()})
+
+    def knowing(self, tags: set[int]) -> Self:
+        return self._replace(familiar=(*self.familiar, tags)) if tags else self
 
     def folded(self, stable: VersionVector) -> Self:
         dots = [now for now in self.names.values() if isinstance(now[1], Additions)] if stable else []
@@ -85,12 +105,13 @@ class Steps(NamedTuple):
         done, undone = ([step.folded(stable) for step in steps] for steps in (self.done, self.undone))
         before = picture_of(value)
         while done:
-            change, names, irreversible = done.pop()
+            change, names, irreversible, familiar = done.pop()
             if change is None or irreversible:
                 raise CrdtError(f"this step has changed a {irreversible}, which has no undo; nothing has changed")
-            reverting = Reverting(names)
+            reverting = Reverting(names, familiar)
             if change.revert(value, (), reverting):
                 done = [step.renamed(reverting.renamed) for step in done]  # only they know the pieces that returned
+                done, undone = ([step.knowing(reverting.first_returns) for step in each] for each in (done, undone))
                 undone += _Step.since(before, value)
                 break
         return Steps(self.most, tuple(done), tuple(undone))
@@ -138,11 +159,14 @@ class UndoHistory:
 
         Raises:
             CrdtError: Steps are nested; or the block has applied or merged changes of others, and was not recorded.
+            TypeError: The block has changed a copy of a list or dictionary in the value, and has not stored it. Its
+                other changes stay and are recorded, so send their operations.
         """
         with self._collecting() as operations:
             before, others = picture_of(self._value), self._clock.shared_past()
             try:
-                yield operations
+                with _checking_copies(self._value):
+                    yield operations
             finally:  # the changes before an error stay in the value
                 is_own = self._value._root is self._clock and self._clock.shared_past() == others
                 if is_own:

@@ -6,6 +6,7 @@ tables. Yjs keeps the same link in the deleted item (`redone`); here `tidy` may 
 """
 
 from collections.abc import Hashable
+from collections.abc import Set as AbstractSet
 from typing import Any, Protocol, Self, TypeAlias
 
 from crdts.causality.packed_dots import ReplicaTable
@@ -52,10 +53,13 @@ class Reverting:
 
     Attributes:
         renamed: The new names by the names that were valid until now.
+        familiar: The tags of characters and items that later steps have deleted and this history has brought back.
+        first_returns: The tags of those that return for the first time now.
     """
 
-    def __init__(self, names: dict[Name, Name]) -> None:
-        self._names = names
+    def __init__(self, names: dict[Name, Name], familiar: tuple[AbstractSet[int], ...]) -> None:
+        self._names, self.familiar = names, familiar
+        self.first_returns: set[int] = set()
         self.renamed: dict[Name, Name] = {}
 
     def piece(self, name: Name) -> Any:

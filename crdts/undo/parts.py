@@ -65,17 +65,43 @@ class _UnchangedError(Exception):
 def _updated(
     update: Callable[[Callable[[Any], None]], object], change: Change, path: Path, reverting: Reverting
 ) -> bool:
-    """Take back the change of a part, and return whether any of it was left."""
+    """Take back the change of a part, and return whether any of it was left.
+
+    All changes of a part are one operation. So if they must lead, empty updates of the outermost value come first.
+    """
+    lead: int | None = None
 
     def revert(part: Any) -> None:
-        if not change.revert(part, path, reverting):
+        nonlocal lead
+        lead = (_lead(change, part, reverting) if len(path) == 1 else 0) if lead is None else lead - 1
+        if not (lead or change.revert(part, path, reverting)):
             raise _UnchangedError
 
     try:
-        update(revert)
+        while lead != 0:
+            update(revert)
     except _UnchangedError:
         return False
     return True
+
+
+def _lead(change: Change | None, value: Any, reverting: Reverting) -> int:
+    """Return the highest `Edits.lead` in the change of a value."""
+    leads = []
+    if isinstance(change, Edits):
+        leads.append(change.lead(Places(value), reverting))
+    elif isinstance(change, _EntryChanges):
+        left = (each for each in change.changes if min(value._entries.get(each.key) or [""]) == each.type_name)
+        leads += [_lead(each.inner, shown_at(value, each.key), reverting) for each in left]
+    elif isinstance(change, _ItemChanges):
+        places = _ItemPlaces(value, {})
+        leads += [change.edits.lead(places, reverting)] if change.edits else []
+        for item, type_name, inner in change.changed:
+            index = places.index_of_item(reverting.piece(item))
+            part = None if index is None else shown_at(value._part(ITEMS), value._names()[index])
+            if part is not None and part.type_name == type_name:
+                leads.append(_lead(inner, part, reverting))
+    return max(leads, default=0)
 
 
 def _refill(change: Change | None, path: Path, reverting: Reverting, part: Any) -> None:
@@ -167,7 +193,7 @@ class _ItemPlaces(Places):
             super().announce(tag, hangs_right=hangs_right)
 
     def delete_again(self, trace: Element) -> None:
-        own = element_in(self.sequence._runs, trace)
+        own = element_in(self.sequence._runs, trace, must_exist=False)
         self.value._change(lambda parts, _: parts.update(ORDER, RGA, lambda order: order._delete_again(own)))
 
 

@@ -2,11 +2,12 @@
 # ruff: noqa: SLF001 - this package is a part of the types
 
 from bisect import bisect_left
+from collections.abc import Iterator
 from itertools import groupby
 from typing import Any, Final
 
 from crdts.runs.cursor import Element, element_in, latest_in, portable
-from crdts.runs.returning import Homes
+from crdts.runs.returning import Homes, is_returned
 from crdts.sequence import RGA
 from crdts.text import Text
 from crdts.undo.names import Path, Reverting
@@ -81,7 +82,7 @@ class Places:
 
     def delete_again(self, trace: Element) -> None:
         """Make an operation that changes nothing."""
-        self.value._delete_again(element_in(self.sequence._runs, trace))
+        self.value._delete_again(element_in(self.sequence._runs, trace, must_exist=False))
 
     def delete(self, indexes: list[int]) -> None:
         """Delete the elements at some indexes, which are in order."""
@@ -99,40 +100,55 @@ class Survey:
 
     def __init__(self, places: Places) -> None:
         self.places = places
-        self._runs = places.sequence._runs
-        self._homes, self._skipped = Homes(self._runs), places.skipped()
+        self.runs = places.sequence._runs
+        self.homes, self._skipped = Homes(self.runs), places.skipped()
 
     def find(self, element: Element) -> tuple[int, bool] | None:
         """Like `Places.find`, but follow the undos of all replicas."""
-        own = latest_in(self._runs, self._homes, element)
+        own = latest_in(self.runs, self.homes, element)
         if own is None:
             return None
-        index = self._homes.index_of(own)
-        return index - bisect_left(self._skipped, index), self._runs.is_visible(own) and index not in self._skipped
+        index = self.homes.index_of(own)
+        return self.shown_index(index), self.runs.is_visible(own) and index not in self._skipped
+
+    def has_home(self, element: Element) -> bool:
+        """Return whether the first trace of a deleted element is left."""
+        own = element_in(self.runs, element)
+        return own is not None and self.homes.is_known(own)
+
+    def shown_index(self, index: int) -> int:
+        """Return how many shown elements are before the visible element at an index."""
+        return index - bisect_left(self._skipped, index)
+
+    def returned(self, indexes: range) -> Iterator[int]:
+        """Yield the elements that an undo has inserted, among those that are shown at some indexes."""
+        return filter(is_returned, (self.runs.element_at(self._visible_index(index)) for index in indexes))
 
     def find_all(self, elements: list[Element]) -> list[tuple[int, bool] | None]:
         """Do `find` for elements that were neighbours."""
         first = self.find(elements[0])
-        if first is not None and first == self.find(elements[-1]):
+        if len(elements) == 1 or (first is not None and first == self.find(elements[-1])):
             return [first] * len(elements)
         return [self.find(element) for element in elements]
 
-    def hanging(self, trace: Element, index: int) -> tuple[bool, int]:
-        """Return on which side a returning element hangs, and by how many operations it must lead.
+    def deleters_around(self, trace: Element, index: int) -> tuple[int, int]:
+        """Do `Homes.deleters_around` for a trace that is left, and the index of a shown element."""
+        own = element_in(self.runs, trace)
+        assert own is not None
+        return self.homes.deleters_around(own, self._visible_index(index))
 
-        Other replicas may bring the traces beside it back at the same time. The last of these stretches hangs on the
+    def hanging(self, index: int, before: int, after: int) -> tuple[bool, int]:
+        """Return on which side an element hangs that returns at an index, and by how many operations it must lead.
+
+        Other replicas may bring the stretches `before` and `after` it back at the same time. The last one hangs on the
         right neighbour, so it follows all others. The others hang on the left neighbour, where the newest comes first.
         So each leads by one operation for every stretch that must follow it there. That gives the right order if the
-        replicas have seen equally many operations. No choice can do more, because a trace cannot be a parent.
+        replicas have seen equally many operations. `crdts.runs.swaps` shows why no choice is right in all cases.
         """
-        own = element_in(self._runs, trace)
-        if own is None:
-            return True, 0
+        has_right = self._visible_index(index) < len(self.runs)
+        return (True, min(after - has_right, LEAD_MAX)) if after else (not (before and has_right), 0)
+
+    def _visible_index(self, index: int) -> int:
         for skipped in self._skipped:
             index += skipped <= index
-        before, after = self._homes.deleters_around(own, index)
-        has_right = index < len(self._runs)
-        if not after:
-            return not (before and has_right), 0
-        is_nested = self.places.value._clock.depth > 0  # all its changes are one operation
-        return True, 0 if is_nested else min(after - has_right, LEAD_MAX)
+        return index

@@ -47,11 +47,12 @@ class Person:
             for letter in doomed:
                 self.edit(lambda value, index=self.shown.index(letter): value.delete(index))  # noqa: B008 - bound now
 
-    def hear(self, other: "Person") -> None:
+    def hear(self, other: "Person", after_each=lambda: None) -> None:
         for operation in other.log:
             if operation.counter > self.value.version[operation.replica_id]:
                 self.value.apply(operation)
                 self.log.append(operation)
+                after_each()
 
 
 def meet(people: list[Person]) -> None:
@@ -112,11 +113,11 @@ def test_two_people_undo_inside_a_text_with_any_delivery(kind, stories):
         assert people[0].shown[: len(text)] == text
 
 
-@pytest.mark.parametrize("crdt_type", [Text, RGA, ORList])
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("stories", STORIES)
-def test_people_who_have_seen_the_same_undo_at_the_same_time(crdt_type, stories):
+def test_people_who_have_seen_the_same_undo_at_the_same_time(kind, stories):
     for random in map(Random, range(stories)):
-        people, text = written(random, random.randint(2, 4), (crdt_type, False), 5)
+        people, text = written(random, random.randint(2, 4), kind, 5)
         for person, doomed in zip(people, neighbouring_ranges(random, text, len(people)), strict=True):
             person.delete(doomed)
             random.choice(people).hear(person)

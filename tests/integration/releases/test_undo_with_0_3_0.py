@@ -7,7 +7,8 @@ from random import Random
 
 import pytest
 
-from tests.property.test_undo_places import KINDS, meet, neighbouring_ranges, written
+from tests.property.test_undo_order import concurrent_story
+from tests.property.test_undo_places import KINDS
 
 pytestmark = pytest.mark.slow
 
@@ -26,16 +27,7 @@ pickle.dump((crdts.__file__, states), sys.stdout.buffer)
 def test_0_3_0_gets_the_same_values_from_undos_and_can_store_them(old):
     stories, expected = [], []
     for seed, kind in enumerate(KINDS * 5):
-        random = Random(seed)
-        people, text = written(random, 3, kind, 8)
-        for person, doomed in zip(people, neighbouring_ranges(random, text, 3), strict=True):
-            person.delete(doomed)
-        for action in ("undo", "redo", "undo"):
-            meet(people)
-            for person in people:
-                person.hear(random.choice(people))
-                getattr(person.history, action)()
-        meet(people)
+        people, _ = concurrent_story(Random(seed), kind, tidies=seed >= 2 * len(KINDS))
         value = people[0].value
         stories.append((value.type_name, [operation.to_bytes() for operation in people[0].log]))
         expected.append((value.value, value.value))

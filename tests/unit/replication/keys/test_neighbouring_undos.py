@@ -30,3 +30,19 @@ async def test_two_nodes_undo_neighbouring_deletions_and_the_cursors_of_both_fol
             note = await each.replicator.get("note", Text)
             assert note.value == "pay Ana not Ben"
             assert [note.index_of(cursor) for cursor in cursors] == list(range(len(cursors)))
+
+
+async def test_a_node_warns_when_concurrent_undos_swap(caplog):
+    async with two_replicas() as (a, b):
+        await a.replicator.update("note", Text, lambda text: text.insert(0, "pay Ana not Ben"))
+        anas, bens = (KeyHistory(each.replicator, "note", Text) for each in (a, b))
+        await anas.update(lambda text: text.delete(8, 4))
+        await exchange(a, b)
+        await bens.update(lambda text: text.delete(8, 3))
+        await exchange(a, b)
+        await b.replicator.update("note", Text, lambda text: [text.insert(0, ">") for _ in range(3)])
+        await bens.undo()
+        await anas.undo()
+        await exchange(a, b)
+        assert {(await each.replicator.get("note", Text)).value for each in (a, b)} == {">>>pay Ana Bennot "}
+        assert "have brought neighbouring deletions back in the wrong order, at index 14" in caplog.text

@@ -1,0 +1,199 @@
+"""Plans where the elements that a step has deleted return."""
+# ruff: noqa: SLF001 - this package is a part of the types
+
+from collections.abc import Iterator
+from functools import cached_property, reduce
+from itertools import accumulate, groupby
+from typing import Any, NamedTuple
+
+from crdts.runs.run import offset_of
+from crdts.undo.names import Name, Path, Reverting
+from crdts.undo.orders import Bounds, Landmarks, Order
+from crdts.undo.places import Places, Survey
+
+
+class Gone(NamedTuple):
+    """An element that a step deleted; if the step moved its item, also the element that took its place."""
+
+    element: Name
+    item: Name
+    tag: int
+    content: Any
+    moved_to: Name | None
+
+
+class Gap(NamedTuple):
+    """Neighbouring elements that a step deleted.
+
+    Attributes:
+        left: The element before them; None at the start.
+        right: The element after them; None at the end.
+        former_index: The index of the first one.
+        elements: The elements.
+    """
+
+    left: Name | None
+    right: Name | None
+    former_index: int
+    elements: list[Gone]
+
+
+class Piece(NamedTuple):
+    """Elements with consecutive tags that return at one place. Indexes are those before anything has returned.
+
+    Attributes:
+        place: The index of the element before which they return.
+        elements: The elements.
+        source: The index of the item, if it moves back.
+        hangs_right: See `Survey.hanging`.
+        lead: See `Survey.hanging`.
+    """
+
+    place: int
+    elements: list[Gone]
+    source: int | None
+    hangs_right: bool = True
+    lead: int = 0
+
+    def put(self, index: int, places: Places, path: Path, reverting: Reverting) -> None:
+        """Bring the elements back before the element that is at an index now."""
+        first = self.elements[0]
+        for _ in range(0 if places.value._clock.depth else self.lead):  # in a map or list, it leads already
+            places.delete_again(reverting.piece(first.element))
+        if first.moved_to is None:
+            contents = [gone.content for gone in self.elements]
+            places.insert(index, contents, first.tag, path, reverting, hangs_right=self.hangs_right)
+        else:
+            found = places.find(reverting.piece(first.moved_to))
+            assert found is not None
+            index -= found[0] < index
+            places.announce(first.tag, hangs_right=self.hangs_right)
+            places.value.move(found[0], index)
+        for offset, gone in enumerate(self.elements):
+            element = places.element_at(index + offset)
+            reverting.rename(gone.element, path, element)
+            if gone.element[1][2] != gone.tag:
+                reverting.first_returns.add(gone.tag)
+            if gone.moved_to is None and gone.item != gone.element:
+                reverting.rename(gone.item, (*path, "items"), element)
+
+
+class Plan:
+    """Finds where the deletions of a step return. The value must not change while this object is in use.
+
+    Attributes:
+        guess: The first index at which neither the traces nor the step know the order, if any.
+    """
+
+    def __init__(self, gaps: list[Gap], orders: tuple[Order, ...], places: Places, reverting: Reverting) -> None:
+        self._gaps, self._orders, self._reverting = gaps, orders, reverting
+        self._survey, self._length = Survey(places), len(places.value)
+        self._floor = 0  # the index for the latest element
+        self._searched: set[tuple[range, bool]] = set()
+        self.guess: int | None = None
+
+    def pieces(self) -> list[Piece]:
+        """Return what returns, sorted by place."""
+        gaps = self._gaps
+        missing = accumulate((len(gap.elements) for gap in gaps), initial=0)
+        found = [
+            (piece, gap)
+            for gap, count in zip(gaps, missing, strict=False)
+            for piece in self._pieces_of(gap, gap.former_index - count)
+        ]
+        pieces: list[Piece] = []
+        for _, some in groupby(sorted(found, key=lambda pair: pair[0].place), lambda pair: pair[0].place):
+            pairs = list(some)
+            first, gap = min(pairs, key=lambda pair: pair[0].elements[0].tag)  # the others will hang on this one
+            pieces += [self._hung(piece, gap) if piece is first else piece for piece, _ in pairs]
+        return pieces
+
+    def _pieces_of(self, gap: Gap, former_index: int) -> Iterator[Piece]:
+        survey, piece = self._survey, self._reverting.piece
+        before = (-1, True) if gap.left is None else survey.find(piece(gap.left))
+        after = (self._length, True) if gap.right is None else survey.find(piece(gap.right))
+        neighbours = Bounds(before and sum(before), after and after[0])
+        is_closed = bool(before and after and before[1] and after[1]) and neighbours.low == neighbours.high
+        if (
+            is_closed and self._survey.homes.has_returns
+        ):  # its place is certain, but it can reveal that an earlier guess was wrong
+            for gone in (gap.elements[0], gap.elements[-1]):
+                self._place(gone, survey.find(piece(gone.element)), None, neighbours, former_index)
+        index = None
+        for _, pairs in groupby(enumerate(gap.elements), lambda at: (at[1].tag - at[0], at[1].moved_to)):
+            some = [gone for _, gone in pairs]
+            source = None
+            if some[0].moved_to is not None:
+                found = survey.places.find(piece(some[0].moved_to))
+                if not (found and found[1]):  # a later change has moved or deleted the item
+                    continue
+                source = found[0]
+            if is_closed:
+                self._floor = neighbours.low or 0
+                yield Piece(self._floor, some, source)
+                continue
+            indexes = []
+            for gone, found in zip(some, survey.find_all([piece(gone.element) for gone in some]), strict=True):
+                index = self._floor = self._place(gone, found, index, neighbours, former_index)
+                indexes.append(index)
+            for place, placed in groupby(zip(indexes, some, strict=True), lambda pair: pair[0]):
+                yield Piece(place, [gone for _, gone in placed], source)
+
+    def _place(
+        self, gone: Gone, found: tuple[int, bool] | None, previous: int | None, neighbours: Bounds, former_index: int
+    ) -> int:
+        """Return the index for an element, given what `Survey.find` says of it, and the index for the one before it."""
+        is_back = found is not None and found[1]  # another undo has brought it; its second copy stays with the rest
+        has_home = self._survey.has_home(self._reverting.piece(gone.element))
+        own = None if found is None or (is_back and previous is not None) else found[0]
+        index = next((each for each in (own, previous, *neighbours[:2]) if each is not None), former_index)
+        high = self._length if neighbours.high is None else neighbours.high
+        index = min(max(index, neighbours.low or 0, self._floor), high)
+        if is_back or (has_home and not self._survey.homes.has_returns):  # then the traces are in their order
+            return index
+        bounds = self._bounds(gone)
+        low, high = max(bounds.low or 0, self._floor), self._length if bounds.high is None else bounds.high
+        # Between the two is only what the step does not know. Missing elements may belong on either side of that.
+        is_open = not has_home and low < high and bounds.lacks_before and bounds.lacks_after
+        if self.guess is None and (is_open or low > high or self._meets_stranger(gone, bounds)):
+            self.guess = min(low, high)
+        if low > high:  # an earlier guess or swap contradicts the homes; what was shown counts
+            bounds = self._landmarks[0].bounds(gone.tag)
+            low, high = bounds.low or 0, self._length if bounds.high is None else bounds.high
+        if not (has_home or is_open):
+            index = high if bounds.lacks_before else low
+        return min(max(index, low), high)
+
+    def _meets_stranger(self, gone: Gone, bounds: Bounds) -> bool:
+        """Return whether an undo has brought something back nearby, whose order with an element is not known."""
+        shown, homes = self._landmarks
+        had_home = homes.rank(gone.tag) is not None
+        near = range(bounds.low or 0, self._length if bounds.high is None else bounds.high)
+        if not had_home:  # its own place was a guess, and so is that of everything typed beside it
+            near = range(min(near.start, shown.extent.start), max(near.stop, shown.extent.stop))
+        if (near, had_home) in self._searched:
+            return False
+        self._searched.add((near, had_home))
+        return any(
+            shown.rank(tag := offset_of(element)) is None
+            and not (had_home and (homes.rank(tag) is not None or self._survey.homes.is_known(element)))
+            and not any(tag in tags for tags in self._reverting.familiar)
+            for element in self._survey.returned(near)
+        )
+
+    def _bounds(self, gone: Gone) -> Bounds:
+        return reduce(Bounds.narrowed, (each.bounds(gone.tag) for each in self._landmarks))
+
+    @cached_property
+    def _landmarks(self) -> list[Landmarks]:
+        tags = [gone.tag for gap in self._gaps for gone in gap.elements]
+        return [Landmarks(order, self._survey, tags) for order in self._orders]
+
+    def _hung(self, piece: Piece, gap: Gap) -> Piece:
+        trace = self._reverting.piece(piece.elements[0].element)
+        if self._survey.has_home(trace):
+            around = self._survey.deleters_around(trace, piece.place)
+        else:
+            around = self._bounds(gap.elements[0]).lacks_before, self._bounds(gap.elements[-1]).lacks_after
+        hangs_right, lead = self._survey.hanging(piece.place, *around)
+        return piece._replace(hangs_right=hangs_right, lead=lead)

@@ -1,0 +1,124 @@
+"""When all deletions are undone, the text is the original. Where no rule can ensure that, a warning says so."""
+
+from random import Random
+
+import pytest
+
+from tests.property.test_undo_places import KINDS, Person, letters, meet, neighbouring_ranges, written
+from tests.scale import scaled
+
+STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
+
+
+def deletions(random: Random, kind) -> tuple[list[Person], list[str], list[list[str]]]:
+    """Return people, their text, and what to delete: neighbouring ranges, or letters that are mixed with each other."""
+    people, text = written(random, random.randint(2, 4), kind, 7)
+    count = random.randint(2, 5)
+    if random.random() < 0.7:
+        return people, text, neighbouring_ranges(random, text, count)
+    owners = [random.randrange(count + 1) for _ in text]
+    return people, text, [[each for each, owner in zip(text, owners, strict=True) if owner == n] for n in range(count)]
+
+
+def forget_traces(random: Random, people: list[Person]) -> None:
+    """Let some people forget traces at a stable version. A `tidy` is not delivered yet."""
+    meet(people)
+    version = people[0].value.version
+    for person in people:
+        random.choice([lambda _: None, person.value.tidy, person.value.stabilize])(version)
+
+
+def is_in_order(person: Person, text: list[str]) -> bool:
+    shown = person.shown
+    return shown == [letter for letter in text if letter in shown]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_undos_one_after_the_other_are_exact_and_quiet_after_tidying(kind, stories, caplog):
+    for random in map(Random, range(stories)):
+        people, text, ranges = deletions(random, kind)
+        for doomed in ranges:
+            random.choice(people).delete(doomed)
+            random.choice(people).hear(random.choice(people))
+        for person in random.sample(people * 5, 5 * len(people)):
+            forget_traces(random, people) if random.random() < 0.5 else meet(people)
+            person.history.undo()
+        meet(people)
+        assert [person.shown for person in people] == [text] * len(people)
+        assert not caplog.records
+
+
+def concurrent_story(random: Random, kind, *, tidies: bool, after_step=lambda people, text: None):
+    """Let people delete, undo and redo with any knowledge of each other, and then undo everything."""
+    people, text, ranges = deletions(random, kind)
+    actions = ["delete"] * len(ranges) + random.choices(["undo", "undo", "redo", "hear", "hear", "tidy"], k=12)
+    random.shuffle(actions)
+    turns = [(random.choice(people), action) for action in actions]
+    turns += random.sample(
+        [(person, action) for person in people for action in ["undo"] * 5 + ["hear"]], 6 * len(people)
+    )
+    for person, action in [*turns, *[(person, "hear all") for person in people]]:
+        if action == "delete":
+            person.delete(ranges.pop())
+        elif action.startswith("hear"):
+            for other in people if action == "hear all" else [random.choice(people)]:
+                person.hear(other, lambda: after_step(people, text))
+        elif action != "tidy":
+            getattr(person.history, action)()
+        elif tidies:
+            forget_traces(random, people)
+        after_step(people, text)
+    return people, text
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_with_all_traces_a_warning_comes_exactly_when_the_order_first_goes_wrong(kind, stories, caplog):
+    wrong: list[bool] = []
+
+    def compare(people, text):
+        if not any(wrong) and all(None not in person.shown for person in people):  # an item returns empty at first
+            wrong.append(not all(is_in_order(person, text) for person in people))
+            assert bool(caplog.records) == wrong[-1]
+
+    for random in map(Random, range(stories)):
+        caplog.clear()
+        wrong.clear()
+        concurrent_story(random, kind, tidies=False, after_step=compare)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_one_person_gets_each_earlier_text_back_without_a_warning_whatever_is_tidied(kind, stories, caplog):
+    for random in map(Random, range(stories)):
+        [person], text = written(random, 1, kind, 6)
+        done, undone = [text], []
+        for used in range(20, 80, 2):
+            action, index = random.choice(["type", "delete", "undo", "undo", "redo"]), random.randint(0, len(done[-1]))
+            source, target = (done, undone) if action == "undo" else (undone, done)
+            if action in ("undo", "redo"):
+                getattr(person.history, action)()
+                target += [source.pop()] if len(source) > (action == "undo") else []
+            elif action == "type":
+                with person.history.step():
+                    person.insert(index, letters(used, 2))
+                done, undone = [*done, person.shown], []
+            elif doomed := done[-1][index : index + 5 : random.randint(1, 2)]:
+                person.delete(doomed)
+                done, undone = [*done, person.shown], []
+            forget_traces(random, [person])
+            assert person.shown == done[-1]
+        assert not caplog.records
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_with_any_delivery_and_tidying_the_text_is_the_original_or_there_is_a_warning(kind, stories, caplog):
+    for random in map(Random, range(stories)):
+        caplog.clear()
+        people, text = concurrent_story(random, kind, tidies=True)
+        shown = people[0].shown
+        assert [person.shown for person in people] == [shown] * len(people)
+        assert sorted(shown) == sorted(text)
+        assert shown == text or caplog.records

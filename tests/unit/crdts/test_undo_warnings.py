@@ -1,0 +1,110 @@
+"""What an undo cannot ensure, and what a step cannot store, does not pass in silence."""
+
+import pytest
+
+from crdts import LWWMap, ORMap, Text, UndoHistory
+
+
+def both_delete_at_the_end():
+    ana = Text("ana")
+    ana.insert(0, "pay Ana not Ben")
+    ben = ana.copy("ben")
+    anas, bens = UndoHistory(ana), UndoHistory(ben)
+    with anas.step():
+        ben.apply(ana.delete(8, 4))
+    with bens.step():
+        ana.apply(ben.delete(8, 3))
+    return ana, ben, anas, bens
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+@pytest.mark.parametrize("unseen", [0, 3])
+def test_concurrent_undos_warn_only_if_they_swap(is_merged, unseen, caplog):
+    ana, ben, anas, bens = both_delete_at_the_end()
+    operations = [ben.insert(0, ">") for _ in range(unseen)] + bens.undo()
+    anas.undo()
+    assert not caplog.records
+    if is_merged:
+        ana.merge(ben)
+    for operation in operations:
+        ana.apply(operation)
+    assert ana.value == (">>>pay Ana Bennot " if unseen else "pay Ana not Ben")
+    expected = (
+        "concurrent undos of 'ben' and 'ana' have brought neighbouring deletions back in the wrong order, at index 14"
+    )
+    assert [message.split(". ")[0] for message in caplog.messages] == [expected] * bool(unseen)
+
+
+def test_an_undo_warns_beside_returned_text_that_was_tidied_before_its_step(caplog):
+    note = Text("ana")
+    note.insert(0, "abc")
+    first, second = UndoHistory(note), UndoHistory(note)
+    for history in (first, second):
+        with history.step():
+            note.delete(1)
+        note.stabilize(note.version)
+    first.undo()
+    assert not caplog.records
+    second.undo()
+    assert "an undo of 'ana' may have brought a deletion back at the wrong place, near index 1" in caplog.text
+
+
+def test_an_undo_warns_if_all_that_its_step_remembers_is_gone(caplog):
+    note = Text("ana")
+    for _ in range(100):
+        note.insert(0, "x")
+    history = UndoHistory(note)
+    with history.step():
+        note.delete(50)
+    note.delete(5, 90)
+    note.stabilize(note.version)
+    history.undo()
+    assert len(note) == 10
+    assert "may have brought a deletion back at the wrong place" in caplog.text
+
+
+def form_with_history():
+    form = LWWMap("ana")
+    form.update(tags=["b", "a"])
+    return form, UndoHistory(form)
+
+
+def test_a_step_refuses_a_change_to_a_copy_and_records_the_others():
+    form, history = form_with_history()
+
+    def change():
+        form.assign("title", "Trip")
+        form["tags"].append("c")
+
+    with pytest.raises(TypeError, match=r"a copy of value\['tags'\] was changed"), history.step() as operations:
+        change()
+    assert len(operations) == 1
+    history.undo()
+    assert form.value == {"tags": ["b", "a"]}
+
+
+def test_a_step_reports_a_change_to_a_copy_from_deep_inside_a_map():
+    forms = ORMap("ana")
+    forms.update("trip", LWWMap, lambda form: form.assign("tags", []))
+    with pytest.warns(RuntimeWarning, match="was changed, and the change is not stored"), UndoHistory(forms).step():
+        forms["trip"]["tags"].append("c")
+
+
+def test_a_step_only_warns_of_a_copy_that_the_program_keeps():
+    form, history = form_with_history()
+    with pytest.warns(RuntimeWarning, match="the change is not stored"), history.step():
+        (tags := form["tags"]).sort()
+    assert tags == ["a", "b"]
+
+
+def test_a_copy_can_be_assigned_back_in_a_step_and_changed_outside():
+    form, history = form_with_history()
+    with history.step():
+        tags = form["tags"]
+        tags.append("c")
+        form.assign("tags", tags)
+    tags.clear()
+    form["tags"].clear()
+    with history.step():
+        form.assign("title", "Trip")
+    assert form.value == {"tags": ["b", "a", "c"], "title": "Trip"}

@@ -113,6 +113,16 @@ async def test_a_new_class_writes_no_default_that_an_edit_left_alone(tmp_path):
         }
 
 
+async def test_a_new_class_can_submit_a_form_of_a_record_that_lacks_its_added_field(tmp_path):
+    async with alone(tmp_path, Old) as device:
+        record_id = await device.things.insert(Old("Mill", OldPart("a")))
+    async with alone(tmp_path, New) as device:
+        await device.things.replace(record_id, New("Dam", NewPart("a")), was=New("Mill", NewPart("a")))
+        async with device.things.edit(record_id) as record:
+            record.level, record.main = 1, NewPart("b")
+        assert await device.things.get(record_id) == New("Dam", NewPart("b"))
+
+
 @pytest.mark.parametrize(
     ("hint", "factory", "is_readable"),
     [

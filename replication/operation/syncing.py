@@ -114,6 +114,8 @@ class Syncing:
     def _is_held(self, target: VersionVector, met: set[str]) -> bool:
         """Return whether a member that was connected during the wait has confirmed a version."""
         met |= self._engine.connected
+        if not target:
+            return True  # a member that holds nothing has no report
         return any(held.descends(target) for peer, held in self._confirmations.reports().items() if peer in met)
 
     async def _cancel_when_stuck(self, progress: Callable[[], object], scope: anyio.CancelScope) -> None:

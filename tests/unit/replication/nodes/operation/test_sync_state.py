@@ -269,6 +269,15 @@ async def test_a_confirmed_event_is_not_synced_while_its_encryption_key_has_to_b
 
 
 @in_virtual_time
+async def test_sync_returns_at_once_before_anything_was_written(cluster):
+    await cluster.start("hub")
+    device = await cluster.start("device", "hub")
+    began = anyio.current_time()
+    await device.sync()
+    assert anyio.current_time() - began < 1
+
+
+@in_virtual_time
 async def test_sync_fetches_too(cluster):
     hub = await cluster.start("hub")
     await write(hub, "a")

@@ -5,11 +5,13 @@ import asyncio
 import pytest
 
 from calliope.personal.key_file import KeyFile
+from calliope.stores.memory import MemoryStore
 from crdts import ORSet
 from replication import QuorumTimeoutError, Settings
 from replication.errors import UnconfirmedExpiryError
 from tests.integration.lines.quiet_clusters import cluster
 from tests.integration.lines.virtual_sockets import in_virtual_time, now
+from tests.simulation.node_stories import copy_of
 
 pytestmark = pytest.mark.slow
 
@@ -253,3 +255,40 @@ async def test_the_report_of_a_split_reaches_an_idle_device_and_ends_there():
         await asyncio.sleep(45)
         assert nodes["till"]._engine.splits.teller is None
         assert len(await nodes.chunks("till", 300)) <= SIGNS_IN_300_SECONDS + 2
+
+
+@in_virtual_time
+async def test_the_report_of_a_fork_ends_when_the_repaired_member_is_heard_over_a_quiet_link():
+    async with cluster() as nodes:
+        await nodes.star()
+        office = await nodes.start("office", "hub", listens=True)
+        await nodes.start("till", "hub", "office")
+        till = nodes.named["till"]
+
+        async def restart(store, mark, *peers):
+            till.store, till.mark, till.peers = store, mark, [nodes.relays["till", peer].address for peer in peers]
+            await till.start()
+
+        await add(till.node, replicas="all")
+        await till.stop()
+        image = copy_of(till.store), till.mark
+        await till.start()
+        await add(till.node, "tea", replicas="all")
+        await till.stop()
+        await restart(*image)
+        await add(till.node, "bread")
+        await till.stop()
+        await restart(till.store, till.mark, "hub", "office")
+        await asyncio.sleep(400)
+        assert len(nodes["hub"].forks) == len(office.forks) == 1
+
+        await till.stop()
+        await restart(MemoryStore(), None, "hub")  # it never meets the office again
+        await asyncio.sleep(60)
+        assert nodes["hub"].forks == []
+        assert office.forks, "the office only presumes that it hears the hub"
+        await asyncio.sleep(180)
+        assert office.forks == []
+        assert await office.why_not_ready() == ""
+        await asyncio.sleep(10)
+        assert len(await nodes.chunks("office", 300)) <= SIGNS_IN_300_SECONDS

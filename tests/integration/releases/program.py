@@ -8,13 +8,17 @@ import asyncio
 import inspect
 import logging
 import sys
+import time
 import traceback
+import zlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
+from itertools import pairwise
 from multiprocessing.connection import Connection
+from random import Random
 from typing import Annotated, Any
 
 import calliope
@@ -30,6 +34,8 @@ SECONDS = 60.0
 
 QUICK = {"gossip_interval_seconds": 0.1}
 
+IMPORTED_AT = time.process_time()
+
 
 @calliope.event("mixed.registered")
 @dataclass(frozen=True)
@@ -43,6 +49,12 @@ class Registered:
 class Reserved:
     seat: str
     guest: str
+
+
+@calliope.event("mixed.attached")
+@dataclass(frozen=True)
+class Attached:
+    content: bytes
 
 
 def if_free(hall: dict[str, str], change: Change[Reserved]) -> list[Reserved]:
@@ -124,6 +136,39 @@ class NodeCommands:
         )
         return token.log_id
 
+    async def attach(self, count: int, size: int, *, is_text: bool = False) -> None:
+        """Persist events in a commit each. They have random bytes, or random words."""
+        dice, attachments = Random(1), self._attachments()
+        words = [bytes(dice.choices(b"eeettaaoinshrdlu", k=dice.randint(2, 9))) + b" " for _ in range(2000)]
+        for _ in range(count):
+            content = b"".join(dice.choices(words, k=size // 3))[:size] if is_text else dice.randbytes(size)
+            await attachments.persist(Attached(content))
+
+    async def attachments(self) -> list[int]:
+        """Return the checksums of what was attached."""
+        return [zlib.crc32(event.content) for event in await self._attachments().query().run_collect()]
+
+    async def count(self, times: int, replicas: int) -> list[float]:
+        """Increment a counter again and again, and return the seconds of each write."""
+        moments = [time.monotonic()]
+        for _ in range(times):
+            await self.update("counter", "GCounter", "increment", replicas=replicas)
+            moments.append(time.monotonic())
+        return [end - start for start, end in pairwise(moments)]
+
+    async def held(self) -> dict[str, int]:
+        """Return the number of entries that the journal holds of each log."""
+        return dict(self._node.journal.store.vector.items())
+
+    async def wait_until_holding(self, held: dict[str, int]) -> None:
+        async with asyncio.timeout(SECONDS):
+            while not self._node.journal.store.vector.descends(crdts.VersionVector(held)):  # noqa: ASYNC110 - no event
+                await asyncio.sleep(0.01)
+
+    async def cpu_seconds(self) -> float:
+        """Return the CPU time of this process since the end of its imports."""
+        return time.process_time() - IMPORTED_AT
+
     async def get(self, key: str, type_name: str, **quorum: Any) -> Any:
         return plain((await self._keys.get(key, getattr(crdts, type_name), **{"timeout": SECONDS} | quorum)).value)
 
@@ -172,9 +217,15 @@ class NodeCommands:
         return {"keys": await self.keys(), "people": people, "hall": (await self._halls().load("hall")).state}
 
     def _people(self):
+        return self._stream("people", Registered)
+
+    def _attachments(self):
+        return self._stream("attachments", Attached)
+
+    def _stream(self, name: str, event_type: Any):
         make = self._node.journal.replicated_event_stream
         chosen = {"follows": "observed"} if "follows" in inspect.signature(make).parameters else {}  # else it warns
-        return make("people", Registered, replica_id=self._node.replica_id, **chosen)
+        return make(name, event_type, replica_id=self._node.replica_id, **chosen)
 
     def _halls(self):
         node = self._node

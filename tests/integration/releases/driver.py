@@ -135,7 +135,7 @@ class Replica:
             raise TimeoutError(f"{self.name} does not answer {message!r:.200}")
         result, error, lines = self._pipe.recv()
         self.logged += lines
-        for level, text in lines:
+        for level, text in lines if self._site.prints_logs else ():
             print(f"{self.name} {logging.getLevelName(level)}: {text}")  # pytest shows it after a failure
         # Replicas connect again after a refused message, and may still end equal. Only the log shows the fault.
         if unexpected := [text for level, text in lines if level >= logging.WARNING and not self._site.expects(text)]:
@@ -151,9 +151,11 @@ class Site:
     Attributes:
         ahead_seconds: how far the clocks of replicas are ahead that start from now on.
         expected_warnings: regular expressions.
+        prints_logs: whether the lines that replicas log are printed.
     """
 
-    def __init__(self, folder: Path, stack: ExitStack) -> None:
+    def __init__(self, folder: Path, stack: ExitStack, *, prints_logs: bool = True) -> None:
+        self.prints_logs = prints_logs
         self.ahead_seconds = 0
         self.expected_warnings = ["did not greet", "was not served"]  # a peer can stop in the middle of a handshake
         self.replicas: list[Replica] = []
@@ -197,10 +199,10 @@ class Site:
 
 
 @contextmanager
-def site_in(folder: Path) -> Iterator[Site]:
+def site_in(folder: Path, *, prints_logs: bool = True) -> Iterator[Site]:
     """Yield a site. At the end, its replicas must stop cleanly; after an error they are killed."""
     with ExitStack() as stack:
-        yield (site := Site(folder, stack))
+        yield (site := Site(folder, stack, prints_logs=prints_logs))
         for replica in reversed(site.replicas):
             if replica.is_running:
                 replica.stop()

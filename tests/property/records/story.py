@@ -15,7 +15,7 @@ from crdts import VersionVector
 from replication import QuorumTimeoutError
 from replication import node as node_module
 from replication.keys.following import key_changes, mirror
-from replication.records import RecordNotFoundError, Records
+from replication.records import RecordNotFoundError, Records, index
 from replication.transports.memory import MemoryNetwork
 from tests.property.records.model import New, Old, Write, histories
 from tests.simulation.node_stories import NAMES, Machine, Story, VirtualLoop, copy_of, run
@@ -52,14 +52,14 @@ class Device(Machine):
     async def stop(self, *, cleanly: bool = False) -> None:
         """Stop. After a kill, the journal and the index are as they were at its moment."""
         if self.node is not None:
-            store, index = copy_of(self.store), self.index()
+            store, files = copy_of(self.store), self.index()
             self._watching.cancel()
             await self._has_closed.wait()
             await super().stop(cleanly=cleanly)
             self.once_held = self.once_held.merge(self.store.vector)
             if not cleanly:
                 self.store = store
-                self.put_index(index)
+                self.put_index(files)
 
     def index(self) -> dict[Path, bytes]:
         return {path: path.read_bytes() for path in self.folder.iterdir()}
@@ -98,7 +98,9 @@ class RecordStory(Story):
         patch.setattr(node_module, "Replicator", dated)
         patch.setattr(mirror, "PAGE_KEYS", 3)
         patch.setattr(mirror, "DENSE_KEYS_MIN", 2)
-        patch.setattr(key_changes, "WRITTEN_KEYS_MAX", 2)
+        for module in (key_changes, index):
+            patch.setattr(module, "WRITTEN_KEYS_MAX", 2)
+        patch.setattr(index, "WAITING_ROWS_MAX", 4)
 
     async def tell(self) -> None:
         weights = {self.insert: 2, self.edit: 12, self.edit_slowly: 2, self.submit_form: 2, self.delete: 1}

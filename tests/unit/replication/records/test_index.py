@@ -13,9 +13,12 @@ import pytest
 
 from calliope import JournalBusyError, JournalClosedError, JournalFormatError, StorageFullError
 from replication import Node
+from replication.keys.following.key_changes import WRITTEN_KEYS_MAX
 from replication.records import Records
 from replication.records.following import Following
+from replication.records.index import Index, Row
 from replication.records.index_file import IndexFile
+from replication.records.table import Table
 from replication.transports.memory import MemoryNetwork
 from tests.data.stored import write_records
 from tests.unit.replication.records.devices import Inspection, alone
@@ -119,6 +122,27 @@ async def test_a_full_disk_fails_queries_and_ends_nothing(device, monkeypatch):
             await device.things.find()
         assert await device.things.get(record_id) == Inspection("Mill")
     assert list(await device.things.find()) == [record_id]
+
+
+async def test_rows_that_wait_for_a_shared_commit_survive_a_full_disk_and_a_close(tmp_path, monkeypatch):
+    def fail(*_, **__):
+        raise apsw.FullError
+
+    rows = [Row(str(number), b"stamp", "a reason") for number in range(2 * WRITTEN_KEYS_MAX)]
+    index = Index(tmp_path / "index.db", lambda: None)
+    await index.declare(Table("things", [], [], ""))
+    with monkeypatch.context() as patched:
+        patched.setattr(IndexFile, "write", fail)
+        await index.write("things", rows[:WRITTEN_KEYS_MAX])
+        with pytest.raises(StorageFullError):
+            await index.unreadable("things")
+    assert len(await index.unreadable("things")) == WRITTEN_KEYS_MAX
+    await index.write("things", rows[WRITTEN_KEYS_MAX:])
+    await index.close()
+
+    index = Index(tmp_path / "index.db", lambda: None)
+    assert len(await index.unreadable("things")) == len(rows)
+    await index.close()
 
 
 async def test_a_deleted_value_is_in_no_file_of_the_index(device, tmp_path):

@@ -20,6 +20,7 @@ import logging
 import random
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field
+from math import inf
 
 import anyio
 from anyio.abc import TaskGroup, TaskStatus
@@ -44,6 +45,9 @@ TURN_SECONDS = 0.5
 STEADY_SECONDS = 10.0
 """After a connection that lasted this long, the next pause is the shortest one again."""
 
+HURRIED_SECONDS = 0.5
+"""How far apart two attempts are if a caller has ended the pause between them."""
+
 DIALLING = Backoff(first_seconds=0.1, longest_seconds=10.0, jitter=0.5)
 """Pauses between attempts to connect."""
 
@@ -64,6 +68,13 @@ class _Link:
     dialled_by: str
     since: float
     over: anyio.Event
+    scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+
+
+@dataclass
+class _Pause:
+    dialled_at: float
+    has_failed: bool
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
 
 
@@ -110,6 +121,8 @@ class Links:
         self._configured = set(addresses := tuple(addresses))
         self._sought: dict[str, set[str]] = {}  # the members that are accepted at each address
         self._failures: dict[str, Exception] = {}  # of the last attempt at each address
+        self._pauses: dict[str, _Pause] = {}
+        self._hurried_at = -inf
         self._dropped: set[str] = set()
         self._is_resting = False
         self._dialled: dict[str, anyio.CancelScope] = {address: anyio.CancelScope() for address in addresses}
@@ -221,6 +234,17 @@ class Links:
             if address in self._sought or (address not in self._dialled and self.add(address)):
                 self._sought[address] = replica_ids
 
+    def dial_now(self) -> float:
+        """End the pauses between attempts to connect, because a caller waits. Return the time, for `failed_since`."""
+        for pause in self._pauses.values():
+            pause.scope.cancel()
+        self._hurried_at = self._clock.now()
+        return self._hurried_at
+
+    def failed_since(self, time: float) -> set[str]:
+        """Return the addresses at which the last attempt to connect has failed, and began at that time or later."""
+        return {address for address, pause in self._pauses.items() if pause.has_failed and pause.dialled_at >= time}
+
     def rest(self) -> None:
         """Stop dialling all addresses."""
         self._is_resting = True
@@ -319,12 +343,26 @@ class Links:
                     self._failures[address] = error
                     break
                 failures = 1 if self._clock.now() - began_at > STEADY_SECONDS else failures + 1
-                await self._clock.sleep(backoff.pause_seconds(failures, self._random()))
+                await self._pause(address, began_at, backoff.pause_seconds(failures, self._random()))
         if self._dialled.get(address) is scope:
             del self._dialled[address]
             if address not in self._configured:
                 self._lives_at.pop(address, None)
                 self._failures.pop(address, None)
+
+    async def _pause(self, address: str, dialled_at: float, seconds: float) -> None:
+        """Wait before the next attempt. However often `dial_now` is called, a short pause remains."""
+        pause = self._pauses[address] = _Pause(dialled_at, address in self._failures)
+        if dialled_at < self._hurried_at:  # the network may have returned during the attempt
+            pause.scope.cancel()
+        try:
+            with pause.scope:
+                await self._clock.sleep(seconds)
+        finally:
+            if self._pauses.get(address) is pause:
+                del self._pauses[address]
+        if pause.scope.cancelled_caught:
+            await self._clock.sleep(dialled_at + min(seconds, HURRIED_SECONDS) - self._clock.now())
 
     async def _use(self, address: str, connection: Connection) -> None:
         """Serve a connection that this replica opened, unless a stranger answered. Cancellation stops only the wait."""

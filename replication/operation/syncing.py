@@ -3,11 +3,13 @@
 A slow exchange must not be given up, and signs of life do not show that it gets anywhere: a peer with a full disk sends
 them too. But an exchange that cannot go on *begins again*: its connection is closed, or a side asks for a new beginning
 because it could not store something. So the wait ends after some time with neither progress nor an unbroken exchange.
+A device that cannot even begin says so at once: it dials all its addresses, and no other replica can dial it.
 """
 
 from collections.abc import Awaitable, Callable
 from functools import partial
 from math import inf
+from sys import maxsize
 
 import anyio
 
@@ -46,6 +48,7 @@ class Syncing:
         store: the journal's store.
         waits: waits until another replica holds everything.
         confirmations: what the members have reported.
+        listens: whether other replicas can connect to this one.
     """
 
     def __init__(
@@ -56,7 +59,10 @@ class Syncing:
         store: ReplicaStore,
         waits: Waits,
         confirmations: Confirmations,
+        *,
+        listens: bool,
     ) -> None:
+        self._listens = listens
         self._core = core
         self._engine = engine
         self._links = links
@@ -68,7 +74,9 @@ class Syncing:
         """Fetch, and then send. Without a timeout, wait while the exchange goes on."""
         deadline = inf if timeout is None else anyio.current_time() + timeout
         await self._reach_other_processes()
-        await self._wait(self._fetch, self._received, deadline)
+        is_alone = not (self._listens or self._links.connections)
+        dialled_at = self._links.dial_now()
+        await self._wait(self._fetch, self._received, deadline, dialled_at if is_alone else inf)
         target = self._store.vector
         met = set(self._engine.connected)
         await self._wait(partial(self._send, target, met), lambda: self._delivered(target), deadline)
@@ -81,13 +89,18 @@ class Syncing:
         await tail.wait(page.head - 1)
 
     async def _wait(
-        self, step: Callable[[float], Awaitable[None]], progress: Callable[[], object], deadline: float
+        self,
+        step: Callable[[float], Awaitable[None]],
+        progress: Callable[[], object],
+        deadline: float,
+        dialled_at: float = inf,
     ) -> None:
         """Wait for a step in one piece: on a slow link, a question that is repeated would never get its answer."""
         with single_error(), anyio.CancelScope(deadline=deadline) as scope:
             async with anyio.create_task_group() as tasks:
+                tasks.start_soon(self._store.log_tail.wait, maxsize)  # raises when the node closes
                 if deadline == inf:
-                    tasks.start_soon(self._cancel_when_stuck, progress, scope)
+                    tasks.start_soon(self._cancel_when_stuck, progress, scope, dialled_at)
                 await step(inf)
                 tasks.cancel_scope.cancel()
                 return
@@ -118,12 +131,18 @@ class Syncing:
             return True  # a member that holds nothing has no report
         return any(held.descends(target) for peer, held in self._confirmations.reports().items() if peer in met)
 
-    async def _cancel_when_stuck(self, progress: Callable[[], object], scope: anyio.CancelScope) -> None:
+    async def _cancel_when_stuck(
+        self, progress: Callable[[], object], scope: anyio.CancelScope, dialled_at: float
+    ) -> None:
         reached, exchanges, sent_bytes = progress(), self._exchanges(), self._engine.sent_bytes
         now = moved_at = unbroken_at = anyio.current_time()
         while now < min(unbroken_at + PATIENCE_SECONDS, moved_at + STALLED_SECONDS):
             await anyio.sleep(LOOK_SECONDS)
             now, current = anyio.current_time(), self._exchanges()
+            if self._links.connections or progress() != reached:
+                dialled_at = inf  # a link that breaks now is given time to return
+            elif self._has_failed_everywhere(dialled_at):
+                break
             if progress() != reached:
                 reached, exchanges, moved_at, unbroken_at = progress(), [], now, now
             exchanges = exchanges or current
@@ -132,6 +151,12 @@ class Syncing:
             if self._engine.sent_bytes >= sent_bytes + STALLED_BYTES or self._is_busy():
                 sent_bytes, moved_at = self._engine.sent_bytes, now
         scope.cancel()
+
+    def _has_failed_everywhere(self, since: float) -> bool:
+        """Return whether dialling has failed at every address, also at those of members that are not sought yet."""
+        failed = self._links.failed_since(since)
+        members = [member for member in self._engine.members()[1:] if member.state != "removed"]
+        return bool(failed) and failed >= {*self._links.addresses, *(each.address for each in members if each.address)}
 
     def _exchanges(self) -> list[object]:
         """Return a value for each connected member, which changes when the exchange with it begins again."""

@@ -78,6 +78,11 @@ class MemoryStore(MemorySnapshots):
         return self._log.state.log_id
 
     @property
+    def first_log_id(self) -> str:
+        """The first log that numbered entries of this journal."""
+        return self._log.state.first_log_id
+
+    @property
     def vector(self) -> VersionVector:
         """For each log, the number of the last entry in this journal."""
         return self._log.state.vector

@@ -67,6 +67,11 @@ class ReplicaBacked:
         return self._log.log_id
 
     @property
+    def first_log_id(self) -> str:
+        """The first log that numbered entries of this journal."""
+        return self._log.first_log_id
+
+    @property
     def vector(self) -> VersionVector:
         """For each log, the number of the last entry in this journal."""
         return self._log.vector

@@ -31,7 +31,9 @@ class Cluster:
         self._tasks = tasks
         self._stopping: dict[str, tuple[anyio.Event, anyio.Event]] = {}
 
-    async def start(self, name: str, *peers: str, journal_of: str = "", keys: bool = False) -> Node:
+    async def start(
+        self, name: str, *peers: str, journal_of: str = "", keys: bool = False, listens: bool = True
+    ) -> Node:
         """Start a node on its last journal, or on a copy of that of a stopped replica. Its store of keys is new."""
         earlier = self.stores.get(journal_of or name)
         store = self.stores[name] = MemoryStore() if earlier is None else copy_of(earlier)
@@ -43,7 +45,9 @@ class Cluster:
             journal = Journal(opened, keyring=Journal.open("memory://", keys="memory://").keyring if keys else None)
             transport = self.network.transport(name, address=name)
             stop, stopped = self._stopping[name] = anyio.Event(), anyio.Event()
-            async with Node(journal, transport, replica_id=name, peers=peers, settings=self.settings) as node:
+            async with Node(
+                journal, transport, replica_id=name, peers=peers, settings=self.settings, listens=listens
+            ) as node:
                 task_status.started(node)
                 await stop.wait()
             stopped.set()

@@ -5,7 +5,9 @@ A value has its place: a field, or an entry of a dict. Items of lists and charac
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import combinations, takewhile
+from operator import is_not
 from typing import Annotated, Any
 
 from crdts import PNCounter, Text, VersionVector
@@ -110,7 +112,8 @@ class History:
         """Return how many writes each contested place has, by the name that a class gives it."""
         names = {"site": "site", "score": "score"} if kind is Old else {"site": "place", "rank": "rank"}
         names |= {place: place for place in ("part", *self._entries())}
-        rivals = {name: [*takewhile(bool_or_zero, self.rivals(place))] for place, name in names.items()}
+        is_value = partial(is_not, None)  # a removal ends the conflicts of earlier writes
+        rivals = {name: [*takewhile(is_value, self.rivals(place))] for place, name in names.items()}
         return {name: len(values) for name, values in rivals.items() if any(each != values[0] for each in values)}
 
     def record(self, kind: type) -> Old | New:

@@ -15,9 +15,14 @@ class _Queue:
 
 
 class Turns:
-    """The keys that are being edited."""
+    """The keys that are being edited.
+
+    Attributes:
+        unfinished: the keys whose last edit was cancelled while it was being stored.
+    """
 
     def __init__(self) -> None:
+        self.unfinished: set[str] = set()
         self._queues: dict[str, _Queue] = {}
 
     @asynccontextmanager

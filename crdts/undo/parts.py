@@ -11,7 +11,6 @@ from crdts.counters.embedded import _EmbeddedPNCounter
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.maps import ORMap, shown_at
 from crdts.or_list import ITEMS, ORDER, THERE, ORList
-from crdts.runs.cursor import Element, element_in
 from crdts.sequence import RGA
 from crdts.text import Text
 from crdts.undo.cells import CELL_TYPES, Amounts, Cells
@@ -192,8 +191,7 @@ class _ItemPlaces(Places):
         if ORDER in self.value._parts:  # otherwise `sequence` is a stand-in that all empty lists share
             super().announce(tag, hangs_right=hangs_right)
 
-    def delete_again(self, trace: Element) -> None:
-        own = element_in(self.sequence._runs, trace, must_exist=False)
+    def _delete_again(self, own: int) -> None:
         self.value._change(lambda parts, _: parts.update(ORDER, RGA, lambda order: order._delete_again(own)))
 
 

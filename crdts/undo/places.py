@@ -81,8 +81,12 @@ class Places:
         self.sequence._announce(self.value._clock.draft("").counter, tag, hangs_right=hangs_right)
 
     def delete_again(self, trace: Element) -> None:
-        """Make an operation that changes nothing."""
-        self.value._delete_again(element_in(self.sequence._runs, trace, must_exist=False))
+        """Make an operation that changes nothing, unless tidying has left no way to name a trace."""
+        if (own := element_in(self.sequence._runs, trace, must_exist=False)) is not None:
+            self._delete_again(own)
+
+    def _delete_again(self, own: int) -> None:
+        self.value._delete_again(own)
 
     def delete(self, indexes: list[int]) -> None:
         """Delete the elements at some indexes, which are in order."""

@@ -154,8 +154,10 @@ class Plan:
         bounds = self._bounds(gone)
         low, high = max(bounds.low or 0, self._floor), self._length if bounds.high is None else bounds.high
         # Between the two is only what the step does not know. Missing elements may belong on either side of that.
-        is_open = not has_home and low < high and bounds.lacks_before and bounds.lacks_after
-        if self.guess is None and (is_open or low > high or self._meets_stranger(gone, bounds)):
+        # And text that was typed there may have been meant to follow the deleted one, or to precede it.
+        is_unknown = not has_home and low < high
+        is_open = is_unknown and bounds.lacks_before and bounds.lacks_after
+        if self.guess is None and (is_unknown or low > high or self._meets_stranger(gone, bounds)):
             self.guess = min(low, high)
         if low > high:  # an earlier guess or swap contradicts the homes; what was shown counts
             bounds = self._landmarks[0].bounds(gone.tag)

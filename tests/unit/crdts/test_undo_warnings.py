@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdts import LWWMap, ORMap, Text, UndoHistory
+from crdts import LWWMap, LWWRegister, ORList, ORMap, Text, UndoHistory
 
 
 def both_delete_at_the_end():
@@ -108,3 +108,32 @@ def test_a_copy_can_be_assigned_back_in_a_step_and_changed_outside():
     with history.step():
         form.assign("title", "Trip")
     assert form.value == {"tags": ["b", "a", "c"], "title": "Trip"}
+
+
+def test_an_undo_warns_if_text_was_typed_where_tidying_has_dropped_its_trace(caplog):
+    ana, ben = Text("ana"), Text("ben")
+    ben.apply(ana.insert(0, "Hello world"))
+    history = UndoHistory(ana)
+    with history.step():
+        ben.apply(ana.delete(6, 5))
+    ana.apply(ben.insert(6, "big "))
+    ana.stabilize(ana.version)
+    history.undo()
+    assert ana.value in ("Hello big world", "Hello worldbig ")
+    assert "may have brought a deletion back at the wrong place, near index 6" in caplog.text
+
+
+def test_items_return_to_a_list_that_tidying_has_emptied(caplog):
+    items = ORList("ana")
+    history = UndoHistory(items)
+    for index, name in enumerate("ab"):
+        with history.step():
+            items.insert(index, LWWRegister, lambda item, name=name: item.assign(name))
+    history.undo()
+    history.undo()
+    items.clear()
+    items.tidy()
+    history.redo()
+    history.redo()
+    assert list(items.value) == ["a", "b"]
+    assert not caplog.records

@@ -74,7 +74,7 @@ class _Link:
 @dataclass
 class _Pause:
     dialled_at: float
-    has_failed: bool
+    error: Exception | None
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
 
 
@@ -241,9 +241,9 @@ class Links:
         self._hurried_at = self._clock.now()
         return self._hurried_at
 
-    def failed_since(self, time: float) -> set[str]:
-        """Return the addresses at which the last attempt to connect has failed, and began at that time or later."""
-        return {address for address, pause in self._pauses.items() if pause.has_failed and pause.dialled_at >= time}
+    def failed_since(self, time: float) -> dict[str, Exception]:
+        """Return by address why the last attempt to connect has failed, if it began at that time or later."""
+        return {address: each.error for address, each in self._pauses.items() if each.error and each.dialled_at >= time}
 
     def rest(self) -> None:
         """Stop dialling all addresses."""
@@ -315,7 +315,7 @@ class Links:
 
     async def _dial(self, address: str, scope: anyio.CancelScope) -> None:
         with scope:
-            failures = 0
+            failures, is_hurried = 0, False
             said_at = logging.INFO
             while True:
                 await self._is_needed(address)
@@ -324,6 +324,7 @@ class Links:
                 try:
                     connection = await self._transport.connect(address)
                     said_at = logging.INFO
+                    failures = 0 if is_hurried else failures  # a hub that hangs up gives its reason at the next attempt
                     self._failures.pop(address, None)
                     await self._use(address, connection)
                 except PeerRefusedError as error:
@@ -343,16 +344,16 @@ class Links:
                     self._failures[address] = error
                     break
                 failures = 1 if self._clock.now() - began_at > STEADY_SECONDS else failures + 1
-                await self._pause(address, began_at, backoff.pause_seconds(failures, self._random()))
+                is_hurried = await self._pause(address, began_at, backoff.pause_seconds(failures, self._random()))
         if self._dialled.get(address) is scope:
             del self._dialled[address]
             if address not in self._configured:
                 self._lives_at.pop(address, None)
                 self._failures.pop(address, None)
 
-    async def _pause(self, address: str, dialled_at: float, seconds: float) -> None:
-        """Wait before the next attempt. However often `dial_now` is called, a short pause remains."""
-        pause = self._pauses[address] = _Pause(dialled_at, address in self._failures)
+    async def _pause(self, address: str, dialled_at: float, seconds: float) -> bool:
+        """Wait before the next attempt, and return whether `dial_now` has cut that short. A short pause remains."""
+        pause = self._pauses[address] = _Pause(dialled_at, self._failures.get(address))
         if dialled_at < self._hurried_at:  # the network may have returned during the attempt
             pause.scope.cancel()
         try:
@@ -363,6 +364,7 @@ class Links:
                 del self._pauses[address]
         if pause.scope.cancelled_caught:
             await self._clock.sleep(dialled_at + min(seconds, HURRIED_SECONDS) - self._clock.now())
+        return pause.scope.cancelled_caught
 
     async def _use(self, address: str, connection: Connection) -> None:
         """Serve a connection that this replica opened, unless a stranger answered. Cancellation stops only the wait."""

@@ -92,7 +92,7 @@ class RunningNode:
         Args:
             timeout: how many seconds to wait at most. None: wait as long as the exchange goes on, however slowly, and
                 give up after 15 seconds without a connection or with one that keeps failing. A node that does not
-                listen gives up at once if it has no connection, and dialling fails at every address.
+                listen gives up at once if every address refuses it, or cannot be reached at the call.
 
         Raises:
             QuorumTimeoutError: the exchange is not complete; `reasons` says why. The node keeps trying.

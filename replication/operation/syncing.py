@@ -3,10 +3,11 @@
 A slow exchange must not be given up, and signs of life do not show that it gets anywhere: a peer with a full disk sends
 them too. But an exchange that cannot go on *begins again*: its connection is closed, or a side asks for a new beginning
 because it could not store something. So the wait ends after some time with neither progress nor an unbroken exchange.
-A device that cannot even begin says so at once: it dials all its addresses, and no other replica can dial it.
+A node that no other replica can dial says so at once if all its addresses refuse it, or if it cannot even begin.
 """
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from sys import maxsize
@@ -20,7 +21,7 @@ from crdts import VersionVector
 from replication.connections.links import Links
 from replication.core.replica import ReplicaCore
 from replication.engine.engine import Engine
-from replication.errors import QuorumTimeoutError
+from replication.errors import PeerRefusedError, QuorumTimeoutError
 from replication.operation.confirmations import Confirmations
 from replication.operation.waits import Waits
 
@@ -36,6 +37,15 @@ STALLED_BYTES = 64 * 1024
 
 LOOK_SECONDS = 0.5
 """How often a waiting `sync` looks at the exchange."""
+
+
+@dataclass
+class _Call:
+    """One call of `sync`. After its exchange has begun, a link that breaks is given time to return."""
+
+    deadline: float
+    has_begun: bool
+    dialled_at: float
 
 
 class Syncing:
@@ -74,12 +84,12 @@ class Syncing:
         """Fetch, and then send. Without a timeout, wait while the exchange goes on."""
         deadline = inf if timeout is None else anyio.current_time() + timeout
         await self._reach_other_processes()
-        is_alone = not (self._listens or self._links.connections)
-        dialled_at = self._links.dial_now()
-        await self._wait(self._fetch, self._received, deadline, dialled_at if is_alone else inf)
+        call = _Call(deadline, has_begun=bool(self._links.connections), dialled_at=self._links.dial_now())
+        await self._wait(self._fetch, self._received, call)
+        call.has_begun = True
         target = self._store.vector
         met = set(self._engine.connected)
-        await self._wait(partial(self._send, target, met), lambda: self._delivered(target), deadline)
+        await self._wait(partial(self._send, target, met), lambda: self._delivered(target), call)
         await self._confirmations.save()
 
     async def _reach_other_processes(self) -> None:
@@ -89,18 +99,14 @@ class Syncing:
         await tail.wait(page.head - 1)
 
     async def _wait(
-        self,
-        step: Callable[[float], Awaitable[None]],
-        progress: Callable[[], object],
-        deadline: float,
-        dialled_at: float = inf,
+        self, step: Callable[[float], Awaitable[None]], progress: Callable[[], object], call: _Call
     ) -> None:
         """Wait for a step in one piece: on a slow link, a question that is repeated would never get its answer."""
-        with single_error(), anyio.CancelScope(deadline=deadline) as scope:
+        with single_error(), anyio.CancelScope(deadline=call.deadline) as scope:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._store.log_tail.wait, maxsize)  # raises when the node closes
-                if deadline == inf:
-                    tasks.start_soon(self._cancel_when_stuck, progress, scope, dialled_at)
+                if call.deadline == inf:
+                    tasks.start_soon(self._cancel_when_stuck, progress, scope, call)
                 await step(inf)
                 tasks.cancel_scope.cancel()
                 return
@@ -131,17 +137,15 @@ class Syncing:
             return True  # a member that holds nothing has no report
         return any(held.descends(target) for peer, held in self._confirmations.reports().items() if peer in met)
 
-    async def _cancel_when_stuck(
-        self, progress: Callable[[], object], scope: anyio.CancelScope, dialled_at: float
-    ) -> None:
+    async def _cancel_when_stuck(self, progress: Callable[[], object], scope: anyio.CancelScope, call: _Call) -> None:
         reached, exchanges, sent_bytes = progress(), self._exchanges(), self._engine.sent_bytes
         now = moved_at = unbroken_at = anyio.current_time()
         while now < min(unbroken_at + PATIENCE_SECONDS, moved_at + STALLED_SECONDS):
             await anyio.sleep(LOOK_SECONDS)
             now, current = anyio.current_time(), self._exchanges()
             if self._links.connections or progress() != reached:
-                dialled_at = inf  # a link that breaks now is given time to return
-            elif self._has_failed_everywhere(dialled_at):
+                call.has_begun = True
+            elif not self._listens and self._has_failed_everywhere(call):
                 break
             if progress() != reached:
                 reached, exchanges, moved_at, unbroken_at = progress(), [], now, now
@@ -152,9 +156,10 @@ class Syncing:
                 sent_bytes, moved_at = self._engine.sent_bytes, now
         scope.cancel()
 
-    def _has_failed_everywhere(self, since: float) -> bool:
+    def _has_failed_everywhere(self, call: _Call) -> bool:
         """Return whether dialling has failed at every address, also at those of members that are not sought yet."""
-        failed = self._links.failed_since(since)
+        errors = self._links.failed_since(call.dialled_at).items()
+        failed = {address for address, error in errors if isinstance(error, PeerRefusedError) or not call.has_begun}
         members = [member for member in self._engine.members()[1:] if member.state != "removed"]
         return bool(failed) and failed >= {*self._links.addresses, *(each.address for each in members if each.address)}
 

@@ -10,6 +10,7 @@ from calliope.errors import JournalClosedError
 from calliope.stores.memory import MemoryStore
 from replication import QuorumTimeoutError
 from replication.connections.links import HURRIED_SECONDS
+from replication.errors import PeerRefusedError
 from replication.operation.syncing import PATIENCE_SECONDS
 from replication.transports.memory import MemoryTransport
 from tests.simulation.node_stories import copy_of
@@ -92,6 +93,27 @@ async def test_a_link_that_breaks_during_sync_has_time_to_return(cluster, monkey
         await anyio.sleep(PATIENCE_SECONDS / 5)
         await cluster.start("hub")
     assert not await device.unsynced()
+
+
+@in_virtual_time
+async def test_a_refusal_during_sync_ends_it(cluster, monkeypatch):
+    await cluster.start("hub")
+    device = await cluster.start("device", "hub", listens=False)
+    await anyio.sleep(1)
+    refuse_entries(monkeypatch, cluster.stores["hub"])
+    await add(device, "a")
+
+    async def refuse(_self, address):
+        raise PeerRefusedError(address, "the space is full")
+
+    async def hang_up() -> None:
+        await anyio.sleep(1)
+        await cluster.stop("hub")
+
+    monkeypatch.setattr(MemoryTransport, "connect", refuse)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(hang_up)
+        assert await seconds_until_sync_fails(device) <= 2
 
 
 @pytest.mark.parametrize("timeout", [None, 3600])

@@ -4,12 +4,13 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.versioned import RECEIPTS
 from replication.keys.expiry_times import EXPIRY, ExpiryTimes
 from replication.keys.key_space import KeySpace
 from replication.keys.states.old_forgetting import NOTICES
 from replication.keys.states.record import DELETED
 
-REQUESTS = "calliope:requests:"
+REQUESTS = RECEIPTS
 """The beginning of the keys that remember request ids; see `writes/requests.py`. They are not listed."""
 
 DOCUMENTS = "calliope:document"

@@ -1,6 +1,7 @@
 """On a slow link a backlog arrives at about the rate of the link, other messages pass, and people can see it."""
 
 import logging
+from functools import partial
 from sys import maxsize
 
 import anyio
@@ -88,6 +89,23 @@ def test_a_write_at_two_replicas_passes_a_backlog(form):
     seconds, _, write_seconds = catch_up(form, writes=True)
     assert 0.6 < write_seconds < 5
     assert seconds < 1.3 * NEEDED_SECONDS
+
+
+def test_a_write_at_two_replicas_passes_a_backlog_that_was_one_commit():
+    async def script(link: SlowLink) -> None:
+        await link.meet()
+        async with anyio.create_task_group() as tasks:
+            for number in range(200):
+                tasks.start_soon(partial(link.write, link.server, 1, 1_000, prefix=str(number)))
+        written = link.server.journal.store.vector
+        await link.connect()
+        began = link.now
+        while not link.device.journal.store.vector.descends(written):
+            await link.device.replicator.update("x", LWWRegister, lambda x: x.assign(1), replicas=2, timeout=5)
+            await anyio.sleep(2)
+        assert link.now - began < 1.4 * NEEDED_SECONDS
+
+    SlowLink(script).play()
 
 
 @pytest.mark.parametrize("form", ["entries", "one entry", "a snapshot"])

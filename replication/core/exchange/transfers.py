@@ -21,7 +21,7 @@ class Transfer:
     """One direction of the connection with a peer.
 
     Attributes:
-        entries_left: how many log entries the receiver lacks. One commit is one entry, whatever its size. None if the
+        entries_left: how many log entries the receiver lacks. They differ in size. None if the
             peer has not said yet what it holds. During a snapshot the number falls only at the end.
         is_slow: whether a backlog has been moving for more than five seconds, at less than 32 KiB a second.
         bytes_per_second: the rate of a slow backlog, before compression; None if it is not slow or not measured yet.

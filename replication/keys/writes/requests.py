@@ -4,8 +4,8 @@ A change with an id leaves a *receipt* in a hidden CRDT key, one of `REGISTERS_M
 
     hash of the key and the id ──► (time in seconds since 1970 UTC, replica id, checksum of the content)
 
-The receipt follows the change in the same commit. So a kill leaves both or neither, and a replica that holds the entry
-of the receipt holds the change. Checkpoints, snapshots and backups carry receipts like any other key.
+The receipt follows the change in the same log entry. So a kill leaves both or neither, and so does a connection that
+breaks. Checkpoints, snapshots and backups carry receipts like any other key.
 
 Only the replica that receives a request decides whether it is a repetition. Replicas never skip an operation of the log
 because of its id, so they cannot come to differ.

@@ -8,6 +8,7 @@ import anyio
 import pytest
 
 from calliope.errors import StorageError, StorageFullError
+from calliope.testing.log_entries import whole_log
 from crdts import GCounter, LWWMap, ORSet
 from replication import (
     Node,
@@ -77,6 +78,26 @@ async def test_each_receipt_follows_its_change_in_the_same_commit(monkeypatch):
         keys = [[change.stream_id for change in commit] for commit in a.store.commits]
         assert [len(commit) % 2 for commit in keys] == [0] * len(keys)
         assert [key for commit in keys for key in commit[1::2]] == [f"{REQUESTS}0"] * 4
+
+
+@pytest.mark.parametrize("size", [1_000, 100_000])
+async def test_no_entry_ends_between_a_change_and_its_receipt(size):
+    def add(number, cart):
+        cart.add(bytes([number]) * size)
+
+    async with running() as a:
+        a.store.gate = anyio.Event()
+        async with anyio.create_task_group() as tasks:
+            for number in range(20):
+                update = partial(a.replicator.update, request_id=str(number))
+                tasks.start_soon(update, f"cart/{number % 3}", ORSet, partial(add, number))
+            await anyio.wait_all_tasks_blocked()
+            a.store.gate.set()
+        entries = await whole_log(a.store)
+    assert len(entries) > 2
+    for entry in entries:
+        receipts = [change for change in entry.changes if change.stream_id.startswith(REQUESTS)]
+        assert len(receipts) == sum(len(change.items) for change in entry.changes if change not in receipts)
 
 
 @pytest.mark.parametrize("checkpoints", [False, True])

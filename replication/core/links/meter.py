@@ -1,4 +1,4 @@
-"""`Meter`: notices that a backlog moves slowly in one direction of a link. It only reports; `Pace` decides."""
+"""`Meter`: notices that a backlog moves slowly in one direction of a link. It only measures; `Pace` decides."""
 
 from math import inf
 
@@ -23,10 +23,12 @@ class Meter:
     Attributes:
         is_slow: whether a backlog has been moving for some seconds, at a low rate.
         is_amid_message: whether a part of a message has arrived. It may have entries that no vector has named yet.
+        moved_bytes: how many bytes the link has delivered since it was opened.
     """
 
     def __init__(self) -> None:
         self.is_slow = self.is_amid_message = False
+        self.moved_bytes = 0
         self._moved_at = -inf
         self._awaited: VersionVector | None = None
         self._awaited_at = self._since = 0.0
@@ -41,6 +43,7 @@ class Meter:
     def move(self, now: float, byte_count: int = 0) -> None:
         """Note that the link is at work, and that it has delivered so many more bytes."""
         self._moved_at = now
+        self.moved_bytes += byte_count
         self._byte_count += byte_count
         if byte_count and now - self._since > REMEMBERED_SECONDS:
             self._since, self._byte_count = (self._since + now) / 2, self._byte_count // 2

@@ -14,11 +14,6 @@ from calliope.errors import shortened
 from replication.records.classes import declared_in, split
 from replication.records.form import to_json
 
-DATE_LENGTH = 10
-
-TIME_KINDS = {DATE_LENGTH: "a date", 15: "a time", 26: "a datetime without a zone", 32: "a datetime with a zone"}
-"""The values that cannot be compared with each other, by the length of their text."""
-
 _AS_THEY_ARE = frozenset({str, bool, NoneType})
 
 _AFFINITIES = {str: "TEXT", int: "INTEGER", bool: "INTEGER", float: "REAL", Decimal: "REAL", timedelta: "REAL"}
@@ -95,10 +90,11 @@ def _number(value: float | Decimal) -> int | float:
 
 
 def _time(value: date | time) -> str:
+    """Return the text that SQLite's `date`, `time` or `datetime` returns, and then the fraction of a second."""
     if isinstance(value, datetime):
-        return (value if value.utcoffset() is None else value.astimezone(UTC)).isoformat(timespec="microseconds")
+        return (value if value.utcoffset() is None else value.astimezone(UTC)).replace(tzinfo=None).isoformat(" ")
     if isinstance(value, date):
         return value.isoformat()
     if value.tzinfo is not None:
         raise ValueError(f"SQL cannot compare {shortened(value)}, a time of day with a zone; use a datetime")
-    return value.isoformat(timespec="microseconds")
+    return value.isoformat()

@@ -8,7 +8,7 @@ from calliope.personal.marks import marks_of
 from crdts import RGA, Crdt, LWWMap, ORSet, PNCounter, Text
 from replication.records.classes import Declared, declared_in, split, within
 
-RESERVED_NAMES = ("id", "_conflict", "_json")
+RESERVED_NAMES = ("id", "_conflict", "_json", "_times")
 """The columns that the table of each collection has besides those of its fields."""
 
 _BY_TYPE: dict[Any, type[Crdt]] = {set: ORSet, dict: LWWMap, list: RGA}
@@ -55,10 +55,11 @@ def fields_of(kind: Any) -> list[Field]:
         TypeError: records cannot have this class.
     """
     declared = declared_in(kind) if isinstance(kind, type) else None
-    if not declared or getattr(kind, "__pydantic_root_model__", False) or any(map(_is_array_like, within(kind))):
+    by_place = next(filter(_is_array_like, within(kind)), None) if declared else None
+    if not declared or getattr(kind, "__pydantic_root_model__", False) or by_place:
         raise TypeError(
             "a record is a dataclass, or a class of pydantic, attrs or msgspec, with fields that are stored by name;"
-            f" not {shortened(kind)}"
+            f" not {shortened(by_place or kind)}"
         )
     if marks_of(kind):
         raise TypeError(

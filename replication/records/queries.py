@@ -1,22 +1,14 @@
 """`Query`: SQL text from the application, with its parameters checked. Values never become a part of the text."""
 
-import re
-from collections.abc import Collection, Iterator, Mapping
-from datetime import date, time
+from collections.abc import Collection, Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple
 
 from calliope.errors import shortened
-from replication.records.columns import DATE_LENGTH, column
+from replication.records.columns import column
+from replication.records.comparisons import ARROWS, Comparison, Token, comparisons_in, tokens_of
 
-_TOKEN = re.compile(
-    r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('(?:[^']|'')*'|"(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w+|[<>=!]+|\S)""", re.DOTALL
-)
-
-_COMPARING = frozenset({"=", "==", "<", "<=", ">", ">=", "!=", "<>", "is", "not", "between", "in", "distinct", "from"})
-
-IN_JSON = "->>"
-"""Stands for the name of something that a query takes out of JSON."""
+_EQUALITIES = ("=", "==", "!=", "<>")
 
 _OPTIONS = ("order_by", "limit", "offset")
 
@@ -28,33 +20,37 @@ class Text(NamedTuple):
         names: all words and quoted names, in lower case.
         parameters: the names of the parameters.
         unpacked: the parameters that are only given to `json_each`.
-        compared: each parameter that is directly compared with a name, and that name.
+        equated: the parameters that are only on one side of `=` or `!=`.
+        comparisons: what is compared with what.
+        entries: each name that is followed by `->` or `->>`, and the token after that.
     """
 
     names: frozenset[str]
     parameters: frozenset[str]
     unpacked: frozenset[str]
-    compared: frozenset[tuple[str, str]]
+    equated: frozenset[str]
+    comparisons: list[Comparison]
+    entries: list[tuple[str, Token]]
 
 
 class Query:
-    """A statement, or the condition of one, with the values of its parameters.
+    """A statement, or a condition on a table, with the values of its parameters.
 
     Attributes:
         sql: the text.
         names: all words and quoted names in it, in lower case.
         values: the parameters as SQLite gets them.
-        times: the names that are compared with a parameter, each with that parameter and the length that tells its
-            kind in `TIME_KINDS`; 0 if it is no time.
+        given: the parameters as the caller gave them.
+        comparisons, entries: see `Text`.
 
     Raises:
         TypeError, ValueError: the text and the values do not fit each other, or SQLite would compare a value wrongly.
     """
 
-    def __init__(self, sql: str, values: Mapping[str, Any]) -> None:
+    def __init__(self, sql: str, values: Mapping[str, Any], table: str = "") -> None:
         if not isinstance(sql, str):
             raise TypeError(f"a query is SQL text, not {shortened(sql)}")
-        text = _read(sql)
+        text = _read(sql, table.lower())
         if missing := sorted(text.parameters - values.keys()):
             hint = "that is an option of find, so rename the parameter" if missing[0] in _OPTIONS else "pass it by name"
             raise ValueError(f"the parameter :{missing[0]} of {shortened(sql)} has no value; {hint}")
@@ -62,14 +58,22 @@ class Query:
             raise ValueError(
                 f"{shortened(sql)} has no parameter :{unused[0]}; correct the name, or leave the value out"
             )
+        if empty := sorted(name for name in text.equated if values[name] is None):
+            raise ValueError(
+                f":{empty[0]} is None, with which = and != are never true in SQL; write IS :{empty[0]} or"
+                f" IS NOT :{empty[0]}, which fit all values"
+            )
         self.sql = sql
         self.names = text.names
         self.values = {name: _bound(name, value, text.unpacked) for name, value in values.items()}
-        self.times = [
-            (name, parameter, length)
-            for parameter, name in sorted(text.compared)
-            for length in _lengths(values[parameter], is_unpacked=parameter in text.unpacked)
-        ]
+        self.given, self.comparisons, self.entries = values, text.comparisons, text.entries
+
+    def rewritten(self, texts: Mapping[Token, str]) -> str:
+        """Return the SQL with other texts in the place of some tokens."""
+        sql = self.sql
+        for token in sorted(texts, key=lambda token: -token.start):
+            sql = sql[: token.start] + texts[token] + sql[token.start + len(token.text) :]
+        return sql
 
 
 def quoted(name: str) -> str:
@@ -108,76 +112,28 @@ def _bound(name: str, value: Any, unpacked: Collection[str]) -> Any:
     return bound
 
 
-def _lengths(value: Any, *, is_unpacked: bool) -> set[int]:
-    values = value if is_unpacked and isinstance(value, list | tuple | set | frozenset) else [value]
-    return {
-        len(column(each)) if isinstance(each, date | time) else DATE_LENGTH if _is_text_of_date(each) else 0
-        for each in values
-        if each is not None
-    }
-
-
-def _is_text_of_date(value: Any) -> bool:
-    return isinstance(value, str) and re.fullmatch(r"\d{4}-\d\d-\d\d", value, re.ASCII) is not None
-
-
 @lru_cache(256)
-def _read(sql: str) -> Text:
-    tokens = [token for token in _TOKEN.findall(sql) if token]
-    while tokens[-1:] == [";"]:
+def _read(sql: str, table: str) -> Text:
+    tokens = tokens_of(sql)
+    while tokens and tokens[-1].text == ";":
         tokens.pop()
     depth = 0
-    for token in tokens:
+    for token, _ in tokens:
         depth += (token == "(") - (token == ")")
         if depth < 0 or token == ";":
             raise ValueError(f"{shortened(sql)} has a stray {token}; expected one statement or condition")
         if token[0] in "?@$":
             raise ValueError(f"{shortened(sql)} has the parameter {token}; write parameters as :name")
-    words = [token.strip('"`[]').lower() for token in tokens]
-    places = [(at, token[1:]) for at, token in enumerate(tokens) if token[0] == ":" and len(token) > 1]
+    words = [token.word for token in tokens]
+    places = [(at, token[1:]) for at, (token, _) in enumerate(tokens) if token[0] == ":" and len(token) > 1]
     parameters = frozenset(name for _, name in places)
+    comparisons = comparisons_in(tokens, table)
+    equated = {term for left, operator, right in comparisons if operator in _EQUALITIES for term in (left, right)}
     return Text(
         frozenset(words),
         parameters,
         parameters - {name for at, name in places if words[max(0, at - 2) : at] != ["json_each", "("]},
-        frozenset((name, other) for at, name in places for other in _compared_with(words, at)),
+        parameters - {name for at, name in places if tokens[at] not in equated},
+        comparisons,
+        [(words[at - 1], tokens[at + 1]) for at in range(1, len(words) - 1) if words[at] in ARROWS],
     )
-
-
-def _compared_with(words: list[str], at: int) -> Iterator[str]:
-    """Yield the names on the other side of the comparison in which a parameter is."""
-    before = at - 1
-    if words[max(0, at - 5) : at] == ["select", "value", "from", "json_each", "("]:
-        before -= 5
-    elif at >= 3 and (words[at - 3], words[at - 1]) == ("between", "and"):
-        before -= 2
-    while before >= 2 and words[before] == ",":  # an earlier value in the list of an IN
-        before -= 2
-    while before >= 0 and words[before] == "(":
-        before -= 1
-    start = before
-    while before >= 0 and words[before] in _COMPARING:
-        before -= 1
-    if 0 <= before < start:
-        if words[before] == "value":  # that of `json_each`, or a field
-            yield IN_JSON
-        yield _name_ending_at(words, before)
-    after = at + 1
-    while after < len(words) and words[after] in _COMPARING:
-        after += 1
-    if at + 1 < after < len(words):
-        end = after + 2 if words[after + 1 : after + 2] == ["."] else after
-        is_json = words[after] == "json_extract" or words[end + 1 : end + 3] == ["-", ">>"]
-        is_json |= words[after : after + 5] == ["(", "select", "value", "from", "json_each"]
-        yield IN_JSON if is_json else _name_ending_at(words, min(end, len(words) - 1))
-        if words[after - 1] == "between" and words[end + 1 : end + 2] == ["and"] and end + 2 < len(words):
-            yield words[end + 2]
-
-
-def _name_ending_at(words: list[str], at: int) -> str:
-    """Return a name, with its table if it has one, or the field of a `min` or `max`."""
-    if at >= 3 and words[at] == ")" and words[at - 3] in ("min", "max"):
-        return words[at - 1]
-    if words[at - 1 : at] == [">>"] or (at >= 5 and words[at - 5] == "json_extract" and words[at] == ")"):
-        return IN_JSON
-    return f"{words[at - 2]}.{words[at]}" if at >= 2 and words[at - 1] == "." else words[at]

@@ -1,18 +1,17 @@
-"""`Table`: the SQL table of a collection. Its rows tell which kinds of times a query can compare with it."""
+"""`Table`: the SQL table of a collection, and what a query must know of it to compare rightly."""
 
 from collections.abc import Iterator, Sequence
-from datetime import date, datetime, time
+from functools import cache
 from hashlib import sha256
-from typing import Any
 
 import apsw
+import msgspec
 
-from replication.records.classes import within
-from replication.records.columns import TIME_KINDS, affinity_of, types_of
+from replication.records.columns import affinity_of, types_of
+from replication.records.comparisons import Path, Token
 from replication.records.fields import Field
-from replication.records.queries import IN_JSON, Query, quoted
-
-_LOOKS_LIKE_A_TIME = "(tree.atom GLOB '[0-9][0-9][0-9][0-9]-??-??*' OR tree.atom GLOB '??:??:??.??????')"
+from replication.records.queries import Query, quoted
+from replication.records.times import IN_JSON, rewritten_times
 
 
 class Table:
@@ -22,60 +21,59 @@ class Table:
         name: its name.
         sql: the statements that create it.
         digest: changes with these statements, and with the description of the class.
-        times: the fields that hold dates or times, in lower case.
-        nested_times: the fields that hold them inside their JSON, in lower case.
+        columns: the names of its fields, in lower case.
+        dicts: those of them that are dicts.
     """
 
     def __init__(self, name: str, fields: Sequence[Field], indexes: Sequence[Sequence[str]], description: str) -> None:
         self.name = name
-        times = [field.name for field in fields if any(map(_is_time, types_of(field.hint)))]
-        self.times = [name.lower() for name in times]
-        nested = [field.name for field in fields if field.name not in times and any(map(_is_time, within(field.hint)))]
-        self.nested_times = [name.lower() for name in nested]
+        self.columns = {field.name.lower() for field in fields}
+        self.dicts = {field.name.lower() for field in fields if types_of(field.hint) == {dict}}
         columns = "".join(f"{quoted(field.name)} {affinity_of(field.hint)}, " for field in fields)
         keys = [", ".join([*map(quoted, names), "id"]) for names in indexes]
-        keys += [f"length({quoted(field)})" for field in times]  # tells at once which kinds of times there are
-        self.sql = f"CREATE TABLE {quoted(name)} (id TEXT PRIMARY KEY, {columns}_conflict INTEGER, _json TEXT);"
+        keys.append("_times")  # tells at once which kinds of times there are
+        columns += "_conflict INTEGER, _json TEXT, _times TEXT"
+        self.sql = f"CREATE TABLE {quoted(name)} (id TEXT PRIMARY KEY, {columns});"
         for number, key in enumerate(keys):
             self.sql += f"CREATE INDEX {quoted(f'_{name} {number}')} ON {quoted(name)} ({key});"
         self.digest = sha256(f"{self.sql}{description}".encode(errors="backslashreplace")).digest()
 
 
-def _is_time(kind: Any) -> bool:
-    # The types of pydantic, such as `AwareDatetime`, are no subclasses of these.
-    return isinstance(kind, type) and (kind in (date, datetime, time) or kind.__name__.endswith(("Date", "Datetime")))
+def sql_for(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> str:
+    """Return the SQL of a query, with its times and the keys of dicts in the forms that SQLite needs.
+
+    Raises:
+        ValueError: it compares times of different kinds, which SQLite would do as text.
+    """
+    by_name = {table.name.lower(): table for table in tables}
+
+    @cache
+    def times_of(table: Table) -> list[list[str]]:
+        return [*_times_of(reader, table)]
+
+    def kinds_at(path: Path) -> set[str]:
+        named = (by_name[name] for name in path.tables if name in by_name and path.name in by_name[name].columns)
+        owners = [*named][:1] or tables  # those of a subquery, then
+        found = [(label, kind) for table in owners for name, label, kind in times_of(table) if name == path.name]
+        labels = {label for label, _ in found}
+        steps = [] if path.steps is None else [IN_JSON, *(step for step in path.steps if step in labels)]
+        return {kind for label, kind in found if label == (steps[-1] if steps else "")}
+
+    return query.rewritten(rewritten_times(query, kinds_at) | dict(_keys_as_paths(query, tables)))
 
 
-def check_times(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> None:
-    """Raise `ValueError` if a query compares a parameter with times of another kind, which SQLite does as text."""
-    for name, parameter, length in query.times:
-        for field, found in _other_kinds(reader, query, tables, name, length):
-            raise ValueError(
-                f":{parameter} is {TIME_KINDS.get(length, 'neither a date nor a datetime')}, but a record has"
-                f" {TIME_KINDS[found]} in {field}, and these cannot be compared. Pass a value of that kind;"
-                " SQL's date(…) gives the date of a datetime"
-            )
+def _times_of(reader: apsw.Connection, table: Table) -> Iterator[list[str]]:
+    """Yield the field, label and kind of the times in all rows. Few rows differ in that."""
+    sql, text = f"SELECT min(_times) FROM {quoted(table.name)} WHERE _times > ?", ""
+    while (text := reader.execute(sql, [text]).get) is not None:
+        yield from msgspec.json.decode(text)
 
 
-def _other_kinds(
-    reader: apsw.Connection, query: Query, tables: Sequence[Table], name: str, length: int
-) -> Iterator[tuple[str, int]]:
-    others = ", ".join(str(each) for each in TIME_KINDS if each != length)
-    if name != IN_JSON:
-        owner, _, field = name.rpartition(".")
-        size = f"length({quoted(field)})"
-        for table in [table for table in tables if table.name.lower() == owner] or tables:
-            sql = f"SELECT {size} FROM {quoted(table.name)} WHERE {size} IN ({others}) LIMIT 1"
-            if field in table.times and (found := reader.execute(sql).get) is not None:
-                yield field, found
-    elif length:  # the path is not known here, so it is enough that the JSON has this kind somewhere
-        selects = {
-            field: f"SELECT length(tree.atom) FROM {quoted(table.name)} AS own, json_tree(own.{quoted(field)}) AS tree"
-            f" WHERE {_LOOKS_LIKE_A_TIME} AND length(tree.atom)"
-            for table in tables
-            for field in query.names.intersection(table.nested_times)
-        }
-        if not any(reader.execute(f"{sql} = {length} LIMIT 1").get for sql in selects.values()):
-            for field, sql in selects.items():
-                if (found := reader.execute(f"{sql} IN ({others}) LIMIT 1").get) is not None:
-                    yield field, found
+def _keys_as_paths(query: Query, tables: Sequence[Table]) -> Iterator[tuple[Token, str]]:
+    """SQLite takes a number after `->>` for the index of a list, and does not escape a quote in a key."""
+    for name, key in query.entries:
+        owners = [table for table in tables if name in table.columns]
+        if owners and all(name in table.dicts for table in owners) and (key.text[0] in "':" or key.text.isdigit()):
+            text = query.values.get(key.text[1:]) if key.text[0] == ":" else key.text.strip("'")
+            if not str(text).startswith(("$.", "$[")) and text != "$":
+                yield key, f"('$.' || json_quote(CAST({key.text} AS TEXT)))"

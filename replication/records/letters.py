@@ -1,0 +1,54 @@
+"""SQLite knows the case of only A to Z. Queries of records know that of all letters, as Python does."""
+
+import re
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Any
+
+import apsw
+
+
+def use_all_letters(connection: apsw.Connection) -> None:
+    """Replace `LIKE`, `lower`, `upper` and `NOCASE`. They stay the same for ASCII."""
+    connection.create_scalar_function("lower", partial(_changed, str.lower), 1, deterministic=True)
+    connection.create_scalar_function("upper", partial(_changed, str.upper), 1, deterministic=True)
+    for count in (2, 3):
+        connection.create_scalar_function("like", _like, count, deterministic=True)
+    connection.create_collation("NOCASE", _order)
+
+
+def _text(value: Any) -> str:
+    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
+
+
+def _changed(change: Callable[[str], str], /, *values: Any) -> str | None:
+    return None if values[0] is None else change(_text(values[0]))
+
+
+def _order(one: str, other: str) -> int:
+    one, other = one.casefold(), other.casefold()
+    return (one > other) - (one < other)
+
+
+def _like(*values: Any) -> bool | None:
+    if None in values:
+        return None
+    pattern, text, *escape = map(_text, values)
+    return _compiled(pattern, *escape).fullmatch(text) is not None
+
+
+@lru_cache(64)
+def _compiled(pattern: str, escape: str | None = None) -> re.Pattern[str]:
+    if escape is not None and len(escape) != 1:
+        raise ValueError(f"ESCAPE takes one character, not {escape!r}")
+    pieces, signs = [""], iter(pattern)
+    for sign in signs:
+        if sign == escape:
+            pieces[-1] += re.escape(next(signs, "")) or "(?!)"
+        elif sign == "%":
+            pieces.append("")
+        else:
+            pieces[-1] += "." if sign == "_" else re.escape(sign)
+    # The first place of each inner piece is as good as any, so nothing is tried twice.
+    inner = "".join(f"(?>.*?{piece})" for piece in pieces[1:-1])
+    return re.compile(pieces[0] + (f"{inner}.*{pieces[-1]}" if pieces[1:] else ""), re.DOTALL | re.IGNORECASE)

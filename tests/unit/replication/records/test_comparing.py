@@ -1,0 +1,142 @@
+"""A condition means what its writer expects, or is refused: times in any notation, letters, and the keys of dicts."""
+
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, time
+from itertools import product
+from typing import TypedDict
+
+import apsw
+import pytest
+
+from replication.records.letters import use_all_letters
+from tests.unit.replication.records.devices import alone
+
+pytestmark = pytest.mark.anyio
+
+DAY = date(2026, 3, 1)
+TEN = datetime(2026, 3, 1, 10)
+
+
+class Slot(TypedDict):
+    day: date
+    start: datetime
+
+
+@dataclass
+class Period:
+    day: date
+    start: datetime
+    note: str = "x"
+
+
+@dataclass
+class Visit:
+    name: str
+    due: date
+    at: datetime
+    end: datetime
+    hour: time
+    period: Period
+    slots: list[Slot]
+    text: str = "2026-03-01T10:00"
+    sizes: dict[int, str] = field(default_factory=dict)
+    checks: dict[str, bool] = field(default_factory=dict)
+
+
+@dataclass
+class Site:
+    at: date
+
+
+def visit(name: str, at: datetime, **more) -> Visit:
+    slot = Slot(day=at.date(), start=at)
+    return Visit(name, at.date(), at, at.replace(tzinfo=UTC), at.time(), Period(**slot), [slot], **more)
+
+
+@pytest.fixture
+async def visits(tmp_path):
+    async with alone(tmp_path, Visit) as device:
+        await (await device.records.collection("sites", Site)).insert(Site(DAY))
+        await device.things.insert(
+            [
+                visit("a", datetime(2026, 2, 28, 23), sizes={1: "one"}, checks={'2" valve': True}),
+                visit("b", datetime(2026, 3, 1)),
+                visit("c", TEN),
+                visit("Ü", TEN.replace(microsecond=500)),
+            ]
+        )
+        yield device
+
+
+FOUND = [
+    ("due < '2026-03-01'", {}, "a"),
+    ("at >= '2026-03-01'", {}, "bcÜ"),
+    ("at >= date('2026-03-01 12:00')", {}, "bcÜ"),
+    ("date('2026-03-01') > things.end", {}, "a"),
+    ("at > '2026-03-01 10:00'", {}, "Ü"),
+    ("'2026-03-01T10:00' = at", {}, "c"),
+    ("end <= datetime('2026-03-01 11:00', '-1 hour')", {}, "abc"),
+    ("end IN ('2026-03-01T12:00+02:00', '2026-03-01T00:00:00Z')", {}, "bc"),
+    ("at NOT BETWEEN '2026-03-01T00:00' AND '2026-03-01T10:00'", {}, "aÜ"),
+    ("coalesce(end, '9999') < CURRENT_TIMESTAMP AND hour <= '10:00'", {}, "bc"),
+    ("CASE WHEN 1 THEN at END = datetime('2026-03-01T10:00')", {}, "c"),
+    ("strftime('%H:%M', at) = '10:00' AND text = '2026-03-01T10:00'", {}, "cÜ"),
+    ("period ->> 'day' = :d AND period ->> '$.start' = :t AND period ->> 'note' = 'x'", {"d": DAY, "t": TEN}, "c"),
+    ("EXISTS (SELECT * FROM json_each(slots) WHERE value ->> 'start' = '2026-03-01T10:00')", {}, "c"),
+    ("(due, at) > (:d, :t)", {"d": DAY, "t": TEN}, "Ü"),
+    ("at = :t AND due IN (SELECT at FROM sites WHERE at = :d)", {"d": DAY, "t": TEN}, "c"),
+    ("at = :t AND EXISTS (SELECT 1 FROM sites s WHERE s.at = due)", {"t": TEN}, "c"),
+    (":v IS NULL OR name = :v", {"v": None}, "abcÜ"),
+    ("name LIKE '%ü' AND lower(name) = 'ü' AND name = upper('ü') AND name = 'ü' COLLATE NOCASE", {}, "Ü"),
+    ("sizes ->> :n = 'one' AND sizes ->> 1 = 'one' AND sizes ->> '$.1' = 'one'", {"n": 1}, "a"),
+    ("checks ->> :key AND checks ->> '2\" valve'", {"key": '2" valve'}, "a"),
+]
+
+REFUSED = [
+    ("at <= '2026-03-01'", {}),
+    ("at BETWEEN '2026-02-01' AND '2026-03-01'", {}),
+    ("at = date('now')", {}),
+    ("due < datetime('now')", {}),
+    ("due >= CURRENT_TIMESTAMP", {}),
+    ("due < '01.03.2026'", {}),
+    ("due > 2026-03-01", {}),
+    ("end > unixepoch()", {}),
+    ("at > '2026-03-01T10:00Z'", {}),
+    ("due < at", {}),
+    ("at = end", {}),
+    ("date(at) = :v", {"v": TEN}),
+    ("period ->> 'day' = :v", {"v": TEN}),
+    ("json_extract(period, '$.start') <= :v", {"v": DAY}),
+    ("slots ->> '$[0].day' = :v", {"v": TEN}),
+    ("EXISTS (SELECT 1 FROM json_each(slots) AS s WHERE s.value ->> 'start' = :v)", {"v": DAY}),
+    ("at IN (SELECT at FROM sites)", {}),
+    ("(due, id) > (:v, '')", {"v": TEN}),
+]
+
+
+async def test_a_condition_finds_what_it_says(visits):
+    for where, values, names in FOUND:
+        found = await visits.things.find(where, order_by="name", **values)
+        assert "".join(record.name for record in found.values()) == names, where
+    query = "SELECT due, max(at) AS last FROM things GROUP BY 1 HAVING last = '2026-02-28T23:00'"
+    assert await visits.records.sql(query) == [("2026-02-28", "2026-02-28 23:00:00")]
+
+
+@pytest.mark.parametrize(("where", "values"), REFUSED)
+async def test_times_of_two_kinds_are_refused(visits, where, values):
+    with pytest.raises(ValueError, match="cannot be compared"):
+        await visits.things.find(where, **values)
+
+
+async def test_equality_with_none_is_refused(visits):
+    with pytest.raises(ValueError, match="write IS :v"):
+        await visits.things.find("name != :v", v=None)
+
+
+def test_like_is_that_of_sqlite_for_ascii():
+    own, plain = apsw.Connection(":memory:"), apsw.Connection(":memory:")
+    use_all_letters(own)
+    patterns = ["".join(signs) for count in range(5) for signs in product("a%_!", repeat=count)]
+    for values in product([*patterns, None], ["", "A", "aba", "a%", "a\n!", "_a", 1, None]):
+        sql = "SELECT ?2 LIKE ?1, ?2 LIKE ?1 ESCAPE '!', lower(?2), upper(?2)"
+        assert own.execute(sql, values).get == plain.execute(sql, values).get, values

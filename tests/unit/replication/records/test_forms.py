@@ -1,0 +1,63 @@
+"""`replace` stores what a form has changed, or says that it cannot see it. A secret is not stored as its stars."""
+
+from copy import copy, deepcopy
+from dataclasses import replace
+
+import msgspec
+import pydantic
+import pytest
+
+from tests.unit.replication.records.devices import Inspection, Part, alone
+
+pytestmark = pytest.mark.anyio
+
+
+class Basket(msgspec.Struct):
+    items: list[str]
+
+
+class Login(pydantic.BaseModel):
+    passwords: list[pydantic.SecretStr]
+
+
+@pytest.mark.parametrize("source", ["insert", "get", "find"])
+@pytest.mark.parametrize("copied", [lambda shown: shown, copy, lambda shown: replace(shown, parts=[*shown.parts])])
+async def test_a_change_that_has_also_changed_the_original_is_refused(device, source, copied):
+    things, inserted = device.things, Inspection("Mill", parts=[Part("valve")])
+    mill = await things.insert(inserted)
+    shown = {"insert": inserted, "get": await things.get(mill), "find": (await things.find())[mill]}[source]
+    changed = copied(shown)
+    changed.parts[0].sizes.append(1)
+    with pytest.raises(ValueError, match=r"share Inspection\.parts"):
+        await things.replace(mill, changed, was=shown)
+
+
+async def test_a_shallow_copy_whose_shared_parts_are_unchanged_is_stored(device, caplog):
+    things = device.things
+    mill = await things.insert(Inspection("Mill"))
+    shown = await things.get(mill)
+    async with things.edit(mill) as record:
+        record.tags.add("urgent")
+    await things.replace(mill, shown, was=shown)
+    await things.replace(mill, saved := replace(shown, score=1), was=shown)
+    await things.replace(mill, replace(saved, status="done"), was=saved)
+    assert await things.get(mill) == Inspection("Mill", status="done", score=1, tags={"urgent"})
+    assert "share" not in caplog.text
+
+
+async def test_without_weak_references_a_shared_change_is_warned_of(tmp_path, caplog):
+    async with alone(tmp_path, Basket) as (_, _, things):
+        basket = await things.insert(shown := Basket([]))
+        await things.replace(basket, copy(shown), was=shown)
+        (changed := deepcopy(shown)).items.append("milk")
+        await things.replace(basket, changed, was=shown)
+        assert "share" not in caplog.text
+        (again := copy(changed)).items.append("tea")
+        await things.replace(basket, again, was=changed)
+        assert "share Basket.items" in caplog.text
+
+
+async def test_a_secret_is_refused(tmp_path):
+    async with alone(tmp_path, Login) as (_, _, things):
+        with pytest.raises(ValueError, match="only the stars"):
+            await things.insert(Login(passwords=["hunter2"]))

@@ -42,6 +42,11 @@ def is_of_pydantic(kind: type) -> bool:
     return hasattr(kind, "__pydantic_validator__")
 
 
+def is_root_model(value: Any) -> bool:
+    """Return whether an object or class is pydantic's wrapper of one value."""
+    return bool(getattr(value, "__pydantic_root_model__", False))
+
+
 def _declared_in(kind: Any) -> tuple[Declared, ...] | None:
     if is_of_pydantic(kind):
         models = getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", {})

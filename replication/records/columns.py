@@ -11,7 +11,7 @@ from uuid import UUID
 import msgspec
 
 from calliope.errors import shortened
-from replication.records.classes import declared_in, split
+from replication.records.classes import declared_in, is_root_model, split
 from replication.records.form import to_json
 
 _AS_THEY_ARE = frozenset({str, bool, NoneType})
@@ -66,7 +66,8 @@ def _comparable(value: Any) -> Any:
     if isinstance(value, bytes | bytearray):
         return b64encode(value).decode()
     if (fields := declared_in(type(value))) is not None:
-        return {field.name: _comparable(getattr(value, field.name)) for field in fields}
+        parts = {field.name: getattr(value, field.name) for field in fields}
+        return _comparable(value.root if is_root_model(value) else (getattr(value, "model_extra", None) or {}) | parts)
     if isinstance(value, str | UUID) or type(value).__module__.startswith(("pydantic", "ipaddress", "pathlib")):
         return str(value)
     if value is msgspec.UNSET:

@@ -79,8 +79,8 @@ def comparisons_in(tokens: Sequence[Token], table: str) -> list[Comparison]:
     levels: list[list[_Node]] = [[]]
     for token in tokens:
         if token.text == "(":
-            levels[-1].append(group := [])
-            levels.append(group)
+            levels.append([])
+            levels[-2].append(levels[-1])
         elif token.text == ")":
             levels.pop()
         else:
@@ -103,10 +103,7 @@ class _Reader:
                     meanings.setdefault(alias[0].word, []).extend(t for t in terms if not isinstance(t, Token))
             for name, group in pairwise(level):
                 if _word(name) in ("json_each", "json_tree") and isinstance(group, list):
-                    terms = self._inside(group, tables)
-                    meanings.setdefault("value", [Path("value", tables)]).extend(
-                        term for term in terms if isinstance(term, Path)
-                    )
+                    meanings.setdefault("value", [Path("value", tables)]).extend(self._inside(group, tables))
         self._meanings = meanings
 
     def comparisons(self) -> Iterator[Comparison]:
@@ -128,7 +125,7 @@ class _Reader:
                 return self._listed_terms(group, tables)
             case [Token(), list() as group]:
                 return self._call(words[0], group, tables)
-            case [Token(text) as token] if text[0] in "':":
+            case [Token(text) as token] if text[0] in "':" and len(text) > 1:
                 return [token]
             case [Token(text)] if text.lower() in _CLOCKS:
                 return [Result(text, _CLOCKS[text.lower()])]
@@ -151,7 +148,8 @@ class _Reader:
         tables = (*_tables_in(group), *tables)
         match group:
             case [_, _, _, _, list() as inner] if [*map(_word, group[:4])] == ["select", "value", "from", "json_each"]:
-                return self._inside(inner, tables)
+                is_parameter = len(inner) == 1 and _word(inner[0])[:1] == ":"
+                return self._terms(inner, tables) if is_parameter else self._inside(inner, tables)
             case [first, *_] if _word(first) == "select":
                 operands = [item for item in _items(group) if isinstance(item, list)][:1]
             case _:
@@ -165,7 +163,7 @@ class _Reader:
 
 def _deeper(terms: list[Term], path: list[_Node]) -> list[Term]:
     steps = [step for word in map(_word, path) if word[:1] == "'" for step in re.findall(r"\w+", word)]
-    return [term._replace(steps=(*(term.steps or ()), *steps)) if isinstance(term, Path) else term for term in terms]
+    return [term._replace(steps=(*(term.steps or ()), *steps)) for term in terms if isinstance(term, Path)]
 
 
 def _word(node: _Node) -> str:

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple, get_origin
 from calliope.errors import shortened
 from calliope.personal.marks import marks_of
 from crdts import RGA, Crdt, LWWMap, ORSet, PNCounter, Text
-from replication.records.classes import Declared, declared_in, split, within
+from replication.records.classes import Declared, declared_in, is_root_model, split, within
 
 RESERVED_NAMES = ("id", "_conflict", "_json", "_times")
 """The columns that the table of each collection has besides those of its fields."""
@@ -56,7 +56,7 @@ def fields_of(kind: Any) -> list[Field]:
     """
     declared = declared_in(kind) if isinstance(kind, type) else None
     by_place = next(filter(_is_array_like, within(kind)), None) if declared else None
-    if not declared or getattr(kind, "__pydantic_root_model__", False) or by_place:
+    if not declared or is_root_model(kind) or by_place:
         raise TypeError(
             "a record is a dataclass, or a class of pydantic, attrs or msgspec, with fields that are stored by name;"
             f" not {shortened(by_place or kind)}"

@@ -11,7 +11,7 @@ from datetime import date, datetime, time
 from itertools import product
 from typing import Any
 
-from replication.records.classes import declared_in
+from replication.records.classes import declared_in, is_root_model
 from replication.records.columns import column
 from replication.records.comparisons import Path, Result, Term, Token
 from replication.records.queries import Query
@@ -45,6 +45,8 @@ def times_in(value: Any, keys: Container[str], label: str = "") -> Iterator[tupl
     elif isinstance(value, list | tuple | set | frozenset):
         for item in value:
             yield from times_in(item, keys, label or IN_JSON)
+    elif is_root_model(value):
+        yield from times_in(value.root, keys, label)
     else:
         for field in declared_in(type(value)) or ():
             yield from times_in(getattr(value, field.name), keys, field.name.lower())

@@ -6,6 +6,7 @@ from itertools import product
 from typing import TypedDict
 
 import apsw
+import pydantic
 import pytest
 
 from replication.records.letters import use_all_letters
@@ -83,6 +84,11 @@ FOUND = [
     ("strftime('%H:%M', at) = '10:00' AND text = '2026-03-01T10:00'", {}, "cÜ"),
     ("period ->> 'day' = :d AND period ->> '$.start' = :t AND period ->> 'note' = 'x'", {"d": DAY, "t": TEN}, "c"),
     ("EXISTS (SELECT * FROM json_each(slots) WHERE value ->> 'start' = '2026-03-01T10:00')", {}, "c"),
+    (
+        """due IN (SELECT value FROM json_each('["2026-02-28"]')) AND due = :p ->> 'd'""",
+        {"p": {"d": "2026-02-28"}},
+        "a",
+    ),
     ("(due, at) > (:d, :t)", {"d": DAY, "t": TEN}, "Ü"),
     ("at = :t AND due IN (SELECT at FROM sites WHERE at = :d)", {"d": DAY, "t": TEN}, "c"),
     ("at = :t AND EXISTS (SELECT 1 FROM sites s WHERE s.at = due)", {"t": TEN}, "c"),
@@ -131,6 +137,23 @@ async def test_times_of_two_kinds_are_refused(visits, where, values):
 async def test_equality_with_none_is_refused(visits):
     with pytest.raises(ValueError, match="write IS :v"):
         await visits.things.find("name != :v", v=None)
+
+
+class Open(pydantic.BaseModel, extra="allow"):
+    pass
+
+
+class Wrapped(pydantic.BaseModel):
+    days: pydantic.RootModel[list[date]]
+    more: Open
+
+
+async def test_root_models_and_extra_fields_are_queried_as_their_json(tmp_path):
+    async with alone(tmp_path, Wrapped) as (_, _, things):
+        await things.insert(Wrapped(days=[DAY], more=Open(size=1)))
+        assert await things.find("days ->> 0 = :day AND more ->> 'size' = 1", day=DAY)
+        with pytest.raises(ValueError, match="cannot be compared"):
+            await things.find("days ->> 0 = :at", at=TEN)
 
 
 def test_like_is_that_of_sqlite_for_ascii():

@@ -89,6 +89,9 @@ def a_backlog_arrives(site: Site, authority: trustme.CA, ours: Path, hubs: Path,
             assert sum(carrying(link)) < bytes_max
             assert time.monotonic() < deadline, link.connections
             time.sleep(1)
+        if not is_old or form == "entries":  # 0.3.0 repeats a large event, and the events of a snapshot
+            sender.do("count", 2, 2)  # these writes would wait behind repetitions
+            assert sum(carrying(link)) < bytes_max
         assert len(carrying(link)) == 2
         assert receiver.do("attachments") == sender.do("attachments") != []
         assert receiver.has_logged("snapshot") == (form == "snapshot")

@@ -16,7 +16,7 @@ from tests.integration.releases.backlogs import DEFAULTS
 from tests.integration.releases.driver import THIS_RELEASE, Replica, Site, checked_out, site_in
 
 BACKLOGS = {
-    "small events": (20_000, 50, False),
+    "small events": (10_000, 50, False),
     "texts of 50 KB": (600, 50_000, True),
     "random events of 500 KB": (128, 500_000, False),
 }

@@ -1,10 +1,11 @@
+from collections import deque
 from random import Random
 
 import anyio
 import pytest
 
 from replication.errors import MalformedMessageError
-from replication.transports.framing import FRAME_BYTES_MAX, Reassembly, framed
+from replication.transports.framing import FRAME_BYTES_MAX, Reassembly, framed, sharing_a_frame
 from replication.transports.room import Room
 from replication.wire import MESSAGE_BYTES_MAX
 
@@ -84,3 +85,10 @@ async def test_a_receiver_waits_for_memory_until_there_is_enough_or_its_connecti
         over = True
         room.give_back(0)
     assert outcomes == [True, False]
+
+
+def test_an_acknowledgement_does_not_wait_for_the_entries_behind_it():
+    waiting, groups = deque(map(bytes, [25, 30, 3_000, 25, 700, 700, 25])), []
+    while waiting:
+        groups.append([len(message) for message in sharing_a_frame(waiting)])
+    assert groups == [[25, 30], [3_000], [25, 700], [700, 25]]

@@ -17,8 +17,8 @@ from calliope.stores.sqlite.files.open_file import OpenFile
 
 _NOTE = "calliope_outbox_file"
 
-_files: WeakValueDictionary[int, OpenFile] = WeakValueDictionary()
-"""The file of each open connection of `sqlite3`, by the id of that connection."""
+_files: WeakValueDictionary[tuple[int, str], OpenFile] = WeakValueDictionary()
+"""The file of each open connection of `sqlite3`, by the id of that connection and the outbox's table."""
 
 Execute = Callable[[str], object]
 """Runs a statement as the application does, so that its library sees errors and begins the transaction."""
@@ -31,13 +31,13 @@ def check_in_place(driver: object, table: str, execute: Execute) -> None:
         OutboxError: the file was deleted, replaced or overwritten.
     """
     if table and isinstance(driver, sqlite3.Connection):
-        known = _files.get(id(driver))
+        known = _files.get((id(driver), table))
         with closing(sqlite3.Cursor(driver)) as cursor:  # without the application's form of rows
             file = _checked(known, cursor, table, execute)
         if known is None and file is not None:
             # A connection has no attributes and no weak references, but it keeps its functions until it closes.
-            driver.create_function(_NOTE, 0, file.loss)
-            _files[id(driver)] = file
+            driver.create_function(f"{_NOTE} {table}", 0, file.loss)
+            _files[id(driver), table] = file
 
 
 def check_pooled_in_place(connection: Any, table: str) -> None:
@@ -45,16 +45,19 @@ def check_pooled_in_place(connection: Any, table: str) -> None:
     pooled = connection.connection
     if table and connection.dialect.driver == "aiosqlite":
         with closing(pooled.cursor()) as cursor:
-            pooled.info[_NOTE] = _checked(pooled.info.get(_NOTE), cursor, table, connection.exec_driver_sql)
+            known = pooled.info.get((_NOTE, table))
+            pooled.info[_NOTE, table] = _checked(known, cursor, table, connection.exec_driver_sql)
     else:
         check_in_place(pooled.driver_connection, table, connection.exec_driver_sql)
 
 
 def _checked(file: OpenFile | None, cursor: Any, table: str, execute: Execute) -> OpenFile | None:
+    """Check the file of a table, and return it if the connection cannot detach it."""
     if file is None:
-        cursor.execute("PRAGMA database_list")
-        path = os.fsdecode(cursor.fetchall()[0][2])
-        return _proven(path, cursor, table, execute) if path else None
+        schema, path = _place_of(table, cursor)
+        file = _proven(path, schema, cursor, table, execute) if path else None
+        return file if schema == '"main"' else None
+    file.follow_log()
     if loss := file.loss("nothing was added"):
         raise OutboxError(loss)
     if file.take_written():
@@ -62,20 +65,39 @@ def _checked(file: OpenFile | None, cursor: Any, table: str, execute: Execute) -
     return file
 
 
-def _proven(path: str, cursor: Any, table: str, execute: Execute) -> OpenFile:
+def _place_of(table: str, cursor: Any) -> tuple[str, str]:
+    """Return the quoted name and the file of the database that has a table: the main one, or one that is attached."""
+    cursor.execute("PRAGMA database_list")
+    paths = {os.fsdecode(name): os.fsdecode(path) for _, name, path in cursor.fetchall()}
+    named, _, bare = table.rpartition(".")
+    for name, path in paths.items():
+        if len(paths) > 1 and named in ("", name.lower()):
+            schema = '"{}"'.format(name.replace('"', '""'))
+            cursor.execute(f"PRAGMA {schema}.table_info({bare})")
+            if cursor.fetchall():
+                return schema, path
+    return '"main"', paths["main"]
+
+
+def _proven(path: str, schema: str, cursor: Any, table: str, execute: Execute) -> OpenFile:
     """Return the file at a path, if it is that of the connection."""
     if not os.path.exists(path):
         raise _lost(path, "deleted or moved")
     if OpenFile(path).is_surely_another:
         raise _lost(path, "replaced")
     execute(f"DELETE FROM {table} WHERE 0")  # takes the lock for writing, as the INSERT will
-    cursor.execute("PRAGMA journal_mode")
+    file = OpenFile(path)
+    cursor.execute(f"PRAGMA {schema}.journal_mode")
     if cursor.fetchall()[0][0] in ("wal", b"wal"):  # in the other modes, SQLite itself refuses a moved file
         if not os.path.exists(f"{path}-wal"):
             raise _lost(f"{path}-wal", "deleted or moved")
-        if not _is_locked(path):  # only other connections of this process have the file at the path
+        # The connection holds the only lock for writing its file. So the file at the path must have no other.
+        if file.has_other_writer or not _is_locked(path) or file.has_other_writer:
             raise _lost(path, "replaced")
-    return OpenFile(path)
+    file.follow_log()
+    if loss := file.loss("nothing was added"):
+        raise OutboxError(loss)
+    return file
 
 
 def _is_locked(path: str) -> bool:

@@ -90,6 +90,7 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
             await _prepare_nothing_behind_pooler(connection)
         file = await _file_of(connection) if engine.dialect.name == "sqlite" else None
         if file is not None:
+            file.follow_log()
             file.check()
             if file.take_written():
                 await connection.run_sync(_empty_cache)

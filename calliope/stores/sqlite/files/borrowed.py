@@ -4,6 +4,9 @@ A descriptor of our own would not do: closing it releases all locks that the pro
 """
 
 import os
+import struct
+import sys
+import weakref
 from contextlib import suppress
 
 from calliope.runtime.recent import Recent
@@ -15,6 +18,7 @@ DESCRIPTORS_MAX = 1024
 """For how many paths the last descriptor is remembered. It saves a search for each new connection."""
 
 _LISTING = "/dev/fd"
+_LOCK = struct.Struct("hhqqi4x")  # `struct flock` on Linux
 
 _last: Recent[str, int] = Recent(DESCRIPTORS_MAX)
 
@@ -47,9 +51,25 @@ class Borrowed:
         """Whether this process does not have the file open. False if the system does not list descriptors."""
         return self.start(0) is None and max(_descriptors(), default=0) > 2  # FreeBSD may list only the first three
 
-    def _read(self, descriptor: int, count: int) -> tuple[bytes, int] | None:
+    def is_locked_elsewhere(self, offset: int) -> bool:
+        """Return whether another process has locked a byte for writing. Only Linux is asked."""
+        if sys.platform != "linux" or self.start(0) is None:
+            return False
+        with suppress(OSError, ImportError):
+            import fcntl  # Windows lacks it
+
+            asked = _LOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0)
+            return bool(_LOCK.unpack(fcntl.fcntl(self._descriptor, fcntl.F_GETLK, asked))[0] == fcntl.F_WRLCK)
+        return False
+
+    def part(self, offset: int, count: int) -> bytes | None:
+        """Return some bytes of the file; None if no descriptor of it is found."""
+        found = self.start(0) and self._read(self._descriptor, count, offset)
+        return found[0] if found else None
+
+    def _read(self, descriptor: int, count: int, offset: int = 0) -> tuple[bytes, int] | None:
         try:
-            data = os.pread(descriptor, count, 0)
+            data = os.pread(descriptor, count, offset)
         except OSError:
             return None
         size = self._size(descriptor)  # afterwards, because another file may have got the number
@@ -61,6 +81,14 @@ class Borrowed:
         except OSError:
             return None
         return status.st_size if (status.st_dev, status.st_ino) == self._identity else None
+
+
+class Pin:
+    """Keeps the inode of a file from going to another one, which Linux does at once. It affects no lock."""
+
+    def __init__(self, path: str) -> None:
+        with suppress(OSError, AttributeError):
+            weakref.finalize(self, os.close, os.open(path, os.O_PATH))  # type: ignore[attr-defined, unused-ignore]
 
 
 def identity_of(path: str) -> Identity | None:

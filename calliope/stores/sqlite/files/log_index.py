@@ -16,6 +16,8 @@ COMPARED_BYTES = 256 * 1024
 
 _INDEX = struct.Struct("=8xI2xHI12x8s8x48xI28xI")
 _COPY_BYTES = 48
+_FRAME = struct.Struct(">II")
+_WRITE_LOCK = 120
 
 
 class Index(NamedTuple):
@@ -36,6 +38,11 @@ class Index(NamedTuple):
     salts: bytes
     moved: int
     moving: int
+
+    @property
+    def frame_bytes(self) -> int:
+        """The size of a frame with its header."""
+        return FRAME_HEADER_BYTES + (65_536 if self.page_bytes == 1 else self.page_bytes)
 
     def rules_out_checkpoint_since(self, earlier: "Index") -> bool:
         """Return whether SQLite has certainly not written to the database file in between."""
@@ -69,20 +76,24 @@ class LogWatch:
             parsed = self._parsed = data, Index._make(_INDEX.unpack(data)) if is_whole else None
         return parsed[1]
 
+    @property
+    def has_other_writer(self) -> bool:
+        """Whether another process is known to hold the lock for writing."""
+        return self._index.is_locked_elsewhere(_WRITE_LOCK)
+
     def is_log_cut(self, index: Index | None) -> bool:
         """Return whether the log lacks frames that the index had just before."""
         if index is None or not index.frames or (found := self._log.start(HEADER_BYTES)) is None:
             return False
         header, size = found
-        page_bytes = 65_536 if index.page_bytes == 1 else index.page_bytes
         # A commit to an emptied log gives it the old size again, but no header.
-        if size >= HEADER_BYTES + index.frames * (FRAME_HEADER_BYTES + page_bytes) and header[16:24] == index.salts:
+        if size >= HEADER_BYTES + index.frames * index.frame_bytes and header[16:24] == index.salts:
             return False
         later = self.index()
         return later is not None and later.salts == index.salts  # otherwise SQLite has restarted the log meanwhile
 
     def is_overwritten(self, index: Index | None, *, was_written: bool) -> bool:
-        """Return whether the database has another content than at the last call, without a checkpoint.
+        """Return whether the database has another content than at the last call, which no checkpoint explains.
 
         Args:
             index: the index just before the caller looked at the file.
@@ -98,5 +109,19 @@ class LogWatch:
                 later = self.index()
                 if later is not None and later.rules_out_checkpoint_since(earlier):
                     return True
+            if index and content and self._lacks_last_frame(index):
+                return True
         self._last = index, content
         return False
+
+    def _lacks_last_frame(self, index: Index) -> bool:
+        """Return whether a checkpoint has moved the whole log, and the database still has another page than its end."""
+        if not 0 < index.frames == index.moved == index.moving:
+            return False
+        frame = self._log.part(HEADER_BYTES + (index.frames - 1) * index.frame_bytes, index.frame_bytes)
+        if frame is None or len(frame) < index.frame_bytes or frame[8:16] != index.salts:
+            return False
+        (number, page_count), page = _FRAME.unpack_from(frame), frame[FRAME_HEADER_BYTES:]
+        if not 0 < number <= page_count:
+            return False
+        return self._database.part((number - 1) * len(page), len(page)) not in (page, None) and self.index() == index

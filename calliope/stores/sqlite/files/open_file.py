@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable
 
 from calliope.errors import StorageError
-from calliope.stores.sqlite.files.borrowed import Borrowed, Identity, identity_of
+from calliope.stores.sqlite.files.borrowed import Borrowed, Identity, Pin, identity_of
 from calliope.stores.sqlite.files.log_index import Index, LogWatch
 
 MAIN_FILE = "SELECT file FROM pragma_database_list, (SELECT count(*) FROM sqlite_master) WHERE name = 'main'"
@@ -51,6 +51,7 @@ class OpenFile:
         self._damage: tuple[str, str, str] | None = None
         self._log: list[tuple[str, Identity]] = []
         self._watch: LogWatch | None = None
+        self._pin: Pin | None = None
         self.note_log()
 
     def note_log(self) -> None:
@@ -63,6 +64,24 @@ class OpenFile:
             if self._is_sqlite_only:
                 self._watch.is_overwritten(self._watch.index(), was_written=True)
 
+    def follow_log(self) -> None:
+        """Note the log anew if SQLite has closed or opened one: an application may change the journal mode.
+
+        Call this before each check of the application's connection, and once right after this object was made.
+        """
+        path = f"{self.path}-wal"
+        try:
+            known, present = dict(self._log).get(path), identity_of(path)
+        except PermissionError:  # as in `loss`
+            return
+        if known != present and _CAN_BE_LOST and (known is None or Borrowed(path, known).is_surely_closed):
+            self._pin = None
+            self.forget_log()
+            if present is not None and not Borrowed(path, present).is_surely_closed:
+                self.note_log()
+        if self._log and self._pin is None:
+            self._pin = Pin(path)
+
     def forget_log(self) -> None:
         """Stop checking the log: without a connection, another process may rightly delete it."""
         self._log, self._watch = [], None
@@ -72,11 +91,16 @@ class OpenFile:
         """Whether no connection of this process has the file that was at the path when this object was made."""
         return self._identity is not None and Borrowed(self.path, self._identity).is_surely_closed
 
+    @property
+    def has_other_writer(self) -> bool:
+        """Whether another process is known to be writing to the log."""
+        return self._watch is not None and self._watch.has_other_writer
+
     def take_written(self) -> bool:
         """Return whether a check has found the file written since the last call.
 
-        The caller then empties the cache of its connection. An older copy that directly follows a checkpoint cannot be
-        told from it, and is whole. Only cached pages of the newer content would damage it.
+        The caller then empties the cache of its connection. An older copy over a file with an empty log cannot be
+        told from a checkpoint, and is whole. Only cached pages of the newer content would damage it.
         """
         was_written, self._was_written = self._was_written, False
         return was_written

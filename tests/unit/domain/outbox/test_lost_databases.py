@@ -205,6 +205,85 @@ async def test_checkpoints_a_new_time_and_a_vacuum_are_no_loss(tmp_path):
             assert other.execute("SELECT count(*) FROM calliope_outbox").fetchall() == [(60,)]
 
 
+def add_with(connection: sqlite3.Connection) -> None:
+    with connection:
+        Outbox(Placed).add(connection, "order", Placed(1))
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_no_event_is_added_to_a_database_that_is_overwritten_right_after_a_checkpoint(tmp_path, is_new):
+    backup = (path := shop_at(tmp_path / "shop.db")).read_bytes()
+    with closing(sqlite3.connect(path)) as first, closing(sqlite3.connect(path)) as second:
+        add_with(first)
+        second.execute("PRAGMA wal_checkpoint").fetchall()
+        path.write_bytes(backup)
+        with pytest.raises(OutboxError, match=r"shop\.db was overwritten"):
+            add_with(second if is_new else first)
+
+
+@pytest.mark.parametrize("modes", ["DELETE", "DELETE WAL", "MEMORY WAL TRUNCATE"])
+def test_a_connection_may_change_its_journal_mode(tmp_path, modes):
+    with closing(sqlite3.connect(path := shop_at(tmp_path / "shop.db"))) as connection:
+        connection.execute("PRAGMA synchronous=OFF")
+        for number in range(3):
+            add_with(connection)
+            for mode in modes.split():
+                connection.executescript(f"PRAGMA journal_mode={mode}; INSERT INTO t VALUES ({number})")
+        connection.executescript("PRAGMA journal_mode=WAL; INSERT INTO t VALUES (3)")
+        add_with(connection)
+        path.with_name("shop.db-wal").unlink()
+        with pytest.raises(OutboxError, match=r"shop\.db-wal was deleted"):
+            add_with(connection)
+
+
+async def test_the_engine_of_a_view_may_change_its_journal_mode(tmp_path):
+    engine = create_async_engine(f"sqlite+aiosqlite:///{database_with(tmp_path / 'view.db', 1, 'WAL')}")
+    async with SqlView(engine, TABLE) as view:
+        await advance(view, 0)
+        async with engine.connect() as connection:
+            assert (await connection.exec_driver_sql("PRAGMA journal_mode=DELETE")).scalar() == "delete"
+        await advance(view, 1)
+    await engine.dispose()
+
+
+@pytest.mark.parametrize("main", [":memory:", "main.db"])
+def test_an_outbox_may_be_in_an_attached_database(tmp_path, main):
+    with closing(sqlite3.connect(main if main == ":memory:" else database_with(tmp_path / main, 1, "WAL"))) as shared:
+        for name in ("one.db", "two.db"):
+            shared.execute('ATTACH ? AS "the shop"', [str(path := shop_at(tmp_path / name))])
+            add_with(shared)
+            path.unlink()
+            with pytest.raises(OutboxError, match=f"{name} was deleted"):
+                add_with(shared)
+            shared.execute('DETACH "the shop"')
+
+
+WRITER = """
+import sqlite3, sys
+connection = sqlite3.connect(sys.argv[1])
+connection.execute("BEGIN IMMEDIATE")
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux is asked who holds a lock")
+def test_the_lock_of_another_process_on_a_replacement_does_not_pass_for_that_of_the_connection(tmp_path):
+    with closing(sqlite3.connect(path := shop_at(tmp_path / "shop.db"))) as stale:
+        stale.execute("SELECT n FROM t").fetchall()
+        for file in tmp_path.glob("shop.db*"):
+            file.unlink()
+        command = [sys.executable, "-c", WRITER, shop_at(path, 2)]
+        with (
+            closing(sqlite3.connect(path)) as fresh,
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer,
+        ):
+            writer.stdout.readline()
+            fresh.execute("SELECT n FROM t").fetchall()
+            with pytest.raises(OutboxError, match=r"shop\.db was replaced"):
+                add_with(stale)
+
+
 async def backup_of_view(path: Path) -> bytes:
     """Return the file of a view at offset 1, and leave it at offset 2."""
     backups = []
@@ -224,12 +303,23 @@ async def test_an_overwritten_view_takes_no_batch(tmp_path):
             await advance(view, 3)
 
 
-async def test_a_view_that_is_overwritten_right_after_a_checkpoint_goes_back_as_a_whole(tmp_path):
+async def test_a_view_that_is_overwritten_right_after_a_checkpoint_takes_no_batch(tmp_path):
     backup = await backup_of_view(path := tmp_path / "view.db")
     async with SqlView(path, TABLE) as view:
         await advance(view, 2)
         with closing(sqlite3.connect(path)) as other:
             other.execute("PRAGMA wal_checkpoint")
+        path.write_bytes(backup)
+        with pytest.raises(StorageError, match=r"view\.db was overwritten"):
+            await advance(view, 3)
+
+
+async def test_a_view_that_is_overwritten_while_its_log_is_empty_goes_back_as_a_whole(tmp_path):
+    backup = await backup_of_view(path := tmp_path / "view.db")
+    async with SqlView(path, TABLE) as view:
+        await advance(view, 2)
+        with closing(sqlite3.connect(path)) as other:
+            other.execute("PRAGMA wal_checkpoint(TRUNCATE)")
         path.write_bytes(backup)
         with pytest.raises(OffsetMovedError):
             await advance(view, 3)

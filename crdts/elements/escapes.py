@@ -1,9 +1,11 @@
 """Finds an element that a removal should have beaten, but that was added in another form; see `equal.py`.
 
 A removal is forgotten when it is stable, so the element is noted when the second of the two operations arrives. The
-note is only in memory. The warning comes when the program reads the element: applying an operation must never raise.
+note is only in memory, so it is logged at once. The warning, which a program may turn into an error, comes when the
+program reads the element: applying an operation must never raise.
 """
 
+import logging
 import warnings
 from abc import abstractmethod
 from collections.abc import Iterable
@@ -13,6 +15,8 @@ from crdts.causality.packed_dots import EVERYTHING, Seen
 from crdts.elements.equal import Keyed
 from crdts.elements.forms import restored_item
 from crdts.shortening import shortened
+
+_log = logging.getLogger("calliope.crdts")
 
 
 class Beatable(Keyed):
@@ -39,6 +43,7 @@ class Beatable(Keyed):
                 if not all(map(seen, self._dots_of(other))):
                     pairs = ((key, other), (other, key))
                     escaped |= {kept for removed, kept in pairs if self._has(kept) and self._beats(removed, kept)}
+        self._log_escapes(escaped)
         self._escaped = escaped  # type: ignore[misc] # the subclass has the slot
 
     def _beaten(self) -> set[tuple[Any, Any]]:
@@ -51,14 +56,22 @@ class Beatable(Keyed):
         """Note what a join has brought together. `known` is the earlier `_beaten`, or None if this is a copy."""
         new = set() if known is None else self._beaten() - known
         met = new and new - other._beaten()
-        self._escaped |= other._escaped | {kept for _, kept in met}  # type: ignore[misc] # the subclass has the slot
+        escaped = {kept for _, kept in met}
+        self._log_escapes(escaped)
+        self._escaped |= other._escaped | escaped  # type: ignore[misc] # the subclass has the slot
+
+    def _log_escapes(self, forms: Iterable[Any]) -> None:
+        for form in forms:
+            if form not in self._escaped:
+                _log.warning("a concurrent removal has missed an element: %s", self._escape_of(form))
 
     def _warn_of_escapes(self, forms: Iterable[Any]) -> None:
         for form in filter(self._has, forms):
-            warnings.warn(
-                f"this {self.type_name} still has {shortened(restored_item(form), 100)}, although a replica has "
-                "removed an equal value of another type, such as Decimal(1) for 1. Remove it again, and give it the "
-                "same types on all replicas",
-                RuntimeWarning,
-                stacklevel=3,
-            )
+            warnings.warn(self._escape_of(form), RuntimeWarning, stacklevel=3)
+
+    def _escape_of(self, form: Any) -> str:
+        return (
+            f"this {self.type_name} still has {shortened(restored_item(form), 100)}, although a replica has "
+            "removed an equal value of another type, such as Decimal(1) for 1. Remove it again, and give it the "
+            "same types on all replicas"
+        )

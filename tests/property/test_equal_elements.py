@@ -224,9 +224,10 @@ def put(replica, form):
 @pytest.mark.parametrize("by_state", [False, True])
 @pytest.mark.parametrize("forms", TWINS)
 @pytest.mark.parametrize("crdt_type", [RWSet, TwoPhaseSet, LWWMap])
-def test_an_element_that_escapes_a_removal_by_its_form_warns_until_it_is_removed(crdt_type, forms, by_state):
+def test_an_element_that_escapes_a_removal_by_its_form_warns_until_it_is_removed(crdt_type, forms, by_state, caplog):
     here, there = crdt_type("b"), crdt_type("a")
     exchange(here, there, by_state, [here.remove(forms[0]), put(there, forms[1])])
+    assert caplog.text.count("a concurrent removal has missed an element") == 2, "the process may end before a read"
     for replica in (here, there):
         replica.stabilize(replica.version)
         for read in (len, list, lambda each: forms[0] in each, lambda each: each.copy().value):
@@ -238,11 +239,12 @@ def test_an_element_that_escapes_a_removal_by_its_form_warns_until_it_is_removed
 
 @pytest.mark.parametrize("by_state", [False, True])
 @pytest.mark.parametrize("crdt_type", [RWSet, LWWMap])
-def test_an_equal_value_that_is_added_after_a_removal_is_no_escape(crdt_type, by_state):
+def test_an_equal_value_that_is_added_after_a_removal_is_no_escape(crdt_type, by_state, caplog):
     here, there = crdt_type("b"), crdt_type("a")
     there.apply(here.remove(1))
     exchange(here, there, by_state, [put(here, "other"), put(there, Decimal(1))])
     assert set(here) == set(there) == {1, "other"}
+    assert not caplog.messages
 
 
 def test_an_undo_leaves_an_equal_key_of_another_replica():

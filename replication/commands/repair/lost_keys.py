@@ -120,9 +120,17 @@ class LostKeys:
                 finding.end_as("left out", str(error))
             else:
                 finding.outcome = "partly written" if finding.reasons else "written"
-        left_out = [each.name for each in self.findings if each.kind == "key" and each.outcome != "written"]
-        changes = [(each.log_id, each.change) for key in left_out for each in self._ours[key]]
+        changes = [(each.log_id, each.change) for finding in self.findings for each in self._not_written(finding)]
         await self._retries.write(updating, changes)
+
+    def _not_written(self, finding: Finding) -> list[_Logged]:
+        """Return the changes of a key that the kept side may still lack."""
+        if finding.kind != "key" or finding.outcome == "written":
+            return []
+        logged = self._ours[finding.name]
+        if finding.outcome == "partly written" and all(reason.endswith(_RETRIED) for reason in finding.reasons):
+            return [each for each in logged if self._retries.may_include(each.log_id, each.change)]
+        return logged
 
     async def _consider(
         self, kind: str, name: str, key: str, plan: Callable[[Finding, Actions | None, Done], Awaitable[None]]

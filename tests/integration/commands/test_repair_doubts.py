@@ -207,6 +207,10 @@ async def test_a_request_that_both_sides_carried_out_counts_once(is_compacted):
         assert outcomes == {"cash": "partly written", "note": "left out", "stock": "written"}
         assert '[["increment",5]] is not written' in saved("key")["cash"]["reasons"][0]
 
+    async with server() as node:
+        await node.replicator.update("cash", PNCounter, lambda cash: cash.increment(300), request_id="sale-2")
+    assert await kept_value("cash") == 325, "the id of the written part has arrived with it"
+
 
 async def test_a_request_whose_receipt_the_kept_side_may_have_removed_is_left_out(monkeypatch: pytest.MonkeyPatch):
     async def kept(node: Node) -> None:

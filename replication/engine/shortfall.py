@@ -69,7 +69,7 @@ def doubt_report(doubted: Doubted, own_id: str) -> str:
     return (
         f"a read at a majority relies on replica {name}, which {sign}. If it lost its disk or was restored, such reads"
         ' can miss updates until it has caught up: start the missing members, or read at "all". If it was only moved'
-        " or restarted, nothing is wrong"
+        " or restarted, or its files got a new owner, mode or time, nothing is wrong"
     )
 
 

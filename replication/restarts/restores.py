@@ -1,8 +1,9 @@
 """Tells the core of a restore, or of signs of one. No peer may be able to show that entries were lost.
 
 A journal records a restore by `calliope restore` or by SQLite. A plain copy of its files shows in the node's lock file:
-each start changes that file, and the journal remembers the time of this change, which no program can set or copy. A
-journal that was only moved to another disk looks the same, so it is only doubted (`core/quorums/recovery.py`).
+each start and each stop changes that file, and the journal remembers the time of this change, which no program can set
+or copy. A journal that was only moved to another disk, or given another owner or mode, looks the same. So it is only
+doubted (`core/quorums/recovery.py`).
 """
 
 import os
@@ -10,6 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
+import anyio
+
+from calliope.errors import JournalError
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
@@ -21,6 +25,9 @@ KNOWN_RESTORE = "known_restore"
 
 LOCK_CHANGED = "lock_changed"
 """The name of the fact that says when the last node changed the lock file, in nanoseconds as text."""
+
+STOP_SECONDS = 5.0
+"""How long a stop waits to store that time."""
 
 
 async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
@@ -51,7 +58,19 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)
         await _remember(store, facts, DOUBTS, doubts.encoded())
-    if lock is not None:
+    await _outdate_copies(store, facts)
+
+
+async def note_stop(store: EventStore) -> None:
+    """Let the next start doubt a copy that was made during this run. If this fails, it may doubt the journal itself."""
+    with anyio.move_on_after(STOP_SECONDS, shield=True), suppress(JournalError, OSError):
+        await _outdate_copies(store, {})
+
+
+async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
+    """Change the lock file, so that no earlier copy of the journal fits it. This node must hold the lock."""
+    if (file := file_of(store)) is not None:
+        lock = lock_file_of(file)
         with suppress(PermissionError):  # another user made the file
             os.utime(lock)
         await _remember(store, facts, LOCK_CHANGED, _changed(lock))

@@ -85,6 +85,24 @@ async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_
 
 
 @pytest.mark.anyio
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_a_copy_from_the_last_run_shows_without_its_lock_file(tmp_path, caplog, is_cancelled):
+    async with nodes_in(tmp_path) as node:
+        with anyio.CancelScope() as scope:
+            async with node("a") as a, node("b"):
+                copy = "mkdir ../hot && cp j.db j.db-wal j.db-mark ../hot"  # another process, which has no locks
+                await anyio.run_process(copy, cwd=tmp_path / "b")
+                await add(a, "eggs", replicas=2)
+                if is_cancelled:
+                    scope.cancel()
+                    await anyio.sleep_forever()
+        shutil.copytree(tmp_path / "hot", tmp_path / "b", dirs_exist_ok=True)
+        async with node("b") as b, node("c"):
+            assert await read(b) == {"tea", "milk"}
+    assert DOUBT in caplog.text
+
+
+@pytest.mark.anyio
 async def test_a_mark_file_shows_a_disk_image(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
     async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:

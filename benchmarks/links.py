@@ -92,7 +92,7 @@ async def _opened(stack: AsyncExitStack, network: MemoryNetwork, name: str) -> N
 async def _typed_bytes(count: int) -> int:
     async with MemoryNetwork() as network, AsyncExitStack() as stack:
         server = await _opened(stack, network, "server")
-        for index, character in enumerate(Random(1).choices("eeettaaoinshrdlu   ", k=count)):
+        for index, character in enumerate(Random(1).choices("abcdef ", k=count)):
             token = await server.replicator.update(
                 "note", Text, lambda note, at=index, new=character: note.insert(at, new)
             )

@@ -173,6 +173,28 @@ async def test_an_error_of_the_copy_is_visible_and_retried(monkeypatch, caplog):
         await started.catch_up()
 
 
+async def test_a_copy_that_often_fails_is_not_written_again_what_it_has_taken(monkeypatch):
+    monkeypatch.setattr(mirror, "PAGE_KEYS", 100)
+    copy, keys = Copy(), [f"r/{number}" for number in range(6)]
+    async with running() as a:
+        started = a.replicator.mirror("r/", copy)
+        await started.catch_up()
+        await add(a, *keys)
+        write, outcomes = copy.write, iter([True, False, True, False, True])
+
+        async def sometimes(changes):
+            if not next(outcomes):
+                raise OSError("busy")
+            await write(changes)
+
+        monkeypatch.setattr(copy, "write", sometimes)
+        for _ in range(2):
+            with pytest.raises(OSError, match="busy"):
+                await started.catch_up()
+        await started.catch_up()
+    assert copy.written == keys
+
+
 async def test_looking_again_writes_the_named_keys_or_what_the_copy_has_lost():
     copy = Copy()
     async with running() as a:

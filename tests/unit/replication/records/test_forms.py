@@ -61,3 +61,11 @@ async def test_a_secret_is_refused(tmp_path):
     async with alone(tmp_path, Login) as (_, _, things):
         with pytest.raises(ValueError, match="only the stars"):
             await things.insert(Login(passwords=["hunter2"]))
+
+
+async def test_a_form_that_is_sent_twice_with_one_request_id_counts_once(device):
+    things = device.things
+    mill = await things.insert(shown := Inspection("Mill"))
+    for form_id in ("first", "first", "second"):
+        await things.replace(mill, replace(shown, visits=1), was=shown, request_id=form_id)
+    assert (await things.get(mill)).visits == 2

@@ -97,6 +97,7 @@ class ExactCopy:
             ledger,
             gaps=tuple(gap for gap in ledger.gaps if gap.archive_id != archive.id),
             archives={name: steps for name, steps in ledger.archives.items() if name != archive.id},
+            step_times={name: step for name, step in ledger.step_times.items() if name != archive.id},
             deletions=tuple(each for each in ledger.deletions if each.archive_id != archive.id),
         )
         return structs.replace(record, payload=encode_plain(ledger))

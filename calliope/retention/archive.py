@@ -16,7 +16,7 @@ from calliope.event import event
 from calliope.retention.index import Entry, add_entries, entries_after
 from calliope.retention.ledger import Ledger
 from calliope.retention.parts import FURTHER_PARTS, Parts
-from calliope.retention.stream_ends import last_record
+from calliope.retention.stream_ends import last_record, records_left
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StoredType, encode_plain
@@ -55,13 +55,14 @@ class Archive:
     Attributes:
         id: identifies the archive, after `check`.
         steps: the number of its steps, as last seen.
+        step_time: the timestamp of the last of these.
         parts: its streams.
         store: as given.
     """
 
     def __init__(self, store: EventStore, journal: EventStore) -> None:
         self.id = store.journal_id
-        self.steps = 0
+        self.steps = self.step_time = 0
         self.parts = Parts(store, journal.journal_id)
         self.store = store
         self._journal = journal
@@ -82,12 +83,20 @@ class Archive:
             step = msgspec.msgpack.decode(last.payload, type=ArchiveStep)
             if step.journal_id != journal_id:
                 raise ArchiveError(f"this is the archive of journal {step.journal_id}, not of journal {journal_id}")
-            self.id, self.steps = step.archive_id, max(self.steps, last.sequence_number)
+            self.id = step.archive_id
+            self._note(last)
         expected = 0 if ledger is None else ledger.archives.get(self.id, 0)
         if self.steps < expected:
             raise ArchiveError(
                 f"archive {self.id} lacks events: it has {self.steps} steps, not {expected}; it may be an old backup"
             )
+        if ledger is not None and self.id in ledger.step_times:
+            number, timestamp = ledger.step_times[self.id]
+            if [each.timestamp for each in await records_left(self.store, STEPS_ID, number - 1, 1)] != [timestamp]:
+                raise ArchiveError(
+                    f"this copy of archive {self.id} has other events than the journal has archived, as after a"
+                    " restore: keep it, and name the copy that the journal has used since"
+                )
 
     def check_writable(self) -> None:
         """Raise the errors of `checked_removing`."""
@@ -148,4 +157,8 @@ class Archive:
     async def _step(self, timestamp: int, expected_version: int | None = None) -> None:
         step = NewEvent(_TYPE, encode_plain(ArchiveStep(self._journal.journal_id, self.id)))
         (record,) = await self.store.append(AppendRequest(STEPS_ID, "plain", [step], timestamp, expected_version))
-        self.steps = max(self.steps, record.sequence_number)
+        self._note(record)
+
+    def _note(self, step: StoredRecord) -> None:
+        if step.sequence_number >= self.steps:
+            self.steps, self.step_time = step.sequence_number, step.timestamp

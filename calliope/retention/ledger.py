@@ -121,6 +121,8 @@ class Ledger:
         archives: for each archive, the number of steps that it must have.
         deletions: those that have begun and not ended.
         may_lack_streams: False if no stream has ever left the journal as a whole. A ledger without it counts as True.
+        step_times: for each archive, the number and the timestamp of a step. They tell it from a copy that has gone on
+            with other events.
     """
 
     journal_id: str
@@ -129,6 +131,7 @@ class Ledger:
     archives: dict[str, int] = field(default_factory=dict)
     deletions: tuple[Deletion, ...] = ()
     may_lack_streams: bool = True
+    step_times: dict[str, tuple[int, int]] = field(default_factory=dict)
 
     def with_gaps(self, gaps: Iterable[Gap]) -> "Ledger":
         """Return the ledger with further gaps."""
@@ -157,6 +160,12 @@ class Ledger:
     def last_position_in(self, archive_id: str) -> int:
         """Return the position of the last event that moved to an archive, or 0."""
         return max([gap.position for gap in self.gaps if gap.archive_id == archive_id], default=0)
+
+    def may_be_in(self, archive_id: str, stream_id: str, position: int) -> bool:
+        """Return whether a removed event may have moved to an archive."""
+        start = stream_id[:_ID_CHARACTERS]
+        gaps = (gap for gap in self.gaps if gap.archive_id == archive_id)
+        return any(gap.position >= position and gap.lowest_id <= start <= gap.highest_id for gap in gaps)
 
     def gaps_of(self, selection: Selection, after: int) -> list[Gap]:
         """Return the gaps after a position that may have contained records of a selection."""

@@ -59,7 +59,8 @@ class Parts:
             if not await self._contains(part, known):
                 raise ArchiveError(
                     f"the archive has other events of stream {records[0].stream_id!r} than the journal, which may be"
-                    " a restored backup; they were not removed: keep this archive, and use a new one"
+                    " a restored backup; they were not removed: keep this archive, and restore the one of the same"
+                    " backup"
                 )
             appends = [partial(self._append, each) for each in self._requests(part, records[len(known) :], version)]
             try:

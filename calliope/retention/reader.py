@@ -108,6 +108,9 @@ class WholeReader(ReadOnlyStore):
         part = await self.archive.parts.containing(stream_id, last.through, last.position or 0)
         if part is None or last.through <= after:
             return None
+        ledger = await ledger_of(self._events)
+        if ledger is not None and not ledger.may_be_in(self.archive.id, stream_id, last.position or 0):
+            return None  # a restored journal has given this number and position to another event
         records = await self.archive.parts.read(part, after, min(limit, last.through - after))
         if not records:
             return None

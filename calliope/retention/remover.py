@@ -278,7 +278,8 @@ class Remover:
                 ledger = ledger.with_removed(records, "" if target is None else target.id, is_traceless=is_whole)
             if target is None or ledger.archives.get(target.id, 0) >= target.steps:
                 return ledger
-            return replace(ledger, archives={**ledger.archives, target.id: target.steps})
+            times = {**ledger.step_times, target.id: (target.steps, target.step_time)}
+            return replace(ledger, archives={**ledger.archives, target.id: target.steps}, step_times=times)
 
         await change_ledger(self._store, noted, self._now)
         # The entries go before the rows, because only a row that is left makes the next call continue.

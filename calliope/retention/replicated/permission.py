@@ -3,7 +3,7 @@
 from calliope.errors import ArchiveError
 from calliope.limits import POSITION_MAX
 from calliope.retention.archive import Archive
-from calliope.retention.ledger import ledger_of
+from calliope.retention.ledger import ledger_of, may_be_removed
 from calliope.retention.replicated.mover import LogMover
 from calliope.retention.stream_ends import PAGE_RECORDS, records_left
 from calliope.stores.protocol import EventStore
@@ -25,20 +25,23 @@ def obstacle(store: EventStore, mover: LogMover | None, target: Archive | None, 
 
 
 async def check_same_past(store: EventStore, archive: Archive) -> None:
-    """Raise `ArchiveError` if an archive has replicated events that the journal neither has nor knows to be there.
+    """Raise `ArchiveError` if an archive has events that the journal neither has nor knows to be there.
 
-    A restored replica receives such events again, at other positions. Readers ignore the archive beyond the last
-    position that the ledger names, so that position must not pass them.
+    A restored journal gives their positions to other events. Readers ignore the archive beyond the last position that
+    the ledger names, so that position must not pass them.
     """
     after = await _last_archived(store, archive)
     while after < POSITION_MAX:
-        records, after = await archive.read_all(Selection(kind="replicated"), after, POSITION_MAX, PAGE_RECORDS)
+        records, after = await archive.read_all(Selection(), after, POSITION_MAX, PAGE_RECORDS)
         for record in records:
-            found = await records_left(store, record.stream_id, record.sequence_number - 1, 1, "replicated")
+            found = await records_left(store, record.stream_id, record.sequence_number - 1, 1, record.kind)
+            if found != [record] and record.kind == "plain" and await may_be_removed(store, record.position):
+                continue  # an interrupted call has left it in both, and it was deleted since
             if found != [record] and record.position > await _last_archived(store, archive):  # else it has just moved
                 raise ArchiveError(
                     f"the archive has newer events of stream {record.stream_id!r} than the journal, which may be a"
-                    " restored backup; nothing was removed: keep this archive, and restore the one of the same backup"
+                    " restored backup; nothing was removed: keep this archive, and restore the one of the same backup."
+                    " Without that one, use a new archive; readers then need one or the other"
                 )
 
 

@@ -103,7 +103,7 @@ async def test_events_of_a_restored_journal_do_not_count_as_archived(site, whole
     restored.store.journal_id, restored.archive = whole.id, site.archive
     async with restored.whole() as journal:
         written = await write(journal, "aaa", "Other")
-        with pytest.raises(ArchiveError, match="other events"):
+        with pytest.raises(ArchiveError, match="newer events"):
             await journal.archive(prefix="a")
         assert await read(journal) == written
 

@@ -9,7 +9,7 @@ import pytest
 from crdts import GCounter, LWWRegister, ORSet
 from replication import UnconfirmedExpiryError
 from replication.keys.expiring import GRACE_SECONDS, RETRY_SECONDS
-from tests.unit.replication.keys.replicators import Peers, exchange, names, new_store, running, value_of
+from tests.unit.replication.keys.replicators import Peers, exchange, names, new_store, running, send, value_of
 from tests.unit.replication.keys.test_expiring import START, Cluster, Wall, add, stored
 
 pytestmark = pytest.mark.anyio
@@ -38,10 +38,15 @@ async def expiring_cart(members="abc", alive="c"):
         yield a, b, wall, peers
 
 
-async def let_pass(wall, seconds):
-    """Let some time pass, and then the pauses after which keys are deleted."""
-    for each in (seconds, GRACE_SECONDS, RETRY_SECONDS):
+async def let_pass(wall, peers, seconds):
+    """Let some time pass, and then the pauses after which keys are deleted. Members that are away answer roll calls."""
+    for each in (seconds, GRACE_SECONDS, RETRY_SECONDS, RETRY_SECONDS):
         await wall.advance(each)
+        for visitor in peers.stores[1:]:
+            if visitor not in peers.silent:
+                await send(visitor, peers.stores[0])
+                await send(peers.stores[0], visitor)
+        await anyio.wait_all_tasks_blocked()
 
 
 async def test_no_reader_gets_a_key_whose_time_has_passed():
@@ -95,17 +100,17 @@ async def test_a_follower_sees_a_key_disappear_and_return(selection, is_renewed)
     ],
 )
 async def test_another_replica_deletes_a_key_only_if_the_clocks_of_a_majority_agree(members, clocks, is_deleted):
-    async with expiring_cart(members) as (_, b, wall, _):
+    async with expiring_cart(members) as (_, b, wall, peers):
         for peer, time in clocks.items():
             b.replicator.clocks.hear(peer, time)
-        await let_pass(wall, PERIOD)
+        await let_pass(wall, peers, PERIOD)
         assert await stored(b) == ([] if is_deleted else ["cart"])
 
 
 async def test_a_majority_leaves_the_deletion_to_a_living_setter_whose_clock_it_does_not_know():
-    async with expiring_cart(alive="ac") as (_, b, wall, _):
+    async with expiring_cart(alive="ac") as (_, b, wall, peers):
         b.replicator.clocks.hear("c", START)
-        await let_pass(wall, PERIOD)
+        await let_pass(wall, peers, PERIOD)
         assert await stored(b) == ["cart"]
 
 
@@ -123,21 +128,21 @@ async def test_a_replica_that_is_cut_off_keeps_a_key_that_was_renewed_elsewhere(
         b.replicator.clocks.hear("c", START)
         await a.replicator.expire("cart", DAY)
         peers.silent = peers.stores[1:]
-        await let_pass(wall, PERIOD)
+        await let_pass(wall, peers, PERIOD)
         assert (await names(b), await stored(b)) == ([], ["cart"])
         peers.silent = []
-        await let_pass(wall, 0)
+        await let_pass(wall, peers, 0)
         assert await names(b) == ["cart"]
 
 
 async def test_a_clock_that_jumps_ahead_does_not_delete_the_keys_of_its_own_replica():
-    async with expiring_cart() as (_, b, wall, _):
+    async with expiring_cart() as (_, b, wall, peers):
         b.replicator.clocks.hear("a", START)
         await b.replicator.expire("cart", PERIOD)
         wall.now += DAY
-        await let_pass(wall, 60)
+        await let_pass(wall, peers, 60)
         assert await stored(b) == ["cart"]
-        await let_pass(wall, PERIOD)
+        await let_pass(wall, peers, PERIOD)
         assert await stored(b) == []
 
 
@@ -157,7 +162,7 @@ async def test_an_update_is_refused_if_only_one_clock_says_that_the_key_has_expi
 
 
 async def test_callers_that_write_an_expired_key_anew_lose_no_concurrent_update():
-    async with expiring_cart() as (a, b, wall, _):
+    async with expiring_cart() as (a, b, wall, peers):
         b.replicator.clocks.hear("a", START)
         await wall.advance(PERIOD)
         value = await b.replicator.get("cart", ORSet)
@@ -166,7 +171,7 @@ async def test_callers_that_write_an_expired_key_anew_lose_no_concurrent_update(
             tasks.start_soon(b.replicator.update, "cart", value)
             for number in (1, 2, 3):
                 tasks.start_soon(b.replicator.update, "cart", ORSet, lambda cart, number=number: cart.add(number))
-        await let_pass(wall, 0)
+        await let_pass(wall, peers, 0)
         await exchange(a, b)
         assert await value_of(a, "cart", ORSet) == await value_of(b, "cart", ORSet) == {0, 1, 2, 3}
 

@@ -8,8 +8,15 @@ import struct
 import sys
 import weakref
 from contextlib import suppress
+from importlib import import_module
+from typing import Any
 
 from calliope.runtime.recent import Recent
+
+fcntl: Any = None
+if sys.platform == "linux":
+    with suppress(ImportError):
+        fcntl = import_module("fcntl")
 
 Identity = tuple[int, int]
 """The device and the inode of a file. No other file can get them while it is open."""
@@ -38,7 +45,7 @@ class Borrowed:
 
     def start(self, count: int) -> tuple[bytes, int] | None:
         """Return the first bytes and the size of the file; None if no descriptor of it is found."""
-        found = self._read(self._descriptor, count)
+        found = None if self._descriptor < 0 else self._read(self._descriptor, count)
         if found is None:
             for descriptor in _descriptors():
                 if self._size(descriptor) is not None and (found := self._read(descriptor, count)):
@@ -53,11 +60,9 @@ class Borrowed:
 
     def is_locked_elsewhere(self, offset: int) -> bool:
         """Return whether another process has locked a byte for writing. Only Linux is asked."""
-        if sys.platform != "linux" or self.start(0) is None:
+        if fcntl is None or self.start(0) is None:
             return False
-        with suppress(OSError, ImportError):
-            import fcntl  # Windows lacks it
-
+        with suppress(OSError):
             asked = _LOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0)
             return bool(_LOCK.unpack(fcntl.fcntl(self._descriptor, fcntl.F_GETLK, asked))[0] == fcntl.F_WRLCK)
         return False
@@ -102,5 +107,5 @@ def identity_of(path: str) -> Identity | None:
 
 def _descriptors() -> list[int]:
     with suppress(OSError):
-        return list(map(int, os.listdir(_LISTING)))
+        return list(map(int, os.listdir(_LISTING))) if hasattr(os, "pread") else []
     return []

@@ -187,7 +187,7 @@ async def test_a_bad_record_is_listed_until_it_is_replaced(device, name, crdt, c
     assert await device.things.unreadable() == {}
 
 
-@pytest.mark.parametrize("record_id", ["", "a/'b", str(uuid4())])
+@pytest.mark.parametrize("record_id", ["", "a/'b", "242601e4-701f-4902-83c6-688c4a67ff92"])
 @pytest.mark.parametrize(
     ("crdt", "change"),
     [

@@ -4,6 +4,7 @@ The module `sqlite3` does not say which file a connection has open, only its pat
 proves that the path still leads to its file, and later ones use an `OpenFile`.
 """
 
+import logging
 import os
 import sqlite3
 from collections.abc import Callable
@@ -13,12 +14,19 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from calliope.domain.errors import OutboxError
+from calliope.runtime.recent import Recent
+from calliope.stores.sqlite.files.borrowed import DESCRIPTORS_MAX, Identity, holds_deleted, identity_of
 from calliope.stores.sqlite.files.open_file import OpenFile
 
 _NOTE = "calliope_outbox_file"
 
 _files: WeakValueDictionary[tuple[int, str], OpenFile] = WeakValueDictionary()
 """The file of each open connection of `sqlite3`, by the id of that connection and the outbox's table."""
+
+_searched: Recent[str, Identity | None] = Recent(DESCRIPTORS_MAX)
+"""For each path, the file whose predecessors were last searched among the open files."""
+
+_logger = logging.getLogger(__name__)
 
 Execute = Callable[[str], object]
 """Runs a statement as the application does, so that its library sees errors and begins the transaction."""
@@ -94,10 +102,24 @@ def _proven(path: str, schema: str, cursor: Any, table: str, execute: Execute) -
         # The connection holds the only lock for writing its file. So the file at the path must have no other.
         if file.has_other_writer or not _is_locked(path) or file.has_other_writer:
             raise _lost(path, "replaced")
+        _warn_of_predecessor(file.path)
     file.follow_log()
     if loss := file.loss("nothing was added"):
         raise OutboxError(loss)
     return file
+
+
+def _warn_of_predecessor(path: str) -> None:
+    """Warn once if the proof can fail: locks do not tell two connections of one process apart."""
+    if _searched.get(path) == (identity := identity_of(path)):
+        return
+    _searched[path] = identity
+    if holds_deleted(path):
+        _logger.warning(
+            "%s was replaced, but this process still has the old file open. Events that an old connection adds can be"
+            " lost. Save the old file with that connection's `backup`; then close all connections, and connect again",
+            path,
+        )
 
 
 def _is_locked(path: str) -> bool:

@@ -105,6 +105,15 @@ def identity_of(path: str) -> Identity | None:
     return status.st_dev, status.st_ino
 
 
+def holds_deleted(path: str) -> bool:
+    """Return whether this process has a file open that was deleted from a path. Only Linux says so."""
+    for descriptor in _descriptors():
+        with suppress(OSError):
+            if os.readlink(f"{_LISTING}/{descriptor}") == f"{path} (deleted)":
+                return True
+    return False
+
+
 def _descriptors() -> list[int]:
     with suppress(OSError):
         return list(map(int, os.listdir(_LISTING))) if hasattr(os, "pread") else []

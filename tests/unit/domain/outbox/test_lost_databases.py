@@ -171,6 +171,22 @@ async def test_no_event_is_added_to_a_replaced_database(tmp_path, library, has_a
             await add_to_new()
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux names the deleted files of a process")
+@pytest.mark.parametrize("is_old_file_open", [False, True])
+async def test_a_process_that_holds_a_replaced_file_beside_the_new_one_is_warned(tmp_path, is_old_file_open, caplog):
+    path = shop_at(tmp_path / "shop.db")
+    async with AsyncExitStack() as old:
+        add_to_old = await old.enter_async_context(adding("sqlite3", path))
+        if not is_old_file_open:
+            await old.aclose()
+        for file in tmp_path.glob("shop.db*"):
+            file.unlink()
+        with closing(sqlite3.connect(shop_at(path, 2))) as new:
+            new.execute("BEGIN IMMEDIATE")  # its lock passes for that of the old connection
+            await add_to_old() if is_old_file_open else Outbox(Placed).add(new, "order", Placed(1))
+    assert caplog.text.count("still has the old file open") == is_old_file_open
+
+
 @pytest.mark.parametrize("library", LIBRARIES)
 @pytest.mark.parametrize("count", [1, 2])
 async def test_no_event_is_added_to_an_overwritten_database(tmp_path, library, count):

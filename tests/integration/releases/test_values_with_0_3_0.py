@@ -1,6 +1,7 @@
 """A node of 0.3.0 reads numbers with notes, and agrees about which elements are one."""
 
 import json
+import os
 import subprocess
 import sys
 from decimal import Decimal
@@ -76,5 +77,6 @@ for crdt_type in (crdts.ORSet, crdts.RWSet, crdts.TwoPhaseSet, crdts.LWWMap):
 
 @pytest.mark.slow
 def test_both_releases_store_the_same_for_equal_values_of_different_forms(old, new):
-    stored = [subprocess.check_output([sys.executable, "-c", TWINS], cwd=release) for release in (old, new)]
+    seeded = os.environ | {"PYTHONHASHSEED": "1"}  # in both releases, it decides the order of a map's entries
+    stored = [subprocess.check_output([sys.executable, "-c", TWINS], cwd=release, env=seeded) for release in (old, new)]
     assert stored[0] == stored[1]

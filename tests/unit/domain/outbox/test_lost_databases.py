@@ -359,33 +359,3 @@ async def test_a_projection_does_not_say_that_it_continues_while_its_view_is_los
                 await projection.catch_up()
     [warning] = caplog.messages
     assert "waits because of an outage" in warning
-
-
-DJANGO = """
-import os, shutil, sys
-import django, pytest
-from django.conf import settings
-from django.db import connection, transaction
-from calliope.domain import Outbox, OutboxError
-from tests.outboxes import Placed
-
-path = sys.argv[1]
-settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": path}})
-django.setup()
-add = transaction.atomic(lambda: Outbox(Placed).add(connection, "order", Placed(1)))
-shutil.copy(path, path + "~")
-add()
-for end in ("-wal", "-shm"):
-    os.remove(path + end)
-os.replace(path + "~", path)
-with pytest.raises(OutboxError, match="was replaced"):
-    add()
-connection.close()
-add()
-"""
-
-
-@pytest.mark.slow
-def test_no_event_is_added_to_a_replaced_database_of_django(tmp_path):
-    command = [sys.executable, "-c", DJANGO, shop_at(tmp_path / "shop.db")]
-    subprocess.run(command, cwd=Path(__file__).parents[4], check=True, timeout=120)

@@ -159,7 +159,7 @@ def test_a_browser_uses_the_page_the_api_and_feeds_through_nginx(tmp_path, monke
             page.get_by_label("Token").fill(READER)
             page.keyboard.press("Enter")
             expect(page.locator("tbody tr")).to_have_text([re.compile("shop/1")])
-            expect(page.locator("nav a")).to_have_text(["Events", "Streams", "Replicas"])
+            expect(page.locator("nav a")).to_have_text(["Events", "Streams", "Records and keys", "Replicas"])
             assert page.evaluate(WRITE, [public, WRITER, "shop/visits"]) == [1, True]
             assert page.evaluate(WRITE, [public, READER, "shop/visits"]) == [1, True]
             page.get_by_role("link", name="Replicas").click()

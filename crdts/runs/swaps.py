@@ -1,4 +1,4 @@
-"""Warns when undos have brought neighbouring deletions back in the wrong order, or in an order that nobody knows.
+"""Warns when undos have brought neighbouring deletions back in the wrong order, or in an unknown order.
 
 No way of placing an undo can prevent that in all cases:
 

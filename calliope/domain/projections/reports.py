@@ -3,7 +3,7 @@
 The offset of a view is usually in another database, which tools do not know. A report is a snapshot, so it wakes no
 reader and replaces the report before it. Nothing depends on it: if it cannot be written, the projection continues.
 
-A view in the wrong order has a second report, the number of its `Disorder`. Earlier releases could not read another
+A view in the wrong order has a second report, the number of its `Disorder`. Older readers refuse another
 field in the first one.
 """
 

@@ -22,6 +22,7 @@ from sqlalchemy import Executable, Row, Table, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
+from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
@@ -103,6 +104,8 @@ class SqlView:
             self._writing = sqlite_engine(self.path, begin="IMMEDIATE")
             self._reading = sqlite_engine(self.path, begin="DEFERRED")
         try:
+            for engine in (self._writing, self._reading):
+                survive_cancellations(_opened(engine))
             async with transaction(self._usable(self._writing)) as connection:
                 self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
             if self.path is not None:

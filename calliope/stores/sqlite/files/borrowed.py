@@ -39,8 +39,8 @@ class Borrowed:
     """
 
     def __init__(self, path: str, identity: Identity) -> None:
-        self._path = path
-        self._identity = identity
+        self.path = path
+        self.identity = identity
         self._descriptor = _last.get(path, -1)
 
     def start(self, count: int) -> tuple[bytes, int] | None:
@@ -49,9 +49,14 @@ class Borrowed:
         if found is None:
             for descriptor in _descriptors():
                 if self._size(descriptor) is not None and (found := self._read(descriptor, count)):
-                    self._descriptor = _last[self._path] = descriptor
+                    self._descriptor = _last[self.path] = descriptor
                     break
         return found
+
+    @property
+    def descriptor(self) -> int | None:
+        """A descriptor of the file; None if none is found. Its owner may close it at any time."""
+        return None if self.start(0) is None else self._descriptor
 
     @property
     def is_surely_closed(self) -> bool:
@@ -85,7 +90,7 @@ class Borrowed:
             status = os.fstat(descriptor)
         except OSError:
             return None
-        return status.st_size if (status.st_dev, status.st_ino) == self._identity else None
+        return status.st_size if (status.st_dev, status.st_ino) == self.identity else None
 
 
 class Pin:

@@ -2,13 +2,18 @@
 
 Every connection notes its commits and checkpoints in the index (https://sqlite.org/walformat.html). Programs such as
 `cp` and `truncate` do not. So a change of the files that the index does not explain was not made by SQLite.
+A connection that has missed a checkpoint cannot explain anything, so it relies on `emptying.py` and on times.
 """
 
+import logging
+import os
 import struct
+from contextlib import suppress
 from typing import NamedTuple
 from zlib import crc32
 
 from calliope.stores.sqlite.files.borrowed import Borrowed
+from calliope.stores.sqlite.files.emptying import Emptying, emptying_of
 from calliope.stores.sqlite.files.write_ahead_log import FRAME_HEADER_BYTES, HEADER_BYTES
 
 COMPARED_BYTES = 256 * 1024
@@ -18,6 +23,13 @@ _INDEX = struct.Struct("=8xI2xHI12x8s8x48xI28xI")
 _COPY_BYTES = 48
 _FRAME = struct.Struct(">II")
 _WRITE_LOCK = 120
+_DOUBT = (
+    "%s was written or touched by another program while it was open. If a backup was copied over it, it may be a mix of"
+    " both contents: stop all programs that use it, move it to another folder with its -wal and -shm files, and copy"
+    " the backup again"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class Index(NamedTuple):
@@ -61,6 +73,7 @@ class LogWatch:
     def __init__(self, database: Borrowed, log: Borrowed, index: Borrowed) -> None:
         self._database, self._log, self._index = database, log, index
         self._is_blind = False
+        self._emptying: Emptying | None = None
         self._parsed: tuple[bytes, Index | None] = b"", None
         self._last: tuple[Index | None, tuple[int, int] | None] = None, None
 
@@ -105,13 +118,27 @@ class LogWatch:
         if was_written or not (earlier and index) or (earlier.salts, earlier.moved) != (index.salts, index.moved):
             found = None if self._is_blind else self._database.start(COMPARED_BYTES)
             content = None if found is None else (crc32(found[0]), found[1])
+            self._emptying = self._emptying or (found and emptying_of(self._database, self._log))
+            if self._emptying and self._emptying.has_happened():
+                return True
             if earlier and known and content not in (known, None):
                 later = self.index()
                 if later is not None and later.rules_out_checkpoint_since(earlier):
                     return True
+                if index and self._is_newer_than_log(index):
+                    _logger.warning(_DOUBT, self._database.path)
             if index and content and self._lacks_last_frame(index):
                 return True
         self._last = index, content
+        return False
+
+    def _is_newer_than_log(self, index: Index) -> bool:
+        """Return whether the database has a later time than the last commit, although no checkpoint has followed it."""
+        if not index.frames or index.moving:
+            return False
+        with suppress(OSError):
+            is_newer = os.stat(self._database.path).st_mtime_ns > os.stat(self._log.path).st_mtime_ns
+            return is_newer and self.index() == index
         return False
 
     def _lacks_last_frame(self, index: Index) -> bool:

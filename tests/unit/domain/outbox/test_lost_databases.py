@@ -1,11 +1,12 @@
 """An outbox or a view whose SQLite file is deleted or replaced says so, and damages no replacement."""
 
 import os
+import shutil
 import sqlite3
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from random import Random
 
@@ -19,6 +20,7 @@ from calliope.domain import Outbox, OutboxError, Projection
 from calliope.domain.outbox.database import Database, connector
 from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.sql_view import SqlView
+from calliope.stores.sqlite.files.open_file import OpenFile
 from calliope.testing import ManualClock
 from tests.outboxes import Placed
 
@@ -237,6 +239,59 @@ def test_no_event_is_added_to_a_database_that_is_overwritten_right_after_a_check
             add_with(second if is_new else first)
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows that a file was emptied")
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("overwrite", ["copied", "copied with its time", "emptied"])
+@pytest.mark.parametrize("afterwards", ["", "INSERT INTO t VALUES (4)", "PRAGMA wal_checkpoint(TRUNCATE)"])
+async def test_a_connection_that_missed_a_checkpoint_adds_nothing_to_an_overwritten_database(
+    tmp_path, library, overwrite, afterwards
+):
+    path = shop_at(tmp_path / "shop.db")
+    backup = shutil.copy2(path, tmp_path / "backup.db")
+    async with adding(library, path) as add:
+        await add()
+        with closing(sqlite3.connect(path, isolation_level=None)) as other:
+            other.executescript("PRAGMA wal_checkpoint(TRUNCATE); INSERT INTO t VALUES (2); INSERT INTO t VALUES (3)")
+            if overwrite == "emptied":
+                os.truncate(path, 0)
+            else:
+                await anyio.run_process(["cp", *(["-p"] if "time" in overwrite else []), backup, path])
+            with suppress(sqlite3.DatabaseError):  # SQLite may find the damage
+                other.executescript(afterwards)
+            for _ in range(2):
+                with pytest.raises(OutboxError, match=r"shop\.db was overwritten"):
+                    await add()
+
+
+@pytest.mark.parametrize("is_overwritten", [False, True])
+def test_a_connection_that_missed_a_checkpoint_warns_of_a_change_in_place(tmp_path, caplog, is_overwritten):
+    with (
+        closing(sqlite3.connect(path := shop_at(tmp_path / "shop.db"))) as idle,
+        closing(sqlite3.connect(path)) as other,
+    ):
+        add_with(idle)
+        other.executescript("PRAGMA wal_checkpoint(TRUNCATE); VACUUM INTO '" + str(tmp_path / "backup.db") + "'")
+        other.executescript("INSERT INTO t VALUES (2); PRAGMA wal_checkpoint(TRUNCATE); INSERT INTO t VALUES (3)")
+        if is_overwritten:
+            subprocess.run(["dd", "if=backup.db", "of=shop.db", "conv=notrunc"], cwd=tmp_path, check=True)
+            os.utime(f"{path}-wal", (0, 0))  # the clock of files is coarse
+        add_with(idle)
+        add_with(idle)
+    assert caplog.text.count("shop.db was written or touched by another program") == is_overwritten
+
+
+def test_a_database_may_be_overwritten_once_all_its_connections_are_closed(tmp_path):
+    backup = (path := shop_at(tmp_path / "shop.db")).read_bytes()
+    kept = []
+    for _ in range(3):
+        with closing(sqlite3.connect(path)) as connection:
+            connection.executescript("INSERT INTO t VALUES (2)")
+            add_with(connection)
+            add_with(connection)
+            kept.append(OpenFile(path))  # as one that the garbage collector has not found yet
+        path.write_bytes(backup)
+
+
 @pytest.mark.parametrize("modes", ["DELETE", "DELETE WAL", "MEMORY WAL TRUNCATE"])
 def test_a_connection_may_change_its_journal_mode(tmp_path, modes):
     with closing(sqlite3.connect(path := shop_at(tmp_path / "shop.db"))) as connection:
@@ -330,13 +385,27 @@ async def test_a_view_that_is_overwritten_right_after_a_checkpoint_takes_no_batc
             await advance(view, 3)
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows that a file was emptied")
+async def test_a_view_that_is_overwritten_after_another_worker_has_checkpointed_takes_no_batch(tmp_path):
+    backup = await backup_of_view(path := tmp_path / "view.db")
+    async with SqlView(path, TABLE) as view, SqlView(path, TABLE) as worker:
+        await advance(view, 2)
+        with closing(sqlite3.connect(path)) as other:
+            other.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+        await advance(worker, 3)
+        await advance(worker, 4)
+        path.write_bytes(backup)
+        with pytest.raises(StorageError, match=r"view\.db was overwritten"):
+            await advance(view, 5)
+
+
 async def test_a_view_that_is_overwritten_while_its_log_is_empty_goes_back_as_a_whole(tmp_path):
     backup = await backup_of_view(path := tmp_path / "view.db")
     async with SqlView(path, TABLE) as view:
         await advance(view, 2)
         with closing(sqlite3.connect(path)) as other:
             other.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-        path.write_bytes(backup)
+        await anyio.run_process(["dd", f"of={path}", "conv=notrunc"], input=backup)  # it does not empty the file
         with pytest.raises(OffsetMovedError):
             await advance(view, 3)
         await advance(view, 1)

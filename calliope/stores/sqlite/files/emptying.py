@@ -1,0 +1,85 @@
+"""`Emptying`: notices that an open database was cut to nothing, as `cp` does before it writes. Only Linux shows this.
+
+SQLite never does that to a file with a write-ahead log. Afterwards the content cannot show it: an older copy looks like
+the result of a checkpoint that we missed. But when Linux truncates a file, it discards what processes have written to
+their private mappings of it. So we map the first page privately, and change one byte there.
+
+Only system calls read and write that byte: touching the page of an empty file would end the process. The module `mmap`
+would not do, because it closes a copy of the descriptor, which releases SQLite's locks.
+"""
+
+import os
+import sys
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from calliope.stores.sqlite.files.borrowed import Borrowed, Identity, Pin
+
+_libc: Any = None
+with suppress(ImportError, OSError):  # Python can be built without `ctypes`, or linked statically
+    import ctypes
+
+    if sys.platform == "linux":
+        _libc = ctypes.CDLL(None)
+        _libc.mmap.restype = ctypes.c_void_p
+        _libc.mmap.argtypes = ctypes.c_void_p, ctypes.c_size_t, *[ctypes.c_int] * 3, ctypes.c_long
+        _libc.munmap.argtypes = ctypes.c_void_p, ctypes.c_size_t
+
+_READ_AND_WRITE = 0x3
+_PRIVATE = 0x2
+_SIGN = b"!"  # a database begins with "S"
+
+_shared: "weakref.WeakValueDictionary[tuple[Identity, Identity], Emptying]" = weakref.WeakValueDictionary()
+
+
+class Emptying:
+    """Watches a database for all connections of this process that use one log. Any thread may ask it."""
+
+    def __init__(self, address: int, log: Borrowed) -> None:
+        weakref.finalize(self, _libc.munmap, address, 1).atexit = False
+        self._byte = (ctypes.c_char * 1).from_address(address)
+        self._pin = Pin(log.path)  # a later log must not get its identity
+
+    def has_happened(self) -> bool:
+        """Return whether the database was emptied since this watch began."""
+        with suppress(OSError), _pipe() as (reading, writing):  # without descriptors to spare, nothing is known
+            try:
+                os.write(writing, self._byte)
+            except OSError:  # it is still empty
+                return True
+            return os.read(reading, 1) != _SIGN
+        return False
+
+    def sign(self) -> bool:
+        """Change the byte; return whether that worked."""
+        with suppress(OSError), _pipe() as (reading, writing):
+            os.write(writing, _SIGN)
+            return os.readv(reading, [self._byte]) == 1
+        return False
+
+
+def emptying_of(database: Borrowed, log: Borrowed) -> Emptying | None:
+    """Return the watch of a database that this process has open; None if the system offers none."""
+    key = database.identity, log.identity
+    if (known := _shared.get(key)) is not None:
+        return known
+    if _libc is None or (descriptor := database.descriptor) is None:
+        return None
+    address = _libc.mmap(None, 1, _READ_AND_WRITE, _PRIVATE, descriptor, 0)
+    if address == ctypes.c_void_p(-1).value:
+        return None
+    watch = Emptying(address, log)
+    is_ready = database.descriptor == descriptor and watch.sign()
+    return _shared.setdefault(key, watch) if is_ready else None
+
+
+@contextmanager
+def _pipe() -> Iterator[tuple[int, int]]:
+    reading, writing = os.pipe()
+    try:
+        yield reading, writing
+    finally:
+        os.close(reading)
+        os.close(writing)

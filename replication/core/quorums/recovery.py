@@ -17,8 +17,8 @@ does not count its answers until then.
 Some signs fit a loss as well as correct use: the files of this journal are copies, or such a peer writes a new log.
 That replica is *doubted* until the same catching up ends. It counts, but a read that needs it causes a warning.
 
-Empty replicas that meet only each other look like a first start, and a disk image looks like a restart. They count. If
-the loss shows later, that causes a warning too.
+Empty replicas that meet only each other look like a first start, and a disk image looks like a restart. They count.
+A read that needs them causes a warning if the loss shows later, or if nobody comes who could show it (`unchecked.py`).
 """
 
 from collections.abc import Iterable
@@ -37,6 +37,7 @@ from replication.core.messages import Digest, Row
 from replication.core.quorums.questions import Questions
 from replication.core.quorums.quorum import RECOVERY
 from replication.core.quorums.tally import Tally
+from replication.core.quorums.unchecked import Unchecked
 
 RECOVERING = "recovering"
 """The name of the fact that is b"1" while this replica may lack entries that it has acknowledged, and else empty."""
@@ -94,6 +95,7 @@ class Recovery:
         self._warned: set[str] = set()
         self._expected: dict[str, tuple[Held, bool]] = {}
         self._logs: dict[str, str] = {}
+        self._unchecked = Unchecked(incarnation.replica_id, members)
         tally.is_recovering = bool(facts.get(RECOVERING))
         tally.lost, tally.doubted = doubts_in(facts)
         tally.on_recovery, tally.on_reliance = self._end, self._rely_on
@@ -117,13 +119,14 @@ class Recovery:
             effects.persist.append(Remember(RECOVERING, b"1"))
             if self._has_vouched:
                 self._has_vouched = False
-                effects.announce.append(Doubted(self._incarnation.replica_id, is_proven=True))
+                effects.announce.append(Doubted(self._incarnation.replica_id, "proven"))
         if digest.own.replica_id in self._expected:
             expected, recovers = self._expected.pop(digest.own.replica_id)
             if not recovers:
+                self._unchecked.add(digest.own.replica_id)
                 self._compare(digest.own, expected, effects)
             elif self._has_begun_anew(digest, expected):
-                effects.announce.append(Doubted(digest.own.replica_id, is_proven=True))
+                effects.announce.append(Doubted(digest.own.replica_id, "proven"))
         is_due = self._tally.is_recovering or self._tally.lost or self._tally.doubted
         if is_due and not self._is_asking and self._tally.member_count > 1:
             self._is_asking = True
@@ -131,6 +134,10 @@ class Recovery:
             # Replicas that recover at the same time do not answer each other's first question, but the second.
             self._questions.ask(now, RECOVERY, "majority", effects)
             self._questions.ask(now, RECOVERY, "all", effects)
+
+    def tick(self, now: float, effects: Effects) -> None:
+        """Warn of replicas on which reads rely, although nobody could show their loss."""
+        self._unchecked.tick(now, self._tally.member_count, effects)
 
     def _shows_loss(self, digest: Digest) -> bool:
         me = self._incarnation.replica_id
@@ -165,9 +172,11 @@ class Recovery:
         """Note that a read at a majority needs the answers of some replicas."""
         for replica_id in replicas:
             self._has_vouched |= replica_id == self._incarnation.replica_id
-            if replica_id in self._tally.doubted and replica_id not in self._warned:
+            if replica_id not in self._tally.doubted:
+                self._unchecked.rely_on(replica_id)
+            elif replica_id not in self._warned:
                 self._warned.add(replica_id)
-                effects.announce.append(Doubted(replica_id, is_proven=False))
+                effects.announce.append(Doubted(replica_id, "likely"))
 
     def _end(self, effects: Effects) -> None:
         tally = self._tally

@@ -12,6 +12,7 @@ from calliope import Journal
 from crdts import ORSet
 from replication import Node
 from replication.core.quorums.questions import Questions
+from replication.core.quorums.recovery import Recovery
 from replication.restarts import restores
 from replication.transports.memory import MemoryNetwork
 from tests.simulation.node_stories import copy_of
@@ -149,6 +150,57 @@ async def test_empty_replicas_that_met_only_each_other_report_their_reads_when_t
     await anyio.sleep(30)
     late = {each.partition(" has lost its disk or was restored, which shows only now")[0] for each in doubts(caplog)}
     assert late == ({"replica b", "replica c"} if had_disks else set())
+
+
+@pytest.mark.parametrize("reader", "bc")
+@pytest.mark.parametrize("start", ["image", "empty"])
+@in_virtual_time
+async def test_reads_that_rely_on_a_start_which_nobody_can_check_warn_once(cluster, caplog, start, reader):
+    if start == "image":
+        a, *_ = await cluster.form("abc")
+        await cluster.stop("b", "c")
+        image = cluster.stores["b"]
+        await cluster.start("b", "a")
+        await add(a, "milk", replicas=2)
+        await cluster.stop("a", "b")
+        cluster.stores["b"] = image
+    nodes = {"b": await cluster.start("b", "a", "c"), "c": await cluster.start("c", "a", "b")}
+    await anyio.sleep(30)
+    assert not doubts(caplog), "no read has relied on them"
+    for _ in range(2):
+        assert "milk" not in await read(nodes[reader])
+        await anyio.sleep(30)
+    assert caplog.text.count("reads at a majority rely on replica b, and too few members") == 1
+
+
+@in_virtual_time
+async def test_a_read_that_relies_on_a_returning_peer_which_does_not_check_itself_warns(cluster, caplog, monkeypatch):
+    a, *_ = await cluster.form("abc")
+    await anyio.sleep(30)
+    await cluster.stop("b", "c")
+    await anyio.sleep(100)
+    watch = Recovery.watch
+    monkeypatch.setattr(Recovery, "watch", lambda self, peer, recovers: watch(self, peer, recovers=peer != "b"))
+    monkeypatch.setattr(Recovery, "_compare", lambda *_: None)  # an image shows no sign
+    await cluster.start("b", "a")
+    await read(a)
+    await anyio.sleep(30)
+    assert caplog.text.count("reads at a majority rely on replica b") == 2, "b warns too, being of this release"
+
+
+@pytest.mark.parametrize("names", ["abc", "abcde"])
+@in_virtual_time
+async def test_reads_rely_on_a_checked_start_without_a_warning(cluster, caplog, names):
+    await cluster.form(names)
+    await cluster.stop("b")
+    b = await cluster.start("b", "a", "c")
+    await read(b)
+    await anyio.sleep(30)
+    await cluster.stop(*names[len(names) // 2 + 1 :])
+    await anyio.sleep(100)
+    assert await read(b) == {"first"}
+    await anyio.sleep(30)
+    assert not doubts(caplog)
 
 
 @in_virtual_time

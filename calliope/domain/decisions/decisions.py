@@ -6,15 +6,15 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Generic, TypeVar
 from uuid import UUID
-from weakref import WeakValueDictionary
+from weakref import WeakKeyDictionary
 
-import anyio
 from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.aggregate import Stored
 from calliope.domain.aggregates.decider import Decider
 from calliope.domain.aggregates.instruction import Instruction
 from calliope.domain.aggregates.plain import PlainAggregate
+from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
 from calliope.domain.errors import ConflictError
 from calliope.errors import ConditionFailedError, shortened
 from calliope.events.codec import UntypedEvent, event_classes
@@ -28,6 +28,8 @@ from calliope.streams.event_stream import EventStream, MicrosecondClock, system_
 State = TypeVar("State")
 Command = TypeVar("Command")
 Event = TypeVar("Event")
+
+_queues = WeakKeyDictionary[Journal, DecisionQueue]()
 
 
 @dataclass(frozen=True)
@@ -49,8 +51,9 @@ class Decisions(Generic[State, Command, Event]):
     """Reads the events that concern a command, lets the decider decide, and stores the resulting events.
 
     Any number of processes can decide in one journal: the events are stored only if no event that the queries select
-    has come since the read; otherwise the command is decided again. Within one object, commands for the same stream run
-    one after the other. No state is kept between commands.
+    has come since the read; otherwise the command is decided again. Commands that read the same tags of one open
+    journal take turns, in the order of their arrival. So do the commands of one object for the same stream. No state is
+    kept between commands.
 
     Args:
         journal: the open journal, in memory, SQLite or PostgreSQL.
@@ -58,7 +61,8 @@ class Decisions(Generic[State, Command, Event]):
         event_type: the class of the events that are read and written, or a union of classes.
         reads: gets a command; returns the query, or a list of queries, that selects the events for its decision.
         stream: gets a command; returns the id of the stream for its events.
-        conflict_retries: how often a command is decided again because another writer was faster.
+        conflict_retries: how often a command is decided again because another writer was faster. Each retry means that
+            a rival has succeeded.
         wall_clock: returns microseconds since 1970 UTC, to check deadlines.
 
     Raises:
@@ -73,7 +77,7 @@ class Decisions(Generic[State, Command, Event]):
         *,
         reads: Callable[[Command], Query | Sequence[Query]],
         stream: Callable[[Command], str],
-        conflict_retries: int = 50,
+        conflict_retries: int = 1_000,
         wall_clock: MicrosecondClock = system_clock,
     ) -> None:
         list(event_classes(event_type))  # raises for an invalid type
@@ -87,7 +91,7 @@ class Decisions(Generic[State, Command, Event]):
         self._stream_of = stream
         self._conflict_retries = checked_number("conflict_retries", conflict_retries)
         self._wall_clock = wall_clock
-        self._turns: WeakValueDictionary[str, _Turn] = WeakValueDictionary()
+        self._queue = _queues.setdefault(journal, DecisionQueue())
 
     async def execute(
         self,
@@ -119,13 +123,18 @@ class Decisions(Generic[State, Command, Event]):
         queries = checked_queries(self._reads(command))
         stream = self._journal.event_stream(self._stream_of(command), self._event_type)
         instruction = Instruction.of(stream.stream_id, command_id, metadata, deadline, None)
-        turn = self._turns.setdefault(stream.stream_id, _Turn())
+        claims = claims_of(queries) | {(self, stream.stream_id): True}
         with span("execute", stream_id=stream.stream_id, command=type(command).__name__):
-            async with turn.lock:
-                return await self._executed(command, queries, stream, instruction)
+            async with self._queue.turn(claims) as ticket:
+                return await self._executed(command, queries, stream, instruction, ticket)
 
     async def _executed(
-        self, command: Command, queries: Sequence[Query], stream: EventStream[Event], instruction: Instruction
+        self,
+        command: Command,
+        queries: Sequence[Query],
+        stream: EventStream[Event],
+        instruction: Instruction,
+        ticket: Ticket,
     ) -> Decided[Event]:
         state, position, conflicts = self._decider.new_state(), 0, 0
         setbacks = self._journal.store.tail.setbacks
@@ -145,6 +154,7 @@ class Decisions(Generic[State, Command, Event]):
                 raise
             if not events:
                 return await self._earlier(stream, instruction) or Decided((), position)
+            ticket.leave_unaffected(events)
             try:
                 reply = await stream.persist(
                     events, unless=seen.changed, metadata=instruction.metadata or None, event_id=instruction.event_id
@@ -175,10 +185,3 @@ class Decisions(Generic[State, Command, Event]):
             instruction.event_id
         )
         return None if stored is None else Decided(stored.events, stored.position, duplicate=True)
-
-
-class _Turn:
-    """The lock of one stream. It exists as long as a command refers to it."""
-
-    def __init__(self) -> None:
-        self.lock = anyio.Lock()

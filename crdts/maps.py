@@ -17,7 +17,7 @@ from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.elements import check_element, distinct, in_order, restored_item
 from crdts.elements.collecting import _Map
-from crdts.elements.copies import OUTLINE, Copies, check_stored, lent, unwatched
+from crdts.elements.copies import OUTLINE, Copies, check_stored, lent, taken, unwatched
 from crdts.elements.equal import Keyed
 from crdts.elements.results import check_result
 from crdts.errors import UpdateInterruptedError
@@ -203,7 +203,8 @@ class ORMap(_Map[K, Any], Keyed):
         if key not in self:
             return super().pop(key, *default)
         with unwatched(self):  # the value leaves the map, so it is the caller's to change
-            return super().pop(key)
+            value = super().pop(key)
+        return taken(self, value)
 
     def clear(self) -> Operation:
         """Remove all keys, with all updates that this replica has seen."""
@@ -412,7 +413,7 @@ def run_nested(holder: Any, value: CrdtType, session: Session, change: Callable[
     try:
         result = change(value)
         if result is not None and type(result) is not Operation:
-            check_result(value, result, session.actions)
+            check_result(value, result, len(session.actions))
         if not is_checked_later and table.copies:
             check_stored(value, holder)
     except BaseException as error:

@@ -20,9 +20,10 @@ from crdts.crdt import Crdt
 from crdts.dots import Decoder, DotSets, Encoder, Join, Seen, Stable
 from crdts.elements import check_element, check_elements, distinct, restored_item, written
 from crdts.elements.collecting import check_collected
+from crdts.elements.copies import taken
 from crdts.elements.equal import Keyed
 from crdts.elements.escapes import Beatable
-from crdts.elements.results import derived, selected
+from crdts.elements.results import derived, harmless
 
 E = TypeVar("E", bound=Hashable, default=Any)
 T = TypeVar("T")
@@ -75,7 +76,8 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
 
     def update(self, *elements: Iterable[E]) -> list[Operation]:
         """Add all elements of some iterables, and return the operations. If one is invalid, none is added."""
-        return [self.add(element) for element in few_distinct(_checked(each) for some in elements for each in some)]
+        added = few_distinct(_checked(each) for some in elements for each in some)
+        return harmless(self, [self.add(element) for element in added])
 
     def union(self, *others: Iterable[T]) -> frozenset[E | T]:
         """Return the elements that are in this set or in one of the others. The set does not change."""
@@ -83,15 +85,15 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
 
     def intersection(self, *others: Iterable[object]) -> frozenset[E]:
         """Return the elements that are in all the others too. The set does not change."""
-        return selected(self, value := self.value, value.intersection(*others))
+        return self.value.intersection(*others)
 
     def difference(self, *others: Iterable[object]) -> frozenset[E]:
         """Return the elements that are in none of the others. The set does not change."""
-        return selected(self, value := self.value, value.difference(*others))
+        return self.value.difference(*others)
 
     def symmetric_difference(self, other: Iterable[E]) -> frozenset[E]:
         """Return the elements that are either in this set or in the other. The set does not change."""
-        return selected(self, value := self.value, value.symmetric_difference(other))
+        return self.value.symmetric_difference(other)
 
     def issubset(self, other: Iterable[object]) -> bool:
         """Return whether the other has every element of this set."""
@@ -125,24 +127,11 @@ class _Additions(Crdt, Keyed, AbstractSet[E]):
             if self._has(key):
                 [element] = distinct([key])
                 self._change_in_place("pop", [element])
-                return element  # type: ignore[no-any-return]
+                return taken(self, element)  # type: ignore[no-any-return]
         raise KeyError(f"pop from an empty {self.type_name}")
 
     def __or__(self, other: AbstractSet[T]) -> frozenset[E | T]:
         return self.union(other) if hasattr(other, "__iter__") else NotImplemented
-
-    def __sub__(self, other: AbstractSet[Any]) -> frozenset[E]:
-        return self._selected(super().__sub__(other))
-
-    def __and__(self, other: AbstractSet[Any]) -> frozenset[E]:
-        return self._selected(super().__and__(other))
-
-    def __xor__(self, other: AbstractSet[T]) -> frozenset[E | T]:
-        return self._selected(super().__xor__(other))
-
-    def _selected(self, result: Any) -> frozenset[Any]:
-        is_noted = self._clock.table.copies is not None and result is not NotImplemented
-        return selected(self, self.value, result) if is_noted else result
 
     def __ior__(self, elements: Iterable[E]) -> Self:  # type: ignore[misc, override] # `|` returns a frozenset
         check_collected(self, "|=", "update")

@@ -46,14 +46,14 @@ class ReplicaTable:
         owners: Which of the ids belong to one replica.
         spent_twice: Rights that operations took over although they were gone here. It is not part of the state.
         copies: The lists and dictionaries that an update could change by mistake; see `crdts.elements.copies`.
-        result: What a method has last returned during an update, whether that is a new value, and its source.
+        result: What a method has last returned during an update, and whether that is a new value.
     """
 
     __slots__ = ("_index", "copies", "dot", "owners", "replica_ids", "result", "seen", "spent_twice", "stable")
 
     def __init__(self, replica_id: str) -> None:
         self.copies: dict[Any, Any] | None = None
-        self.result: tuple[object, bool | None, object] | None = None
+        self.result: tuple[object, bool] | None = None
         self.dot = 0
         self.owners = ONE_ID_EACH
         self.seen = EVERYTHING

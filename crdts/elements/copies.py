@@ -32,6 +32,7 @@ WHOLE = ...
 OUTLINE = NotImplemented
 """In place of a key: the `value` of a map or list. Its items are copies of their own places."""
 
+_TAKEN = object()
 _ATOMS = frozenset({type(None), bool, int, float, str, bytes})
 _NUMBERS = (bool, int, float)
 _PRUNED_FROM = 8
@@ -139,9 +140,17 @@ def unwatched(owner: Any) -> Iterator[None]:
         table.copies = places
 
 
-def lists_read(owner: Any) -> list[Any]:
-    """Return the items that a list had when it was read as a whole: the first time, and some of the later ones."""
-    return [copy.contents[0][1] for copy in (owner._clock.table.copies or {}).get((id(owner), OUTLINE), ())]
+def taken(owner: Any, item: T) -> T:
+    """Note an item that `pop` has removed, and return it. The program may change it."""
+    places = owner._clock.table.copies
+    if places is not None:
+        places.setdefault((id(owner), _TAKEN), []).append(Copy(owner, _TAKEN, item, []))
+    return item
+
+
+def taken_from(owner: Any) -> list[Any]:
+    """Return the items that `pop` has removed, the oldest first."""
+    return [copy.value for copy in (owner._clock.table.copies or {}).get((id(owner), _TAKEN), ())]
 
 
 def forget_outlines(owner: Any) -> None:
@@ -265,8 +274,7 @@ def _append(places: Places, copy: Copy) -> None:
         if copy.key is OUTLINE:
             copies[:] = [each for each in copies if not _is_unused(each)]
             note_items(places, copy.owner)
-        kept = int(copy.key is OUTLINE and not isinstance(copy.owner, Mapping))  # see `lists_read`
-        copies[kept:] = [each for each in copies[kept:] if each.is_needed()]
+        copies[:] = [each for each in copies if each.is_needed()]
     copies.append(copy)
 
 

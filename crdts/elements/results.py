@@ -3,21 +3,24 @@
 An update ignores the result of its function, and correct functions return whatever their last call returned. So a
 result counts as a mistake only if the function changed nothing, and the result could be the CRDT's value but is neither
 that value nor a part of it. An empty result may come from `amount and counter.increment(amount)`, so it only warns.
-After a change, the result of a union is still a mistake, and a reworked value causes a warning.
+
+After a change, a union is still a mistake. Any other result that could be the value, but is not, causes a warning.
+Its content cannot show that it is a report: a filter can return exactly the earlier value, or what was written or
+removed. Only its origin can, so operations and the objects that the CRDT has returned cause no warning.
 """
 # ruff: noqa: SLF001 - this module is a part of the types
 
 import warnings
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from numbers import Number
+from operator import is_
 from typing import Any, TypeVar
 
 from crdts.causality.operation import Operation
 from crdts.crdt_type import CrdtType
-from crdts.elements.copies import note_items, parts_of, same
+from crdts.elements.copies import note_items, parts_of, same, taken_from, unwatched
 from crdts.elements.equal import has_hash
-from crdts.elements.reworked import is_reworked
 from crdts.shortening import shortened
 
 T = TypeVar("T")
@@ -46,15 +49,10 @@ def derived(owner: Any, result: T) -> T:
     return _noted(owner, result, is_new=True)
 
 
-def selected(owner: Any, source: frozenset[Any], result: T) -> T:
-    """Note that a method has made its result from the elements of a set, as `cart - {"milk"}` does; return it."""
-    return _noted(owner, result, is_new=None, source=source)
+def check_result(value: Any, result: Any, changes: int) -> None:
+    """Check the result of a function that was to change a CRDT. Warn if a correct function can have this result too.
 
-
-def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) -> None:
-    """Check the result of a function that was to change a CRDT. Warn if a correct function often has this result too.
-
-    `changes` are the actions that the function has made, each with its argument.
+    `changes` is the number of changes that the function has made.
 
     Raises:
         TypeError: The result is a new value for the CRDT.
@@ -64,35 +62,73 @@ def check_result(value: Any, result: Any, changes: Iterable[tuple[str, Any]]) ->
     if type(result) is list and result and type(result[0]) is Operation:  # the usual results end here, which is fast
         return
     noted = value._clock.table.result
-    is_new, source = noted[1:] if noted is not None and noted[0] is result else (None, None)
+    is_new = noted[1] if noted is not None and noted[0] is result else None
     if is_new is False:
         return
     is_mistake: bool | None
-    if not is_new and (made := list(changes)):
-        is_selected = source is not None and source == value.value != result  # made after the last change
-        is_doubtful = is_selected or (is_reworked(value, result, made) and not _was_read(value, result))
-        is_mistake = None if is_doubtful else False
+    if changes and not is_new:
+        is_mistake = None if not _is_report(value, result, changes) and _is_other_value(value, result) else False
     elif isinstance(result, CrdtType) and result.type_name == value.type_name:
         is_mistake = result.value != value.value
     else:
         is_mistake = isinstance(result, Iterator) or _is_mistake(value, result)
+        if is_mistake is False and type(result) is tuple and _has_content(result) and _is_other_value(value, result):
+            is_mistake = False if _is_report(value, result, changes) else None
     if is_mistake is False:
         return
     call = next((calls for ending, calls in _CALLS.items() if value.type_name.endswith(ending)), "its methods")
     message = (
         f"the function given to update returned {shortened(result, 100)}, but a result is never stored. To change "
-        f"the {value.type_name}, call {call} on the function's argument. If no change is meant, return None"
+        f"the {value.type_name}, call {call} on the function's argument. If it is only a report, return None"
     )
     if is_mistake and not (type(result) in _MAY_MEAN_NOTHING and not result):
         raise TypeError(message)
     warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
-def _noted(owner: Any, result: T, *, is_new: bool | None, source: frozenset[Any] | None = None) -> T:
+def _noted(owner: Any, result: T, *, is_new: bool) -> T:
     table = owner._clock.table
     if table.copies is not None:
-        table.result = (result, is_new, source)
+        table.result = (result, is_new)
     return result
+
+
+def _is_report(value: Any, result: Any, changes: int) -> bool:
+    """Return whether a result comes from the CRDT's methods, as in `v.pop()` or `[v.add(each) for each in new]`."""
+    taken = taken_from(value)[-changes:] if changes else []
+    if any(result is item for item in taken) or _was_read(value, result):
+        return True
+    if not isinstance(result, (list, tuple, dict, set)) or not result:
+        return False
+    if any(type(part) is Operation for part in parts_of(result)):
+        return True
+    items = [item for item in (result.values() if isinstance(result, dict) else result) if item is not None]
+    if isinstance(result, set):
+        return set(map(id, items)) == set(map(id, taken))
+    if not items:  # the results of calls, unless a dictionary has None as its values
+        return not isinstance(result, dict)
+    return len(items) == len(taken) and all(map(is_, items, taken))
+
+
+def _is_other_value(value: Any, result: Any) -> bool:
+    """Return whether a result could be the value of a CRDT, but is not."""
+    if isinstance(result, Iterator):
+        return True
+    with unwatched(value):
+        if isinstance(result, CrdtType) and result.type_name == value.type_name:
+            result = result.value
+        if isinstance(value, Mapping):
+            return isinstance(result, Mapping) and not same(dict(result), value.value)  # type: ignore[attr-defined]
+        if not isinstance(value, (AbstractSet, Sequence)):
+            return not same(result, value.value) and _is_other_scalar(value, result) is not False
+        if not isinstance(result, Collection) or isinstance(result, (str, bytes, Mapping)):
+            return False
+        now = list(value)
+    if isinstance(result, tuple) and now and not set(map(type, result)) <= set(map(type, now)):  # several results
+        return _has_more(result, value)
+    if isinstance(value, AbstractSet):
+        return not (all(map(has_hash, result)) and set(result) == set(now))
+    return not same(list(result), now)
 
 
 def _is_mistake(value: Any, result: Any) -> bool | None:
@@ -104,7 +140,9 @@ def _is_mistake(value: Any, result: Any) -> bool | None:
             return _has_content(result) and not (len(result) == len(value) and _has_all(result, value))
         return isinstance(result, AbstractSet) and frozenset(value) != result
     if isinstance(value, Mapping):
-        return isinstance(result, Mapping) and not _was_read(value, result) and dict(result) != value.value  # type: ignore[attr-defined]
+        if not isinstance(result, Mapping):
+            return None if _is_other_field(value, result) else False
+        return not _was_read(value, result) and dict(result) != value.value  # type: ignore[attr-defined]
     if isinstance(value, Sequence):
         if not isinstance(result, list) or _was_read(value, result) or same(result, list(value)):
             return False
@@ -112,7 +150,19 @@ def _is_mistake(value: Any, result: Any) -> bool | None:
     return _is_other_scalar(value, result)
 
 
-def _has_content(result: list[Any]) -> bool:
+def _is_other_field(value: Any, result: Any) -> bool:
+    """Return whether a result could be a new value for a key of a map, such as `order["tags"] + ["new"]`."""
+    if type(result) is bool:
+        return False
+    with unwatched(value):
+        fields = list(value.value.values())
+    if type(result) not in map(type, fields) or not result or any(same(result, part) for part in parts_of(fields)):
+        return False
+    # A list can also have the results of several calls, such as of `setdefault`.
+    return type(result) is not list or (_has_content(result) and not all(item in fields for item in result))
+
+
+def _has_content(result: Sequence[Any]) -> bool:
     """Return whether a list has more than `[each in items or items.append(each) for each in new]` can have."""
     return any(item and item is not True for item in result)
 
@@ -145,7 +195,8 @@ def _is_other_scalar(value: Any, result: Any) -> bool | None:
 
 
 def _was_read(value: Any, result: Any) -> bool:
-    """Return whether a list or dictionary is a part of what the CRDT has handed out or was assigned."""
+    """Return whether a list or dictionary is an unchanged part of what the CRDT has handed out or was assigned."""
     places = value._clock.table.copies or {}
     note_items(places)
-    return any(part is result for copies in places.values() for copy in copies for part, _ in copy.contents)
+    found = (copy for copies in places.values() for copy in copies if any(part is result for part, _ in copy.contents))
+    return any(not copy.changed() for copy in found)

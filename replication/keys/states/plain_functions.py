@@ -1,6 +1,6 @@
 """A function from the user must stay within limits, and be synchronous: it has done all its work when it returns."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sized
 from inspect import isasyncgen, isawaitable, isgenerator
 from typing import Any
 
@@ -14,7 +14,7 @@ OF_AN_UPDATE = Allowance(REQUEST_EVENTS_MAX, PAYLOAD_BYTES_MAX, REQUEST_BYTES_MA
 """What the function of one update may change."""
 
 
-def run_update(function: Callable[[Any], object], value: Crdt, operations: Iterable[Operation]) -> None:
+def run_update(function: Callable[[Any], object], value: Crdt, operations: Sized) -> None:
     """Call the function of an update. `operations` is where the value's listener records the changes.
 
     Raises:
@@ -27,7 +27,7 @@ def run_update(function: Callable[[Any], object], value: Crdt, operations: Itera
         result = OF_AN_UPDATE.call(function, value)
         if result is not None and type(result) is not Operation:
             check_has_run(result, "the function given to update")
-            check_result(value, result, ((each.action, each.argument) for each in operations))
+            check_result(value, result, len(operations))
         if table.copies:
             check_stored(value)
     finally:

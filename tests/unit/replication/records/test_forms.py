@@ -7,6 +7,8 @@ import msgspec
 import pydantic
 import pytest
 
+from crdts import ORMap, Text
+from replication import RequestIdError
 from tests.unit.replication.records.devices import Inspection, Part, alone
 
 pytestmark = pytest.mark.anyio
@@ -69,3 +71,25 @@ async def test_a_form_that_is_sent_twice_with_one_request_id_counts_once(device)
     for form_id in ("first", "first", "second"):
         await things.replace(mill, replace(shown, visits=1), was=shown, request_id=form_id)
     assert (await things.get(mill)).visits == 2
+
+
+async def test_a_corrected_form_with_a_used_request_id_is_refused(device):
+    things = device.things
+    mill = await things.insert(shown := Inspection("Mill"))
+    await things.replace(mill, sent := replace(shown, site="Old Mil"), was=shown, request_id="form")
+    with pytest.raises(RequestIdError, match="another change"):
+        await things.replace(mill, replace(shown, site="Old Mill"), was=shown, request_id="form")
+    await things.replace(mill, sent, was=await things.get(mill), request_id="form")  # a handler that reads it again
+    assert await things.get(mill) == sent
+
+
+async def test_a_repair_can_be_repeated_with_its_request_id(device):
+    things = device.things
+    mill = await things.insert(Inspection("Mill"))
+    [key] = await device.node.replicator.keys("calliope:record:").run_collect()
+    await device.node.replicator.update(key, ORMap, lambda value: value.update("visits", Text, lambda t: t.set("x")))
+    for _ in range(2):
+        await things.replace(mill, repaired := Inspection("Mill", visits=2), request_id="repair")
+    with pytest.raises(ValueError, match="would overwrite"):
+        await things.replace(mill, Inspection("Dam"), request_id="another")
+    assert await things.get(mill) == repaired

@@ -1,4 +1,4 @@
-"""An undo consists of operations that 0.3.0 applies with the same result."""
+"""0.3.0 applies an undo with the same result. Its own undos are the same bytes as typing."""
 
 import pickle
 import subprocess
@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+import crdts
 from tests.property.test_undo_order import concurrent_story
 from tests.property.test_undo_places import KINDS
 
@@ -36,3 +37,53 @@ def test_0_3_0_gets_the_same_values_from_undos_and_can_store_them(old):
     source, states = pickle.loads(done.stdout)
     assert source.startswith(str(old))
     assert states == expected
+
+
+UNDO = """
+import itertools, pickle, sys, crdts
+stories = []
+for type_name, deleting, undoing, is_concurrent in itertools.product(
+    ["Text", "RGA"], itertools.permutations(range(3)), itertools.permutations(range(3)), [False, True]
+):
+    values = [getattr(crdts, type_name)(name) for name in "xyz"]
+    histories, log = [crdts.UndoHistory(value) for value in values], []
+    def send(person, operations):
+        for operation in operations:
+            log.append(operation.to_bytes())
+            for value in values:
+                if value is not values[person]:
+                    value.apply(operation)
+    send(0, [values[0].insert(index, letter) for index, letter in enumerate("abcd")])
+    for person in deleting:
+        with histories[person].step() as operations:
+            values[person].delete(values[person].value.index("bcd"[person]))
+        send(person, operations)
+    before, undos = list(log), []
+    for person in undoing:
+        operations = histories[person].undo()
+        undos.append((person, values[person].value.index("bcd"[person]), [each.to_bytes() for each in operations]))
+        if not is_concurrent:
+            send(person, operations)
+    stories.append((type_name, is_concurrent, before, undos))
+pickle.dump((crdts.__file__, stories), sys.stdout.buffer)
+"""
+
+
+def test_an_undo_of_0_3_0_is_the_same_bytes_as_typing_so_no_replica_can_notice_a_swap(old, caplog):
+    done = subprocess.run([sys.executable, "-c", UNDO], cwd=old, stdout=subprocess.PIPE, check=True)
+    source, stories = pickle.loads(done.stdout)
+    assert source.startswith(str(old))
+    results = set()
+    for type_name, is_concurrent, before, undos in stories:
+        log, merged = list(before), getattr(crdts, type_name)("reader")
+        for person, index, sent in undos:
+            typist = getattr(crdts, type_name)("xyz"[person])
+            for operation in before if is_concurrent else log:
+                typist.apply(crdts.Operation.from_bytes(operation))
+            assert [typist.insert(index, "bcd"[person]).to_bytes()] == sent
+            log += sent
+        for operation in log:
+            merged.apply(crdts.Operation.from_bytes(operation))
+        results.add((is_concurrent, "".join(merged.value)))
+    assert {is_concurrent for is_concurrent, text in results if text != "abcd"} == {False, True}  # swaps are among them
+    assert not caplog.records  # a person who cuts and pastes to swap two words gets no warning

@@ -11,7 +11,7 @@
     snapshot    saved states
     replica, replica_log, log_entry, stream_version, crdt_state, replica_fact
                 the log of a replica: see `log.py`
-    event_summary, removed_range, removed_start
+    event_summary, event_by_type, removed_range, removed_start
                 for searching and removing: see `additions.py`
 
 Positions come from the row in `journal`, not from a sequence. A writer locks that row before it takes positions, and
@@ -23,7 +23,8 @@ two round trips.
 The first process that opens the journal creates the tables, or updates them to the newest format, under an advisory
 lock. `docs/stores/postgresql.md` lists the rights of a role that only uses the journal.
 
-Text is compared by code point (`COLLATE "C"`), as in every store.
+Every table has a primary key or another replica identity: see `published.py`. Text is compared by code point
+(`COLLATE "C"`), as in every store.
 """
 
 import secrets
@@ -35,6 +36,7 @@ from calliope.errors import JournalFormatError
 from calliope.stores.postgres.additions import FORMAT_OF_NODE, add_tables, add_tables_if_allowed
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.rows import Connection
+from calliope.stores.postgres.published import add_replica_identities
 from calliope.stores.postgres.replica.log import LOG_TABLES
 
 _TABLES = """
@@ -46,6 +48,7 @@ CREATE TABLE journal (
     types integer NOT NULL
 );
 CREATE UNIQUE INDEX only_one_journal ON journal ((true));
+ALTER TABLE journal REPLICA IDENTITY FULL;
 CREATE TABLE writer (
     writer_id text PRIMARY KEY,
     batch bigint NOT NULL,
@@ -132,6 +135,8 @@ def create_or_check(connection: Connection, address: PostgresAddress) -> str:
     found = _found(connection, address)
     if found is None:
         _check_encoding(connection, address)
+    else:
+        add_replica_identities(connection, address.shown, "journal", "replica")
     if found is None or found[0] < FORMAT_VERSION:
         try:
             with connection.transaction():

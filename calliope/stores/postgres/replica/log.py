@@ -50,6 +50,7 @@ CREATE TABLE replica (
     holder text NOT NULL
 );
 CREATE UNIQUE INDEX only_one_replica ON replica ((true));
+ALTER TABLE replica REPLICA IDENTITY FULL;
 INSERT INTO replica VALUES (0, NULL, NULL, 0, 0, 0, '', '');
 CREATE TABLE replica_log (
     id bigint PRIMARY KEY,

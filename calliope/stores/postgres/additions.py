@@ -1,6 +1,7 @@
 """Tables that a journal of format 2 may lack. Earlier releases ignore them, so adding them does not change the format.
 
     event_summary   what each block of events may contain: see `reading/summaries.py`
+    event_by_type   the index of types: see `reading/by_type.py`
     removed_range   the ranges of removed positions; neighbouring ranges are one row
     removed_start   for each stream that lost its first events, the number and the position of the last removed one;
                     while the stream is being deleted, also its version
@@ -31,17 +32,24 @@ _GRANTS = {
     "INSERT": SQL("GRANT INSERT ON event_summary, removed_start TO {}"),
     "DELETE": SQL("GRANT INSERT, UPDATE, DELETE ON event_summary, removed_range, removed_start TO {}"),
 }
+_TYPE_INDEX = "CREATE TABLE event_by_type (type integer, part bigint, offsets smallint[], PRIMARY KEY (type, part))"
+_TYPE_INDEX_GRANTS = {
+    "SELECT": SQL("GRANT SELECT ON event_by_type TO {}"),
+    "INSERT": SQL("GRANT INSERT ON event_by_type TO {}"),
+    "DELETE": SQL("GRANT DELETE ON event_by_type TO {}"),
+}
 _RIGHTS = (
     "SELECT privilege_type, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END"
     " FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE oid = 'event'::regclass"
 )
-_ARE_MISSING = (
-    "SELECT NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'removed_start')"
+_IS_MISSING = "SELECT NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{}')"
+_ARE_MISSING = _IS_MISSING.format("removed_start")
+_MAY_CREATE = (
+    "current_setting('transaction_read_only') = 'off' AND has_schema_privilege(current_schema(), 'CREATE')"
+    " AND has_table_privilege('journal', 'UPDATE')"
 )
-_CAN_BE_ADDED = (
-    f"{_ARE_MISSING} AND format < {FORMAT_WITH_REMOVALS} AND current_setting('transaction_read_only') = 'off'"
-    " AND has_schema_privilege(current_schema(), 'CREATE') AND has_table_privilege('journal', 'UPDATE') FROM journal"
-)
+_CAN_BE_ADDED = f"{_ARE_MISSING} AND format < {FORMAT_WITH_REMOVALS} AND {_MAY_CREATE} FROM journal"
+_TYPE_INDEX_CAN_BE_ADDED = f"{_IS_MISSING.format('event_by_type')} AND {_MAY_CREATE}"
 
 
 def add_tables_if_allowed(connection: Connection) -> None:
@@ -50,6 +58,11 @@ def add_tables_if_allowed(connection: Connection) -> None:
         with connection.transaction():
             connection.execute("SELECT FROM journal FOR UPDATE")
             add_tables(connection)
+    if connection.execute(_TYPE_INDEX_CAN_BE_ADDED).fetchone() == (True,):
+        with connection.transaction():
+            connection.execute("SELECT FROM journal FOR UPDATE")
+            if connection.execute(_TYPE_INDEX_CAN_BE_ADDED).fetchone() == (True,):
+                _create(connection, _TYPE_INDEX, _TYPE_INDEX_GRANTS)
 
 
 def allow_removals(connection: Connection) -> None:
@@ -67,7 +80,11 @@ def allow_node(connection: Connection) -> None:
 def add_tables(connection: Connection) -> None:
     """Create the tables if they are missing. The caller holds the journal's lock."""
     if connection.execute(_ARE_MISSING).fetchone() == (True,):
-        connection.execute(_TABLES)
-        for right, role in connection.execute(_RIGHTS).fetchall():
-            if right in _GRANTS:
-                connection.execute(_GRANTS[str(right)].format(SQL(str(role))))  # the server has quoted the role
+        _create(connection, _TABLES, _GRANTS)
+
+
+def _create(connection: Connection, tables: str, grants: dict[str, SQL]) -> None:
+    connection.execute(tables.encode())
+    for right, role in connection.execute(_RIGHTS).fetchall():
+        if right in grants:
+            connection.execute(grants[str(right)].format(SQL(str(role))))  # the server has quoted the role

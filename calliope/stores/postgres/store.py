@@ -298,9 +298,10 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
             self._lane.post(partial(self._announce, advance))
 
     def _summarise(self, reader: PostgresReader) -> bool:
-        """Summarise a block of events, if one is due. Runs on the listener's thread."""
+        """Summarise a block and extend the index of types, if that is due. Runs on the listener's thread."""
+        head = max(self.tail.position, self._writer.head)
         try:
-            return reader.summaries.write_next(max(self.tail.position, self._writer.head))
+            return reader.summaries.write_next(head) | reader.type_index.write_next(head)
         except psycopg.Error as error:
             if is_lost(error):
                 raise

@@ -8,7 +8,8 @@
                 the rows of each stream: an index in two levels
     event_key   the event ids that callers chose, and their events, so that a repeated request is not written twice
     event_tag   the rows of each tag
-    event_block summaries that let a search skip blocks of rows; optional in every format: see `search/blocks.py`
+    event_block summaries that let a search skip blocks of rows, and the index of types; optional in every format:
+                see `search/blocks.py` and `search/by_type.py`
     snapshot    saved states
     removed_range
                 the positions of removed events; any other gap between positions is damage

@@ -55,6 +55,9 @@ Durability = Literal["full", "relaxed"]
 READERS_MAX = 4
 """The maximum number of reads at the same time; further reads wait."""
 
+INDEX_PAUSE_SECONDS = 0.005
+"""The pause between two steps of the index of types. Other processes can also write while a step is read."""
+
 T = TypeVar("T")
 
 
@@ -225,7 +228,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
         except apsw.Error as error:
             raise translated(error, str(self.path)) from error
         finally:
-            if self._writer.summaries.has_unsaved:
+            if self._writer.summaries.has_unsaved or self._writer.summaries.is_index_wanted:
                 self._wake_lane()
 
     def _commit(self, batch: Requests) -> Advance:
@@ -257,8 +260,12 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             self._lane.prod()
 
     def _when_idle(self) -> float:
-        """Store new summaries, then look for other processes if a reader waits. Runs on the lane's thread."""
+        """Store what searches need, then look for other processes if a reader waits. Runs on the lane's thread."""
         self._lane_sleeps = True  # first: work that arrives after the checks below must wake the lane
+        if self._writer.summaries.is_index_wanted:
+            self._lane.post(partial(self._announce, self._writer.extend_index()))
+            self._lane_sleeps = False
+            return INDEX_PAUSE_SECONDS
         has_summaries, is_awaited = self._writer.summaries.has_unsaved, self.tail.awaited or self.log_tail.awaited
         if not has_summaries and not is_awaited:
             self._had_summaries = False

@@ -11,6 +11,7 @@ import msgspec
 from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.stores.postgres.client.rows import Connection as Connection
 from calliope.stores.postgres.client.rows import fetched
+from calliope.stores.postgres.reading.by_type import PostgresTypeIndex
 from calliope.stores.postgres.reading.ranges import SearchRanges
 from calliope.stores.postgres.reading.search import PostgresSearch
 from calliope.stores.postgres.reading.statements import STREAM_NUMBER, rows_of_stream
@@ -34,13 +35,16 @@ class PostgresReader:
     Attributes:
         connection: the connection to read with.
         summaries: the summaries of blocks of events.
+        type_index: the index of types.
     """
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self._row_readers = RowReaders(self._stored_types)
         self.summaries = PostgresSummaries(connection)
-        self._search = PostgresSearch(connection, self._row_readers, SearchRanges(connection, self.summaries))
+        self.type_index = PostgresTypeIndex(connection)
+        ranges = SearchRanges(connection, self.summaries)
+        self._search = PostgresSearch(connection, self._row_readers, ranges, self.type_index)
 
     def head(self) -> int:
         """Return the highest position, or 0 if there are no events."""

@@ -3,8 +3,10 @@
 A read of all events also checks that no position is missing, except for removed ones.
 
 A search by tag and type first follows the index of tags for a few rows, which is all that a rare tag needs. If they
-contain no match, the tag is common, and the summaries skip the blocks without the type. While they do, the next pages
-of that search leave out the steps in the index, which cost more than the scan of a block.
+contain no match, the tag is common, and the types lead the search. While they do, the next pages of that search leave
+out the steps in the index of tags, which cost more than the scan of a block.
+
+Types lead through their index. Where it does not list their rows, the summaries skip the blocks without them.
 """
 
 from collections.abc import Callable
@@ -12,13 +14,15 @@ from itertools import pairwise
 
 from calliope.errors import CorruptRecordError
 from calliope.stores.postgres.client.rows import Connection
+from calliope.stores.postgres.reading.by_type import PostgresTypeIndex
 from calliope.stores.postgres.reading.ranges import SearchRanges, has_tags_and_more
-from calliope.stores.postgres.reading.statements import TAG_STEPS_MAX, Found, rows_between, rows_of_tags
+from calliope.stores.postgres.reading.statements import TAG_STEPS_MAX, Found, rows_between, rows_listed, rows_of_tags
 from calliope.stores.postgres.removing.removed import check_not_removed, has_removals, removed_ranges
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.rows.event_rows import RowReaders
 from calliope.stores.rows.row_pages import SCAN_POSITIONS_MAX, Gathered
+from calliope.stores.rows.type_index import part_of
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
 
@@ -29,10 +33,14 @@ _DENSE_POSITIONS = 8 * TAG_STEPS_MAX
 class PostgresSearch:
     """Searches with one connection."""
 
-    def __init__(self, connection: Connection, row_readers: RowReaders, ranges: SearchRanges) -> None:
+    def __init__(
+        self, connection: Connection, row_readers: RowReaders, ranges: SearchRanges, types: PostgresTypeIndex
+    ) -> None:
         self._connection = connection
         self._row_readers = row_readers
         self._ranges = ranges
+        self._types = types
+        self._head: int | None = None  # at the last page; only speed depends on this
         self._led_by_types: tuple[Selection, int] | None = None  # a next page; only its speed depends on this
 
     def forwards(self, selection: Selection, after: int, limit: int) -> Page:
@@ -46,10 +54,10 @@ class PostgresSearch:
                     check_not_removed(self._connection, selection, after)
                 return Page(RecordRun(records), max(searched, after), found.head)
             tags_last = bool(selection.types) and searched - after < _DENSE_POSITIONS
-        low, high = self._ranges.following(selection, searched)
-        found = rows_between(self._connection, selection, low, high, limit, tags_last=tags_last)
+        found, low, is_sparse = self._following(selection, searched, limit, tags_last=tags_last)
         records, through = self._gathered(found, selection, low, limit)
-        if tags_last and records and high - low < SCAN_POSITIONS_MAX:
+        self._head = found.head
+        if tags_last and records and is_sparse:
             self._led_by_types = selection, through
         skips = not records and through < found.head
         if skips:
@@ -75,12 +83,35 @@ class PostgresSearch:
                 return page
             tags_last = bool(selection.types) and through - page.searched < _DENSE_POSITIONS
             through = page.searched
-        low, high = self._ranges.preceding(selection, through)
-        found = rows_between(self._connection, selection, low, high, limit + 1, backwards=True, tags_last=tags_last)
+        found, high = self._preceding(selection, through, limit + 1, tags_last=tags_last)
         page = self._reversed(found, selection, high, limit)
         if page.searched and not page.records:
             return BackwardPage([], self._ranges.empty_around(selection, page.searched, found.head)[0])
         return page
+
+    def _following(self, selection: Selection, after: int, limit: int, *, tags_last: bool) -> tuple[Found, int, bool]:
+        """Return the rows of the next range that may contain matches, its lower bound, and whether it has few rows."""
+        bounds = self._ranges.following(selection, after) if _summaries_lead(selection) else None
+        low = after if bounds is None else bounds[0]
+        is_in_last_part = self._head is not None and part_of(low + 1) >= part_of(self._head + 1)
+        if selection.types and (tags_last or not selection.tags) and not is_in_last_part:
+            listing = self._types.following(selection.types, low, limit)
+            if listing is not None:
+                return rows_listed(self._connection, selection, listing, limit), low, True
+        low, high = bounds or self._ranges.following(selection, after)
+        found = rows_between(self._connection, selection, low, high, limit, tags_last=tags_last)
+        return found, low, high - low < SCAN_POSITIONS_MAX
+
+    def _preceding(self, selection: Selection, through: int, limit: int, *, tags_last: bool) -> tuple[Found, int]:
+        """Return the rows of the previous range that may contain matches, and the upper bound of that range."""
+        bounds = self._ranges.preceding(selection, through) if _summaries_lead(selection) else None
+        high = through if bounds is None else bounds[1]
+        if selection.types and (tags_last or not selection.tags):
+            listing = self._types.preceding(selection.types, high, limit)
+            if listing is not None:
+                return rows_listed(self._connection, selection, listing, limit, backwards=True), high
+        low, high = bounds or self._ranges.preceding(selection, through)
+        return rows_between(self._connection, selection, low, high, limit, backwards=True, tags_last=tags_last), high
 
     def _reversed(self, found: Found, selection: Selection, high: int, limit: int) -> BackwardPage:
         """Return the matching records up to a position, from rows that were read backwards."""
@@ -126,3 +157,8 @@ class PostgresSearch:
 
     def _explain(self, found: Found) -> Callable[[int, int], bool]:
         return removed_ranges(self._connection).explain if found.has_removals else lambda first, last: False
+
+
+def _summaries_lead(selection: Selection) -> bool:
+    """Return whether summaries can exclude blocks in which the index of types lists rows."""
+    return bool(selection.stream_id or selection.prefix) or selection.since is not None or selection.before is not None

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from calliope.limits import POSITION_MAX
 from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS
 from calliope.stores.postgres.client.rows import Connection, fetched
+from calliope.stores.postgres.reading.by_type import Listing
 from calliope.stores.record import Selection, StreamKind
 from calliope.stores.rows.event_rows import Row
 from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX
@@ -131,7 +132,7 @@ def rows_between(
     within, direction = f"position > %(low)s AND position <= {_HIGH}", " DESC" if backwards else ""
     if tags_last:
         table, place = "event", "position"
-        conditions += "".join([_HAS_TAG.format(number) for number in range(len(selection.tags))])
+        conditions += _has_tags(selection)
     elif selection.tags:
         table, place, within = _tagged(len(selection.tags), within, direction), "tagged", "true"
     else:
@@ -139,6 +140,22 @@ def rows_between(
     rows = _rows(selection, table, f"{within}{conditions}", f"{place}{direction}")
     statement = _paged(rows, f"position{direction}", _LOW if backwards else _HIGH)
     return _found(connection, statement, asked | {"low": low, "high": high, "limit": limit})
+
+
+def rows_listed(
+    connection: Connection, selection: Selection, listing: Listing, limit: int, *, backwards: bool = False
+) -> Found:
+    """Return the rows that may match, of those that the index of types has chosen."""
+    conditions, asked = _conditions(selection)
+    direction = " DESC" if backwards else ""
+    table = (
+        f"(SELECT event.* FROM unnest(%(rows)s::bigint[]) AS tagged {_TAGGED_EVENT}"
+        f" UNION ALL SELECT * FROM event WHERE position > %(scanned)s AND position <= {_HIGH}) AS event"
+    )
+    rows = _rows(selection, table, f"true{conditions}{_has_tags(selection)}", f"position{direction}", are_few=True)
+    statement = _paged(rows, f"position{direction}", _LOW if backwards else _HIGH)
+    asked |= {"rows": listing.rows, "scanned": listing.low, "high": listing.high, "low": listing.reach, "limit": limit}
+    return _found(connection, statement, asked)
 
 
 def rows_of_tags(
@@ -157,8 +174,8 @@ def rows_of_tags(
     return _found(connection, statement, asked)
 
 
-def _rows(selection: Selection, table: str, conditions: str, order: str) -> str:
-    streams = _STREAM_OF_EACH_ROW if selection.prefix else "JOIN stream ON stream.id = event.stream"
+def _rows(selection: Selection, table: str, conditions: str, order: str, *, are_few: bool = False) -> str:
+    streams = _STREAM_OF_EACH_ROW if selection.prefix or are_few else "JOIN stream ON stream.id = event.stream"
     return f"SELECT {_ROWS}, stream_id FROM {table} {streams} WHERE {conditions} ORDER BY {order} LIMIT %(limit)s"
 
 
@@ -197,6 +214,10 @@ def _conditions(selection: Selection) -> tuple[str, dict[str, Any]]:
     }
     conditions = "".join([f" AND {_CONDITIONS[name]}" for name, value in asked.items() if value is not None])
     return conditions, asked | {f"tag{number}": tag for number, tag in enumerate(sorted(selection.tags))}
+
+
+def _has_tags(selection: Selection) -> str:
+    return "".join([_HAS_TAG.format(number) for number in range(len(selection.tags))])
 
 
 def _tagged(tag_count: int, within: str, direction: str) -> str:

@@ -12,6 +12,7 @@ import msgspec
 
 from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS, allow_removals
 from calliope.stores.postgres.client.rows import Connection, fetched, insert_statement, inserted
+from calliope.stores.postgres.reading.by_type import forget_empty_parts
 from calliope.stores.record import decode_attributes
 from calliope.stores.rows.removal import FoundStream, Progress, Removal
 from calliope.stores.rows.removed_ranges import PositionRange
@@ -118,6 +119,7 @@ def _delete_rows(connection: Connection, stream: int, after: int, through: int) 
     ranges = _joined([(row[0], row[1]) for row in (*rows, *fetched(connection, _TAKE_NEIGHBOURS, beside))])
     inserted(connection, _INSERT_RANGES, ranges)
     connection.execute(_DELETE_SUMMARIES, tuple(map(list, zip(*ranges, strict=True))))
+    forget_empty_parts(connection, ranges)
     return rows[-1]
 
 

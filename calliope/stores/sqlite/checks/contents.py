@@ -11,7 +11,7 @@ from calliope.stores.sqlite.checks.damage import DAMAGES_MAX, Damage, guarded
 from calliope.stores.sqlite.checks.records import RecordWalk, damaged_indexes, damaged_snapshots
 from calliope.stores.sqlite.checks.removals import damaged_removals
 from calliope.stores.sqlite.checks.replicas import damaged_log_entries, damaged_states, damaged_versions
-from calliope.stores.sqlite.checks.summaries import damaged_summaries
+from calliope.stores.sqlite.checks.summaries import damaged_summaries, damaged_type_index
 from calliope.stores.sqlite.files.high_water_mark import Marked, shortfall
 from calliope.stores.sqlite.files.view import SqliteView
 
@@ -51,6 +51,7 @@ class ContentWalk:
             yield from guarded("index of streams", damaged_indexes(connection))
             yield from guarded("removed events", damaged_removals(connection))
             yield from guarded("summaries", damaged_summaries(connection))
+            yield from guarded("index of types", damaged_type_index(connection))
             yield from guarded("snapshots", damaged_snapshots(connection))
             yield from guarded("log", damaged_log_entries(connection))
             yield from guarded("states", damaged_states(connection))

@@ -18,6 +18,7 @@ from calliope.stores.sqlite.files.page import PAGE_BYTES
 from calliope.stores.sqlite.removal.gaps import note_ranges, note_start, removed_through
 from calliope.stores.sqlite.schema import HEAD_OF_STREAM, STREAM_INDEXES
 from calliope.stores.sqlite.search.blocks import forget_empty_blocks
+from calliope.stores.sqlite.search.by_type import forget_empty_parts
 
 STEP_EVENTS = 512
 """About how many events one step removes. Other writes wait for one step at most."""
@@ -95,6 +96,7 @@ def _delete_rows(connection: apsw.Connection, stream: int, rows: Sequence[Row]) 
     connection.executemany("DELETE FROM event_key WHERE stream = ? AND event_id = ?", keys)
     connection.executemany("DELETE FROM event WHERE position = ?", [row[:1] for row in rows])
     forget_empty_blocks(connection, [row[0] for row in rows])
+    forget_empty_parts(connection, [row[0] for row in rows])
     for index in STREAM_INDEXES:
         connection.execute(f"DELETE FROM {index} WHERE stream = ? AND sequence_number <= ?", (stream, rows[-1][1]))
 

@@ -68,9 +68,14 @@ def forget_empty_blocks(connection: apsw.Connection, removed: Iterable[int]) -> 
 
 
 class Summaries:
-    """The summaries of one journal. Its readers and its writer share this object across threads."""
+    """The summaries of one journal. Its readers and its writer share this object across threads.
+
+    Attributes:
+        is_index_wanted: whether a search has found the index of types behind the events.
+    """
 
     def __init__(self) -> None:
+        self.is_index_wanted = False
         self._unsaved: dict[int, bytes] = {}
 
     @property
@@ -119,6 +124,6 @@ def save_summaries(connection: apsw.Connection, summaries: Sequence[tuple[int, b
 
 def _stored(connection: apsw.Connection, block: int, step: int) -> Generator[tuple[int, bytes], None, None]:
     if has_block_table(connection):
-        order = "block >= ? ORDER BY block" if step > 0 else "block <= ? ORDER BY block DESC"
+        order = "block >= ? ORDER BY block" if step > 0 else "block BETWEEN 0 AND ? ORDER BY block DESC"
         with closing(connection.execute(f"SELECT block, summary FROM event_block WHERE {order}", (block,))) as rows:
             yield from cast(Iterator[tuple[int, bytes]], rows)

@@ -2,7 +2,8 @@
 
 Each index moves the search to the nearest row that it cannot rule out: the index of tags, the index of streams, and the
 summaries of blocks. The search reads the rest of that block, and asks again. If the selected streams have few rows,
-their index names all of them, and the search reads only those.
+their index names all of them, and the search reads only those. The index of types names the next rows wherever the
+selected types are rare, unless a rare tag leads the search.
 
 A position here is the key of a row: the position of its last event.
 """
@@ -16,7 +17,9 @@ from typing import NamedTuple, cast
 import apsw
 
 from calliope.stores.record import Selection
+from calliope.stores.rows.type_index import ENTRIES_MAX, part_of, start_of
 from calliope.stores.sqlite.search.blocks import Summaries, block_of, bounds_of, columns_of
+from calliope.stores.sqlite.search.by_type import end_of_index, rows_of_types
 from calliope.stores.sqlite.search.stream_positions import all_positions, nearest_of_streams, stream_numbers
 
 PAGE_EFFORT_MAX = 8_192
@@ -34,8 +37,12 @@ LISTED_ROWS_MAX = 20_000
 STREAMS_MAX = 64
 """If there are more rows, but at most so many streams, the next row of each stream is looked up."""
 
+COMMON_TAG_ROWS = 64
+"""A tag is common if it has so many rows within eight times as many positions."""
+
 _TRIAL_BLOCKS = 2
 _FEW_MATCHES = 32
+_ENTRIES_MIN = 16
 
 
 class Span(NamedTuple):
@@ -76,7 +83,10 @@ class Seeker:
         self._connection = connection
         self._summaries = summaries
         self._selection = selection
+        self._head = head
         self._open_block = block_of(head)
+        self._entry_count = _ENTRIES_MIN
+        self._index_end: int | None = None
         self._step = step
         self._effort = 0
         self._streams: list[int] | None = None
@@ -95,12 +105,9 @@ class Seeker:
             if found is None or self._effort >= PAGE_EFFORT_MAX:
                 self.rest = found
                 return
-            skipped = self._blocks_without_match(block_of(found))
-            low, high = bounds_of(block_of(found) + self._step * max(skipped - 1, 0))
-            if not skipped:
-                yield Span(found, high) if self._step > 0 else Span(low, found)
-            self._effort += _SEEK_EFFORT if skipped or self._selection.tags else _BLOCK_EFFORT
-            start = high + 1 if self._step > 0 else low - 1
+            span, start = self._span_from(found)
+            if span is not None:
+                yield span
             block_count += 1
             if block_count == _TRIAL_BLOCKS and self._by_stream and len(matches) < _FEW_MATCHES:
                 listed = self._listed(LISTED_ROWS_MAX)
@@ -113,6 +120,42 @@ class Seeker:
         names = [(name,) for name in self._selection.types]
         rows = self._connection.executemany("SELECT id FROM event_type WHERE name = ?", names)
         return frozenset(cast(int, number) for (number,) in rows)
+
+    def _end_of_useful_index(self, found: int) -> int:
+        """Return the first part for which this page does not use the index of types."""
+        if not self._selection.types or (self._step > 0 and part_of(found) >= part_of(self._head + 1)):
+            return 0
+        tagged = f"SELECT position FROM event_tag WHERE tag = ? AND {_onwards(self._step)} OFFSET {COMMON_TAG_ROWS - 1}"
+        for tag in self._selection.tags:
+            farthest = self._connection.execute(tagged, (tag, found)).get
+            if farthest is None or abs(farthest - found) > 8 * COMMON_TAG_ROWS:
+                return 0
+        end = end_of_index(self._connection)
+        self._summaries.is_index_wanted |= end < part_of(self._head + 1)
+        return end
+
+    def _span_from(self, found: int) -> tuple[Span | None, int]:
+        """Return the rows to read next, if any, and the position at which the search continues."""
+        if self._index_end is None:
+            self._index_end = self._end_of_useful_index(found)
+        is_indexed, skipped = part_of(found) < self._index_end, 0
+        if not is_indexed or self._by_stream or self._by_time:
+            skipped = self._blocks_without_match(block_of(found))
+        if is_indexed and not skipped:
+            count, self._entry_count = self._entry_count, min(4 * self._entry_count, ENTRIES_MAX)
+            rows, stop = rows_of_types(
+                self._connection, self._types, count + len(self._types), found, self._step, self._index_end
+            )
+            if stop != found:
+                self._effort += _SEEK_EFFORT + len(rows)
+                return Span(rows[0], rows[-1], rows) if rows else None, stop
+            self._entry_count = 1  # the types are common here
+        low, high = bounds_of(block_of(found) + self._step * max(skipped - 1, 0))
+        if not is_indexed:
+            low = max(low, start_of(self._index_end))
+        self._effort += _SEEK_EFFORT if skipped or self._selection.tags else _BLOCK_EFFORT
+        span = Span(found, high) if self._step > 0 else Span(low, found)
+        return None if skipped else span, high + 1 if self._step > 0 else low - 1
 
     def _listed(self, count_max: int) -> list[int] | None:
         return all_positions(self._connection, self._selection, count_max) if self._by_stream else None

@@ -87,8 +87,14 @@ def encode_summary(block: int, summary: Summary) -> bytes:
 
 def decode_summary(block: int, data: bytes) -> Summary | None:
     """Return a stored summary, or None if it is damaged or belongs to another block."""
+    body = checked_body(block, data)
+    return _decode_summary(body) if body else None
+
+
+def checked_body(block: int, data: bytes) -> bytes:
+    """Return a stored summary without its checksum; empty if it is damaged or belongs to another block."""
     body = data[:-_CHECKSUM_BYTES]
-    return _decode_summary(body) if body and data.endswith(_checksum(block, body)) else None
+    return body if data.endswith(_checksum(block, body)) else b""
 
 
 def _checksum(block: int, body: bytes) -> bytes:

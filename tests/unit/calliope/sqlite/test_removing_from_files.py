@@ -80,7 +80,7 @@ async def test_a_journal_that_keeps_a_fixed_number_of_days_stops_growing(path: P
     assert sizes[3] <= sizes[1] * 1.05
     with closing(sqlite3.connect(path)) as connection:
         assert connection.execute("SELECT first, last FROM removed_range").fetchall() == [(1, 90 * 30)]
-        assert connection.execute("SELECT min(block), count(*) FROM event_block").fetchone() == (27, 9)
+        assert connection.execute("SELECT min(block), count(*) FROM event_block WHERE block >= 0").fetchone() == (27, 9)
     assert damages_of(path) == []
 
 

@@ -27,7 +27,7 @@ from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
-from calliope.domain.projections.sql.places import file_for_view, place_of, postgres_engine
+from calliope.domain.projections.sql.places import file_for_view, place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,
     drop_beside,
@@ -35,6 +35,7 @@ from calliope.domain.projections.sql.postgres import (
     is_postgres,
     until_planned_anew,
 )
+from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
@@ -44,7 +45,6 @@ from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.errors import StorageError
 from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.stores.lanes.forks import fork_count
-from calliope.stores.opening import POSTGRES_SCHEMES
 from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite.files.open_file import OpenFile
 
@@ -77,7 +77,7 @@ class SqlView:
             if not isinstance(definition, (Table, str)):
                 raise TypeError(f"a definition must be a Table or SQL, not {definition!r}")
         self._given_engine = database if isinstance(database, AsyncEngine) else None
-        if isinstance(database, str) and database.startswith(POSTGRES_SCHEMES):
+        if needs_postgres_engine(database):
             database = postgres_engine(database)
         self.path = None if isinstance(database, AsyncEngine) else _path_of(database)
         self._engine = database if isinstance(database, AsyncEngine) else None

@@ -9,6 +9,7 @@ from typing import Any, ParamSpec, TypeVar
 from anyio import CapacityLimiter, to_thread
 
 from calliope.flow.arguments import check_callable
+from calliope.stores.postgres.client.outages import is_read_only
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -22,7 +23,7 @@ def in_thread(function: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
     repetition never overlaps with it.
 
     Django's ORM works in the function. As around a request, the thread's connections are closed if they are broken or
-    older than `CONN_MAX_AGE`.
+    older than `CONN_MAX_AGE`; also if the database was read-only, because a new connection may find the primary.
 
     Raises:
         TypeError: the function is async, or not callable.
@@ -44,11 +45,22 @@ def _call(function: Callable[[], T]) -> T:
     _close_old_connections()
     try:
         return function()
+    except Exception as error:
+        if is_read_only(error) and (django := _django()) is not None:
+            django.connections.close_all()
+        raise
     finally:
         _close_old_connections()
 
 
 def _close_old_connections() -> None:
-    close = getattr(sys.modules.get("django.db"), "close_old_connections", None)
-    if close is not None and sys.modules["django.conf"].settings.configured:
-        close()
+    if (django := _django()) is not None:
+        django.close_old_connections()
+
+
+def _django() -> Any:
+    """Return the module `django.db` if the program uses it, or None."""
+    module = sys.modules.get("django.db")
+    return (
+        module if hasattr(module, "close_old_connections") and sys.modules["django.conf"].settings.configured else None
+    )

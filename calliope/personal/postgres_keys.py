@@ -24,7 +24,6 @@ from calliope.stores.lanes.forks import fork_count
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_read_only, translated
 from calliope.stores.postgres.client.rows import Connection
-from calliope.stores.postgres.client.url import split_url
 from calliope.stores.postgres.reading.readers import may_repeat
 from calliope.stores.postgres.schema import lock_schema
 from calliope.stores.retry import Pauses
@@ -95,9 +94,7 @@ class PostgresKeys:
     """
 
     def __init__(self, url: str) -> None:
-        address = PostgresAddress.parse(url)
-        schema = address.schema if "schema" in split_url(url)[1] else SCHEMA
-        self._address = replace(address, schema=schema, statement_timeout=STATEMENT_SECONDS)
+        self._address = replace(PostgresAddress.parse(url, schema=SCHEMA), statement_timeout=STATEMENT_SECONDS)
         self._lock = threading.Lock()
         self._forks = fork_count()
         self._connection: Connection | None = None

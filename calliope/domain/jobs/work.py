@@ -13,7 +13,7 @@ from calliope.domain.jobs.events import JobEvent, JobFailed, JobRenewed, JobSkip
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.reacting.delivering import derived_id
-from calliope.domain.reacting.outages import Outages, is_journal_away
+from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.user_calls import finish
 from calliope.domain.unshared import unshared
@@ -132,12 +132,16 @@ class JobWork:
 
     async def _tried(self, job: Job, run_id: str, planned: datetime) -> JobEvent:
         function, attempt = self._tasks[job.task], 1
+        database = Outages(f"job {job.job_id!r}", self._clock.sleep, self._chance, hide=self._outages.hide)
         while True:
             try:
                 await finish(function(JobRun(run_id, job.job_id, planned, attempt, unshared(job.data))))
             except Exception as error:
                 if is_journal_away(error):  # the function is not to blame, so this is not an attempt
                     await self._outages.wait(error)
+                    continue
+                if is_postgres_away(error):
+                    await database.wait(error)
                     continue
                 error = self._outages.hide(error)
                 _logger.warning("job %r failed, attempt %d of %d", job.job_id, attempt, self._attempts, exc_info=error)
@@ -146,6 +150,7 @@ class JobWork:
                 await self._clock.sleep(self._backoff.pause_seconds(attempt, self._chance()))
                 attempt += 1
             else:
+                database.over()
                 return JobSucceeded(job.job_id, planned)
 
     async def _renew(self, job: Job, run_id: str, running: anyio.CancelScope) -> None:

@@ -7,30 +7,34 @@ import os
 import re
 import sqlite3
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote, urlsplit
 
 from anyio import to_thread
 
 from calliope.domain.errors import OutboxError
-from calliope.domain.outbox.connections import check_file, checked_dialect, kind_of
-from calliope.personal.keyring import with_extra
+from calliope.domain.outbox.connections import check_file, checked_dialect
+from calliope.domain.outbox.postgres import AwaitedConnect, BlockingConnection, postgres_connector
+from calliope.errors import StorageError
+from calliope.stores.postgres.client.lent import is_instance, is_of_django
+from calliope.stores.postgres.client.url import is_postgres_url
 from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 
 BUSY_SECONDS = 5.0
 """How long a statement waits for the application's transactions on SQLite. Then it counts as an outage."""
 
-_LIMITS = {"connect_timeout": 10, "keepalives_idle": 10, "keepalives_interval": 5, "tcp_user_timeout": 30_000}
-"""With these settings, libpq notices within half a minute that a server is gone."""
+_LOOK_SECONDS = 0.01
 
 Connect = Callable[[], Any]
 
 
 class Database:
-    """Runs one statement at a time in a worker thread. It connects when needed, and again after an error.
+    """Runs one statement at a time, in a worker thread if the driver blocks. It connects again after an error.
 
     If a SQLite file was deleted or replaced, a statement raises `StorageError`. The next one uses the new file, once
     there is one and the old file's write-ahead log, which would damage it, is gone.
@@ -38,6 +42,7 @@ class Database:
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
+        self._awaited = connect() if isinstance(connect, AwaitedConnect) else None
         self._connection: Any = None
         self._file: OpenFile | None = None
         self._lock = threading.Lock()
@@ -45,11 +50,15 @@ class Database:
 
     async def execute(self, statement: str, *values: object) -> list[Any]:
         """Run a statement with `?` for each value, and return its rows. Cancellation stops only the wait."""
+        if self._awaited is not None:
+            return await self._awaited.rows(statement, values)
         return await to_thread.run_sync(self._execute, statement, values, abandon_on_cancel=True)
 
     def close(self) -> None:
         """Close the connection now, or else when the running statement ends."""
         self._is_closed = True
+        if self._awaited is not None:
+            self._awaited.close()
         if self._lock.acquire(blocking=False):
             try:
                 self._disconnect()
@@ -75,9 +84,10 @@ class Database:
             if isinstance(self._connection, _Sqlite):
                 self._connection.execute(MAIN_FILE).fetchall()
                 self._file = OpenFile(self._connection.path)
+        if isinstance(self._connection, BlockingConnection):
+            return self._connection.rows(statement, values)
         if self._file is None:
-            cursor = self._connection.execute(statement.replace("?", "%s"), values)
-            return list(cursor.fetchall()) if cursor.description else []
+            return _rows_in_memory(self._connection, statement, values)
         self._file.check()
         if self._file.take_written():
             self._connection.execute("PRAGMA shrink_memory")
@@ -101,20 +111,25 @@ def connector(database: Any) -> Connect:
     """Return what connects to a database; see `Outbox.relay`.
 
     Raises:
-        TypeError, ValueError: the database is given in no known form.
+        TypeError, ValueError: the database is given in no known form, or has an unknown driver.
+        ImportError: no driver for PostgreSQL is installed, or only one that is too old.
     """
-    if kind_of(database) == "django":
-        if checked_dialect(database.vendor) == "sqlite":
-            return connector(database.settings_dict["NAME"])
-        settings = database.get_connection_params()
-        own = ("context", "cursor_factory", "prepare_threshold")
-        return partial(_postgres, "", {name: value for name, value in settings.items() if name not in own})
+    if is_of_django(database):
+        is_sqlite = checked_dialect(database.vendor) == "sqlite"
+        return partial(_sqlite_of_django, database.settings_dict) if is_sqlite else postgres_connector(database)
+    if is_instance(database, "sqlalchemy", "Engine", "AsyncEngine"):
+        if checked_dialect(database.dialect.name) == "postgresql":
+            return postgres_connector(database)
+        database = database.url.database or ":memory:"
     if not isinstance(database, (str, os.PathLike)):
-        raise TypeError(f"database must be a path, a URL or a connection of Django, not a {type(database).__name__}")
-    url = re.sub(r"^(\w+)\+\w+://", r"\1://", os.fspath(database))  # SQLAlchemy's URLs name a driver
-    if url.startswith(("postgresql://", "postgres://")):
-        return partial(_postgres, url, {})
-    path = url.removeprefix("sqlite:///")
+        raise TypeError(
+            "database must be a path, a URL, an engine of SQLAlchemy or a connection of Django, not a"
+            f" {type(database).__name__}"
+        )
+    if is_postgres_url(database):
+        return postgres_connector(database)
+    url = os.fspath(database)
+    path = re.sub(r"^sqlite(\+\w+)?:///", "", url)  # SQLAlchemy's URLs name a driver
     if path in ("", ":memory:") or "://" in path or path.startswith("file:"):
         raise ValueError(f"database must be a SQLite file or postgresql://…, not {without_password(url)!r}")
     return partial(_sqlite, Path(path).absolute())
@@ -137,7 +152,28 @@ def _sqlite(path: Path) -> sqlite3.Connection:
     return connection
 
 
-def _postgres(url: str, settings: dict[str, Any]) -> Any:
-    psycopg = with_extra("psycopg", "postgres")
-    settings = {**_LIMITS, **psycopg.conninfo.conninfo_to_dict(url), **settings}
-    return psycopg.connect(autocommit=True, prepare_threshold=None, **settings)
+def _sqlite_of_django(settings: dict[str, Any]) -> sqlite3.Connection:
+    """Connect to the database that the settings name now. A test runner changes the name, by default to memory."""
+    name = os.fspath(settings["NAME"])
+    if name != ":memory:" and "mode=memory" not in name:
+        return _sqlite(Path(unquote(urlsplit(name).path) if name.startswith("file:") else name).absolute())
+    if "cache=shared" not in name:
+        raise OutboxError(f"no second connection can open the database {name!r}; set its NAME or TEST NAME to a file")
+    return sqlite3.connect(name, uri=True, isolation_level=None, check_same_thread=False)
+
+
+def _rows_in_memory(connection: sqlite3.Connection, statement: str, values: tuple[object, ...]) -> list[Any]:
+    """Run a statement in a database in memory. There SQLite does not wait for other connections, so this does."""
+    give_up_at = time.monotonic() + BUSY_SECONDS
+    while True:
+        try:
+            return connection.execute(statement, values).fetchall()
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_LOCKED:
+                raise
+            if time.monotonic() > give_up_at:
+                raise StorageError(
+                    "an open transaction locks the test database, and a relay moves only committed rows. Django's"
+                    " TestCase never commits: use TransactionTestCase, or pytest's django_db(transaction=True)"
+                ) from error
+            time.sleep(_LOOK_SECONDS)

@@ -138,8 +138,9 @@ class Outbox(Generic[E]):
 
         Args:
             journal: an open journal on any store.
-            database: the application's database: the path of a SQLite file, `postgresql://…`, or a connection of
-                Django, whose settings are used. The relay opens a connection of its own.
+            database: the application's database: the path of a SQLite file, `postgresql://…`, an engine of
+                SQLAlchemy, or a connection of Django. The relay opens a connection of its own, with the same driver
+                and settings.
             poll_seconds: the longest pause between two looks at an empty table.
             stop_seconds: how long leaving `running()` waits for the current batch.
             clock: measures the pauses.

@@ -7,6 +7,7 @@ from itertools import accumulate
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.database import Database
 from calliope.domain.outbox.rows import FORMAT_VERSION, Row, State
+from calliope.stores.postgres.client.outages import sqlstate_of
 
 BATCH_ROWS_MAX = 256
 
@@ -53,7 +54,7 @@ class Table:
         try:
             found = await self._execute(f"SELECT * FROM {self.name}_state")
         except Exception as error:
-            if getattr(error, "sqlstate", "") != "42P01" and not str(error).startswith("no such table"):
+            if sqlstate_of(error) != "42P01" and not str(error).startswith("no such table"):
                 raise
             found = []
         if not found:

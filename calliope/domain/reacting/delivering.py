@@ -10,7 +10,7 @@ from uuid import NAMESPACE_URL, uuid5
 
 from calliope.domain.errors import CommandExpiredError
 from calliope.domain.reacting.activity import counted
-from calliope.domain.reacting.outages import Outages, is_journal_away
+from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
 from calliope.domain.reacting.parked import Parked, in_words, storable, text_of
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.user_calls import finish
@@ -127,7 +127,8 @@ class Delivery:
             except self._rejections as rejection:
                 return Outcome(reasons=reasons_of(rejection))
             except Exception as error:
-                if is_journal_away(error) or (self._outages.is_outage(error) and carried_out == self._carried_out):
+                is_general = carried_out == self._carried_out or is_postgres_away(error)
+                if is_journal_away(error) or (is_general and self._outages.is_outage(error)):
                     await stop.unless_requested(partial(self._outages.wait, error))
                     continue
                 failures, carried_out = failures + 1, self._carried_out

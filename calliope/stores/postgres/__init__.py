@@ -5,6 +5,17 @@ explains how live queries learn of new events. `client/` talks to the server, an
 `removing/` deletes old events, and `history.py` notices when a server has lost commits.
 """
 
-from calliope.stores.postgres.store import IDLE_SECONDS, PostgresStore
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from calliope.stores.postgres.store import IDLE_SECONDS, PostgresStore
 
 __all__ = ["IDLE_SECONDS", "PostgresStore"]
+
+
+def __getattr__(name: str) -> Any:
+    """Import the store only when it is used. It needs psycopg 3, but views and relays use `client/` with any driver."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(f"{__name__}.store"), name)

@@ -11,7 +11,8 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.schema import CreateIndex, CreateTable
 
 from calliope.domain.projections.sql.offsets import OFFSETS, other_entries, upgrade
-from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions, sqlstate_of
+from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
+from calliope.stores.postgres.client.outages import sqlstate_of
 
 Definition = Table | str
 """A SQLAlchemy table, or SQL that creates a table or an index if it does not exist."""

@@ -1,4 +1,4 @@
-"""Engines for SQLite files, configured for one writer and many readers."""
+"""The transactions of a view, and engines for SQLite files, configured for one writer and many readers."""
 
 import sqlite3
 import time
@@ -14,6 +14,7 @@ from sqlalchemy import URL, Connection, CursorResult, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
 from calliope.domain.projections.sql.sqlite_driver import connect
+from calliope.stores.postgres.client.outages import is_read_only
 from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 
 BUSY_SECONDS = 10
@@ -100,6 +101,11 @@ async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> Async
             await connection.commit()
         if file is not None:
             file.check_commit()
+    except Exception as error:
+        if is_read_only(error):  # this session may stay so, while a new one finds a server that accepts writes
+            with anyio.CancelScope(shield=True):
+                await connection.invalidate()
+        raise
     finally:
         with anyio.CancelScope(shield=True):
             # Unlike `close`, this is also safe from `asyncio.timeout` and `Task.cancel`, which ignore anyio's shield.

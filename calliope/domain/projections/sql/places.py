@@ -2,15 +2,9 @@
 
 import os
 import platform
-from importlib import import_module
 from pathlib import Path
 
-from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
-
 from calliope.domain.sqlite_files import is_journal_or_keys
-
-# psycopg is an extra, which views in SQLite do not need.
-_ADDRESS = "calliope.stores.postgres.client.address"
 
 
 def file_for_view(path: Path) -> Path:
@@ -23,14 +17,3 @@ def place_of(path: Path) -> str:
     real = Path(os.path.realpath(path))
     folder = real.parent.stat()
     return ascii((platform.node(), folder.st_dev, folder.st_ino, str(real)))
-
-
-def postgres_engine(url: str) -> AsyncEngine:
-    """Return an engine for the database of a journal's URL. It ignores the journal's own parameters, such as `schema`.
-
-    Raises:
-        ValueError: the URL is invalid.
-    """
-    address = import_module(_ADDRESS)
-    settings = address.conninfo_to_dict(address.PostgresAddress.parse(url).conninfo)
-    return create_async_engine("postgresql+psycopg://", connect_args=settings, pool_pre_ping=True)

@@ -18,6 +18,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.sql.engine import run_sql, transaction
+from calliope.stores.postgres.client.outages import sqlstate_of
 
 T = TypeVar("T")
 
@@ -153,11 +154,6 @@ async def until_planned_anew(fetch: Callable[[], Awaitable[T]]) -> T:
             if sqlstate_of(error) != _NOT_SUPPORTED:
                 raise
     return await fetch()
-
-
-def sqlstate_of(error: DBAPIError) -> str:
-    """Return PostgreSQL's code of an error, or an empty text."""
-    return getattr(error.orig, "sqlstate", None) or ""
 
 
 def _check_unqualified(definition: Table | str) -> None:

@@ -20,8 +20,9 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from calliope.domain.projections.sql.claims import Exchange, Prepare
 from calliope.domain.projections.sql.engine import quoted, run_sql, transaction
 from calliope.domain.projections.sql.offsets import OFFSETS
-from calliope.domain.projections.sql.postgres import allow_any_time, sqlstate_of
+from calliope.domain.projections.sql.postgres import allow_any_time
 from calliope.domain.projections.sql.postgres_shape import are_alike, tables_of
+from calliope.stores.postgres.client.outages import sqlstate_of
 
 WAIT_MILLISECONDS = 200
 """How long one attempt to replace tables may block readers."""

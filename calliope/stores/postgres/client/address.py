@@ -11,9 +11,9 @@ from psycopg.sql import SQL, Composable, Identifier, Literal
 
 from calliope.errors import JournalFormatError, StorageError
 from calliope.stores.postgres.client.connection import MARGIN_SECONDS
+from calliope.stores.postgres.client.drivers import check_version
 from calliope.stores.postgres.client.settings import ConfiguredConnection, PoolMode
-from calliope.stores.postgres.client.url import split_url
-from calliope.stores.shown_url import without_password
+from calliope.stores.postgres.client.url import WRITABLE, PostgresUrl, names_any_of_several, with_defaults
 
 SCHEMA = "calliope"
 """The schema of the journal if the URL names none."""
@@ -26,9 +26,6 @@ READERS = 4
 
 READERS_MAX = 64
 
-CONNECT_SECONDS = 5
-"""How long one attempt to connect may take, if the URL does not set `connect_timeout`. libpq accepts whole seconds."""
-
 PATIENCE_SECONDS = 15.0
 """How long readers and writers wait for a server that cannot be reached, if the URL does not set `timeout`."""
 
@@ -37,15 +34,6 @@ STATEMENT_SECONDS = 60.0
 
 SECONDS_MAX = 86_400.0
 
-SIGN_OF_LIFE = {
-    "tcp_user_timeout": "20000",
-    "keepalives_idle": "10",
-    "keepalives_interval": "5",
-    "keepalives_count": "3",
-}
-"""When to give up a TCP connection because the server's machine does not respond, unless the URL says otherwise: after
-20 to 25 seconds. With its own defaults, Linux would wait for a quarter of an hour."""
-
 LOCK_SECONDS = 15
 """How long a commit waits for the commits of other processes."""
 
@@ -53,6 +41,9 @@ SERVER_VERSION_MIN = 140_000
 """The oldest supported server: PostgreSQL 14."""
 
 VERSION_WITH_TRANSACTION_TIMEOUT = 170_000
+
+PSYCOPG_VERSION_MIN = "3.2.4"
+"""Older versions lose notifications."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,17 +73,22 @@ class PostgresAddress:
     pool_mode: PoolMode | None = None
 
     @classmethod
-    def parse(cls, url: str, *, durable: bool = True, read_only: bool = False) -> "PostgresAddress":
+    def parse(
+        cls, url: str, *, durable: bool = True, read_only: bool = False, schema: str = SCHEMA
+    ) -> "PostgresAddress":
         """Return the address in a libpq URL.
 
         In addition to libpq's parameters the URL may have `schema`, `readers`, `pooler`, and `timeout` and
-        `statement_timeout` in seconds.
+        `statement_timeout` in seconds. The argument `schema` applies if the URL names none.
 
         Raises:
             ValueError: the URL is invalid.
+            ImportError: psycopg is too old.
         """
-        of_libpq, parameters = split_url(url)
-        schema = parameters.pop("schema", SCHEMA)
+        check_version("psycopg", PSYCOPG_VERSION_MIN, "a journal or a store of keys on PostgreSQL")
+        parts = PostgresUrl.parse(url)
+        parameters, shown = dict(parts.ours), parts.shown
+        schema = parameters.pop("schema", schema)
         if not schema or "\0" in schema or len(schema.encode()) > SCHEMA_BYTES_MAX:
             raise ValueError(f"the name of a schema must have 1 to {SCHEMA_BYTES_MAX} bytes, not {schema!r}")
         readers = parameters.pop("readers", str(READERS))
@@ -103,15 +99,10 @@ class PostgresAddress:
         pool_mode = cast(PoolMode | None, parameters.pop("pooler", None))
         if pool_mode not in (None, *get_args(PoolMode)):
             raise ValueError(f"pooler must be 'session' or 'transaction', not {pool_mode!r}")
-        shown = without_password(url)
         try:
-            given = conninfo_to_dict(of_libpq)
+            conninfo = make_conninfo("", **with_defaults(parts.given, writable=False))
         except psycopg.ProgrammingError as error:
-            described = str(error).strip().replace(of_libpq, shown)  # libpq quotes the URL with its password
-            raise ValueError(f"{shown!r} is not a PostgreSQL URL: {described}") from None
-        defaults = {"connect_timeout": f"{CONNECT_SECONDS}", **SIGN_OF_LIFE}
-        settings = {**defaults, **given, "client_encoding": "UTF8"}
-        conninfo = make_conninfo("", **settings)
+            raise ValueError(f"{shown!r} is not a PostgreSQL URL: {str(error).strip()}") from None
         return cls(conninfo, shown, schema, int(readers), timeout, statement_timeout, durable, read_only, pool_mode)
 
     @property
@@ -122,13 +113,11 @@ class PostgresAddress:
     @property
     def names_any_of_several(self) -> bool:
         """Whether the URL names several servers without saying which of them to choose."""
-        given = conninfo_to_dict(self.conninfo)
-        hosts = f"{given.get('host', '')}{given.get('hostaddr', '')}"
-        return "," in hosts and "target_session_attrs" not in given
+        return names_any_of_several(conninfo_to_dict(self.conninfo))
 
     def of_writable_server(self) -> "PostgresAddress":
         """Return the same address, limited to those servers in the URL that accept writes."""
-        return replace(self, conninfo=make_conninfo(self.conninfo, target_session_attrs="read-write"))
+        return replace(self, conninfo=make_conninfo(self.conninfo, **WRITABLE))
 
     def connect(self) -> ConfiguredConnection:
         """Return a new connection in which each statement is its own transaction.

@@ -6,6 +6,9 @@ import psycopg
 from psycopg import errors
 
 from calliope.errors import CalliopeError, JournalBusyError, JournalFormatError, StorageError, StorageFullError
+from calliope.stores.postgres.client.outages import is_read_only, says_disconnected
+
+__all__ = ["is_about_content", "is_lost", "is_read_only", "may_pass", "translated"]
 
 
 def translated(error: Exception, shown: str) -> Exception:
@@ -34,18 +37,7 @@ def translated(error: Exception, shown: str) -> Exception:
 
 def is_lost(error: BaseException) -> bool:
     """Return whether a connection was lost or could not be opened, so that a new connection may help."""
-    if isinstance(error, StorageError):
-        return True  # the connection could not be opened
-    code = error.sqlstate if isinstance(error, psycopg.OperationalError) else ""
-    return code is None or code.startswith(("08", "57P"))  # None: psycopg noticed it, not the server
-
-
-def is_read_only(error: BaseException) -> bool:
-    """Return whether a session accepts no writes. Then nothing was written, and another server may accept them.
-
-    After a failover, a connection can still lead to a server that has become a standby.
-    """
-    return isinstance(error, errors.ReadOnlySqlTransaction)
+    return isinstance(error, StorageError | errors.PipelineAborted) or says_disconnected(error)
 
 
 def is_about_content(error: BaseException) -> bool:

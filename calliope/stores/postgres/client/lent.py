@@ -1,0 +1,101 @@
+"""Opens a connection as the application does: with its driver, its options, its role and its hooks.
+
+The connection then belongs to the caller alone, and no pool counts it. Neither SQLAlchemy nor Django is imported here.
+"""
+
+from importlib import import_module
+from typing import Any
+
+from calliope.stores.postgres.client.drivers import checked_driver
+from calliope.stores.postgres.client.url import with_defaults
+
+_JSONB, _TIMESTAMPTZ = 3802, 1184
+
+
+def is_instance(value: object, library: str, *names: str) -> bool:
+    """Return whether a value belongs to one of some classes of a library that may not be installed."""
+    return any(each.__module__.partition(".")[0] == library and each.__name__ in names for each in type(value).__mro__)
+
+
+def is_of_django(value: object) -> bool:
+    """Return whether a value is a connection of Django."""
+    return is_instance(value, "django", "BaseDatabaseWrapper", "ConnectionProxy")
+
+
+def driver_of(database: Any) -> str:
+    """Return the driver of an engine of SQLAlchemy or a connection of Django.
+
+    Raises:
+        ValueError, ImportError: views and relays do not work with this driver, or with its version.
+    """
+    return checked_driver(database.Database.__name__ if is_of_django(database) else database.dialect.driver)
+
+
+def connect_like(database: Any) -> Any:
+    """Return a new connection of psycopg 3 or psycopg2 for a synchronous engine or a connection of Django."""
+    connection = _connect_like_django(database) if is_of_django(database) else _detached(database.connect())
+    try:
+        connection.autocommit = True
+        if driver_of(database) == "psycopg2":
+            connection.set_client_encoding("UTF8")
+        else:
+            connection.prepare_threshold = None  # there may be a pooler
+            connection.execute("SET client_encoding TO 'UTF8'")
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+async def connect_like_async(engine: Any) -> Any:
+    """Return a new connection of psycopg 3 or asyncpg for an `AsyncEngine`."""
+    connection = await (await engine.connect()).run_sync(_detached)
+    if engine.dialect.driver == "psycopg":
+        connection.prepare_threshold = None
+        await connection.set_autocommit(True)
+    return connection
+
+
+def _detached(connection: Any) -> Any:
+    """Take the driver's connection out of SQLAlchemy's pool."""
+    pooled = connection.connection
+    driver = pooled.driver_connection
+    try:
+        pooled.commit()  # what a listener has set
+    except BaseException:
+        connection.invalidate()
+        raise
+    pooled.detach()
+    return driver
+
+
+def _connect_like_django(connection: Any) -> Any:
+    """Let Django connect, so that `assume_role`, the receivers of `connection_created` and custom backends apply.
+
+    The settings are read now and not earlier, because a test runner changes the name of the database.
+    """
+    own = connection.copy()
+    settings = own.settings_dict
+    options = {name: value for name, value in settings["OPTIONS"].items() if name != "pool"}
+    given = {**options, "host": settings["HOST"] or options.get("host", "")}
+    defaults = {name: value for name, value in with_defaults(given, writable=True).items() if name not in given}
+    settings.update(OPTIONS={**defaults, **options}, AUTOCOMMIT=True)
+    try:
+        own.connect()
+    except BaseException:
+        own.close()
+        raise
+    finally:
+        import_module("django.db").connections.close_all()  # a receiver may have opened one for this worker thread
+    _restore_types(own.connection, own.Database)
+    return own.connection
+
+
+def _restore_types(connection: Any, driver: Any) -> None:
+    """Undo Django's conversions: its fields decode JSON themselves, but SQLAlchemy expects that from the driver."""
+    if driver.__name__ == "psycopg2":
+        import_module("psycopg2.extras").register_default_jsonb(connection)
+        return
+    connection.cursor_factory = driver.Cursor
+    for oid in (_JSONB, _TIMESTAMPTZ):
+        connection.adapters.register_loader(oid, driver.adapters.get_loader(oid, driver.pq.Format.TEXT))

@@ -1,0 +1,101 @@
+"""A primary with a standby, and databases in them. The operator uses psycopg2, which every environment has."""
+
+import copy
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import anyio
+import psycopg2
+
+from tests.postgres import OwnServer, own_server
+
+PATIENCE_SECONDS = 20
+
+DATABASES = {"UTF8": "shop", "SQL_ASCII": "old_shop"}
+
+
+@dataclass
+class Pair:
+    primary: OwnServer
+    standby: OwnServer
+
+
+@contextmanager
+def pair_of_servers() -> Iterator[Pair]:
+    with own_server() as primary:
+        for statement in ("ALTER SYSTEM SET fsync TO off", "SELECT pg_reload_conf()"):
+            sql(primary.url, statement)
+        # The login has no rights, and the role has them only by being assumed.
+        sql(primary.url, "CREATE ROLE owner; CREATE ROLE today LOGIN NOINHERIT IN ROLE owner")
+        for encoding, name in DATABASES.items():
+            sql(primary.url, f"CREATE DATABASE {name} OWNER owner ENCODING '{encoding}' TEMPLATE template0")
+        standby = copy.copy(primary)
+        standby.folder = primary.folder.with_name("standby")
+        standby.url = primary.url.replace(str(primary.folder), str(standby.folder))
+        standby.folder.mkdir(mode=0o700)
+        owner = primary.folder.stat()
+        os.chown(standby.folder, owner.st_uid, owner.st_gid)
+        standby._run("pg_basebackup", f"--dbname={primary.url}", "--write-recovery-conf", "--no-sync", "-cfast")
+        (standby.folder / ".s.PGSQL.5432.lock").unlink()  # the copy of the primary's
+        with (standby.folder / "postgresql.conf").open("a") as settings:
+            settings.write(f"unix_socket_directories = '{standby.folder}'\n")
+        standby.start()
+        try:
+            yield Pair(primary, standby)
+        finally:
+            standby.stop()
+
+
+def sql(url: str, statement: str) -> list[Any]:
+    with closing(psycopg2.connect(url, client_encoding="UTF8")) as connection:
+        connection.autocommit = True
+        cursor = connection.cursor()
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else []
+
+
+async def until(holds: Callable[[], object]) -> None:
+    with anyio.fail_after(PATIENCE_SECONDS):
+        while not holds():  # noqa: ASYNC110 - another process changes it
+            await anyio.sleep(0.01)
+
+
+class Place:
+    """An empty database that belongs to the role `owner`.
+
+    Attributes:
+        hosts: the servers that the parts are told of.
+        server: the server that accepts writes now.
+    """
+
+    def __init__(self, pair: Pair, *, encoding: str = "UTF8") -> None:
+        self.name = DATABASES[encoding]
+        self.server = pair.primary
+        self.hosts = [pair.primary.folder]
+        self.signal("pg_terminate_backend(pid, 30000)")
+        self.sql(f"ALTER DATABASE {self.name} RESET ALL")
+        self.sql("DROP SCHEMA IF EXISTS orders, public CASCADE; CREATE SCHEMA public")
+
+    def url(self, driver: str = "") -> str:
+        """Return the one URL that an application gives to all parts."""
+        parameters = f"host={','.join(map(str, self.hosts))}&options=-crole%3Downer&schema=orders&statement_timeout=50"
+        return f"postgresql{driver and '+'}{driver}://today@/{self.name}?{parameters}"
+
+    @property
+    def operators_url(self) -> str:
+        options = "-crole%3Downer%20-cdefault_transaction_read_only%3Doff"
+        return f"postgresql://postgres@/{self.name}?host={self.server.folder}&options={options}"
+
+    def sql(self, statement: str) -> list[Any]:
+        return sql(self.operators_url, statement)
+
+    def signal(self, function: str, where: str = "true") -> list[Any]:
+        """Call a function for each session of the parts."""
+        sessions = f"pg_stat_activity WHERE datname = '{self.name}' AND usename = 'today' AND {where}"
+        return sql(self.server.url, f"SELECT {function} FROM {sessions}")
+
+    def logged(self, words: str) -> int:
+        return (self.server.folder / "log").read_text(errors="replace").count(words)

@@ -58,6 +58,12 @@ async def numbers(journal: Journal, stream_id: str) -> list[int]:
     return [each.number for each in await journal.event_stream(stream_id, Placed).query().run_collect()]
 
 
+async def in_journal(journal: Journal, after: int = 0) -> list[int]:
+    """Return the numbers of all streams, in the order of the journal."""
+    records = await journal.records(types=Placed, event_type=Placed, after=after, skip_removed=True).run_collect()
+    return [each.data.number for each in records]
+
+
 async def until(is_reached: Callable[[], Awaitable[object] | object]) -> None:
     with anyio.fail_after(120):
         while not (await found if isinstance(found := is_reached(), Awaitable) else found):  # noqa: ASYNC110

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from calliope.retention.closed import set_closed
+from calliope.retention.deleted import note_deletions
 from calliope.retention.ledger import Deletion, Gap, Ledger, change_ledger
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import last_removed
@@ -42,6 +43,7 @@ async def delete_streams(
             # A writer continued the stream after its first events were gone.
             gaps.append(replace(Gap.reported_by(error), archive_id=deletion.archive_id))
 
+    await note_deletions(store, deletions, timestamp)
     await change_ledger(store, begun, timestamp, always=True)
     await submitted_in_order([partial(delete, deletion) for deletion in deletions])
     await change_ledger(store, ended, timestamp, always=True)

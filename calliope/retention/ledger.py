@@ -123,6 +123,8 @@ class Ledger:
         may_lack_streams: False if no stream has ever left the journal as a whole. A ledger without it counts as True.
         step_times: for each archive, the number and the timestamp of a step. They tell it from a copy that has gone on
             with other events.
+        noted_after: `deleted.py` knows the deleted streams whose last event was after this position. It is None only
+            before the ledger is stored.
     """
 
     journal_id: str
@@ -132,6 +134,7 @@ class Ledger:
     deletions: tuple[Deletion, ...] = ()
     may_lack_streams: bool = True
     step_times: dict[str, tuple[int, int]] = field(default_factory=dict)
+    noted_after: int | None = None
 
     def with_gaps(self, gaps: Iterable[Gap]) -> "Ledger":
         """Return the ledger with further gaps."""
@@ -220,7 +223,8 @@ async def may_be_removed(store: EventStore, position: int) -> bool:
 
 async def _first_ledger(store: EventStore) -> Ledger:
     error = await last_removed(store)
-    return Ledger(store.journal_id, () if error is None else (Gap.reported_by(error),), may_lack_streams=False)
+    gaps = () if error is None else (Gap.reported_by(error),)
+    return Ledger(store.journal_id, gaps, may_lack_streams=False, noted_after=0)
 
 
 def ledger_in(record: StoredRecord | None, store: EventStore) -> Ledger | None:
@@ -231,6 +235,8 @@ def ledger_in(record: StoredRecord | None, store: EventStore) -> Ledger | None:
         ledger = msgspec.msgpack.decode(record.payload, type=Ledger)
     except msgspec.ValidationError:  # an import from CSV has only texts
         return None
+    if ledger.noted_after is None:  # a copy has written it, or a release that saves no notes and drops this field
+        ledger = replace(ledger, noted_after=record.position if ledger.may_lack_streams else 0)
     return ledger if ledger.journal_id == store.journal_id else None
 
 

@@ -19,7 +19,7 @@ from calliope.domain.outbox.keys import OutboxKeys
 from calliope.domain.outbox.relay import POLL_SECONDS, Relay
 from calliope.domain.outbox.rows import checked_table, definitions, packed
 from calliope.domain.reacting.stop import STOP_SECONDS
-from calliope.errors import KeyStoreError
+from calliope.errors import KeyStoreError, shortened
 from calliope.events.codec import EventCodec
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.journal import Journal
@@ -41,6 +41,7 @@ class Outbox(Generic[E]):
         events: the class, or union of classes, of the events.
         keys: the keys of personal data, the same as in `Journal.open`. They are opened when an event needs them.
         table: the name of the table; on PostgreSQL it may start with a schema.
+        strict_order: whether all later rows wait for a parked row. Otherwise those of other streams overtake it.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -55,7 +56,11 @@ class Outbox(Generic[E]):
         *,
         keys: str | os.PathLike[str] | KeyStore | None = None,
         table: str = "calliope_outbox",
+        strict_order: bool = False,
     ) -> None:
+        if not isinstance(strict_order, bool):
+            raise TypeError(f"strict_order must be True or False, not {shortened(strict_order)}")
+        self._strict_order = strict_order
         self.table = checked_table(table)
         self._keys = None if keys is None else OutboxKeys(keyring_of(keys, read_only=False))
         self._codec: EventCodec[E] = EventCodec(events, keyring=None if self._keys is None else self._keys.keyring)
@@ -148,7 +153,7 @@ class Outbox(Generic[E]):
         Raises:
             TypeError, ValueError: an argument is invalid.
         """
-        return Relay(journal, database, self.table, poll_seconds, stop_seconds, clock)
+        return Relay(journal, database, self.table, poll_seconds, stop_seconds, clock, strict_order=self._strict_order)
 
     def _row(
         self,

@@ -1,11 +1,15 @@
 """`Relay`: moves the rows of an outbox to a journal.
 
-It reads the first rows, marks them as tried, appends each with its event id, and deletes them. After a kill the next
-relay repeats the rows, and the journal recognises their ids (`storing.py`).
+It reads the first rows, marks them as tried, appends them with their event ids, and deletes them. After a kill the
+next relay repeats the rows, and the journal recognises their ids (`storing.py`).
 
 Invariant: a row is deleted only after the journal has it, or by `discard`.
-Invariant: a row is appended only after the journal has all rows of its stream with lower ids that had committed when
-    it was read. This also holds if two relays work at once, so the turn is not needed for the order.
+Invariant: the journal gets a row only after all rows with lower ids that had committed when it was read. This also
+    holds if two relays work at once, so the turn is not needed for the order. Without `strict_order`, the rows of a
+    stream with a parked row do not count for other streams.
+
+If a transaction commits before another one adds a row, its ids are lower, and each read that sees that row sees its
+rows too. So the journal has their events in this order.
 """
 
 import logging
@@ -30,7 +34,6 @@ from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import Clock, check_clock
 from calliope.journal import Journal
 from calliope.limits import POSITION_MAX
-from calliope.runtime.submitting import outcomes_of
 
 POLL_SECONDS = 0.25
 """The longest pause between two looks at an empty outbox, by default."""
@@ -42,15 +45,24 @@ _logger = logging.getLogger(__name__)
 
 
 class Relay:
-    """Moves the rows of an outbox to a journal: each once, and in order for each stream. Get one with `Outbox.relay`.
+    """Moves the rows of an outbox to a journal: each once, and in order. Get one with `Outbox.relay`.
 
     Any number of processes may run it. One of them works at a time, and another one takes over when it ends. It waits
     while a database is unavailable. A row that the journal refuses is *parked*: it stays in the table, the log gets an
-    error, and only the later rows of its stream wait. `Outbox.relay` describes the arguments.
+    error, and the later rows of its stream wait; with `strict_order`, all later rows. `Outbox.relay` describes the
+    arguments.
     """
 
     def __init__(
-        self, journal: Journal, database: object, table: str, poll_seconds: float, stop_seconds: float, clock: Clock
+        self,
+        journal: Journal,
+        database: object,
+        table: str,
+        poll_seconds: float,
+        stop_seconds: float,
+        clock: Clock,
+        *,
+        strict_order: bool = False,
     ) -> None:
         check_seconds("poll_seconds", poll_seconds)
         check_seconds("stop_seconds", stop_seconds)
@@ -58,6 +70,7 @@ class Relay:
         self._journal = journal
         self._connect = connector(database)
         self._name = table
+        self._is_strict = strict_order
         self._poll_seconds = max(poll_seconds, FIRST_PAUSE_SECONDS)
         self._stop_seconds = stop_seconds
         self._clock = clock
@@ -77,8 +90,8 @@ class Relay:
         """Return when the journal has all rows that were committed before this call.
 
         Raises:
-            OutboxError: a row is parked; the rows of other streams were moved. Or the outbox does not exist, or feeds
-                another journal.
+            OutboxError: a row is parked; the rows that need not wait for it were moved. Or the outbox does not exist,
+                or feeds another journal.
             Exception: a database is unavailable. Calling again is safe.
         """
         with self._table() as table:
@@ -108,7 +121,7 @@ class Relay:
             await table.retry(row)
 
     async def discard(self, row: ParkedRow) -> None:
-        """Delete a parked row for ever, so that its stream continues. Do nothing if it is no longer parked."""
+        """Delete a parked row for ever, so that the later rows continue. Do nothing if it is no longer parked."""
         with self._table() as table:
             await table.discard(row)
 
@@ -163,10 +176,11 @@ class Relay:
         if not rows:
             return 0
         await count_batch(self._journal, outbox_id, await table.begin(rows, storing.head))
-        streams, stored = dict[str, list[Row]](), list[Row]()
-        for row in rows:
-            streams.setdefault(row.stream_id, []).append(row)
-        outcomes = await outcomes_of([self._store(table, each, storing, stored) for each in streams.values()])
+        stored, failure = list[Row](), None
+        try:
+            await self._store(table, rows, storing, stored)
+        except Exception as error:
+            failure = error
         await table.delete(stored)
         if stored and await storing.may_have_repeated():
             for row in stored:
@@ -177,28 +191,36 @@ class Relay:
                     row.event_id,
                     row.stream_id,
                 )
-        for outcome in outcomes:
-            if isinstance(outcome, TurnLostError):
-                _logger.warning("the relay of outbox %s stood still, and another one has taken over", self._name)
-                return None
-            if outcome is not None:
-                raise outcome
+        if isinstance(failure, TurnLostError):
+            _logger.warning("the relay of outbox %s stood still, and another one has taken over", self._name)
+            return None
+        if failure is not None:
+            raise failure
         return len(rows)
 
     async def _store(self, table: Table, rows: Sequence[Row], storing: Storing, stored: list[Row]) -> None:
-        """Store the rows of one stream one by one. If they were sent together, a row could pass one that failed."""
-        for index, row in enumerate(rows):
+        """Store rows in their order, and add them to `stored`. Skip those that must wait for a parked one."""
+        while rows:
             try:
-                await storing.store(row)
+                count = await storing.store_first(rows)
             except (OutboxError, ValueError) as refusal:
-                reason = storable(str(refusal), ERROR_CHARACTERS_MAX)
-                await table.park(row, reason, [each for each in rows[index:] if each.tried_after is None])
+                row, reason = rows[0], storable(str(refusal), ERROR_CHARACTERS_MAX)
+                held = [each for each in rows if self._is_strict or each.stream_id == row.stream_id]
+                await table.park(row, reason, [each for each in held if each.tried_after is None])
                 _logger.error("%s", self._about(ParkedRow(row.stream_id, row.event_id, reason)))
-                return
-            stored.append(row)
+                rows = [] if self._is_strict else [each for each in rows if each.stream_id != row.stream_id]
+            else:
+                stored += rows[:count]
+                rows = rows[count:]
 
     def _about(self, row: ParkedRow) -> str:
-        return f"outbox {self._name} has parked event {row.event_id!r}, and stream {row.stream_id!r} waits: {row.error}"
+        problem = f"outbox {self._name} has parked event {row.event_id!r}, and stream {row.stream_id!r} waits"
+        if self._is_strict:
+            return f"{problem}: {row.error}. All later rows wait too"
+        return (
+            f"{problem}: {row.error}. Later rows of other streams overtake it; to make them wait, use"
+            " `Outbox(…, strict_order=True)`"
+        )
 
     def _queued(self, outbox_id: str) -> AbstractAsyncContextManager[Turn]:
         return queued(self._journal, f"outbox {outbox_id}", self._clock)
@@ -206,4 +228,4 @@ class Relay:
     @contextmanager
     def _table(self) -> Iterator[Table]:
         with closing(Database(self._connect)) as database:
-            yield Table(database, self._name)
+            yield Table(database, self._name, is_strict=self._is_strict)

@@ -10,6 +10,7 @@ from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.rows import State
 from calliope.domain.outbox.table import Table
 from calliope.journal import Journal
+from calliope.retention.deleted import OUTBOX_PREFIX
 from calliope.stores.restoring import last_restore
 
 _logger = logging.getLogger(__name__)
@@ -62,4 +63,4 @@ async def _batches(journal: Journal, outbox_id: str) -> int:
 
 
 def _snapshot_id(outbox_id: str) -> str:
-    return f"calliope:outbox:{outbox_id}"
+    return f"{OUTBOX_PREFIX}{outbox_id}"

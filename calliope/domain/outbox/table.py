@@ -7,6 +7,7 @@ from itertools import accumulate
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.database import Database
 from calliope.domain.outbox.rows import FORMAT_VERSION, Row, State
+from calliope.limits import POSITION_MAX
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 BATCH_ROWS_MAX = 256
@@ -20,7 +21,7 @@ PARKED_MAX = 1_000
 
 @dataclass(frozen=True)
 class ParkedRow:
-    """A row of an outbox that the relay cannot move. The later rows of its stream wait for it.
+    """A row of an outbox that the relay cannot move. Later rows wait for it; see `strict_order` of `Outbox`.
 
     Attributes:
         stream_id: its stream.
@@ -36,14 +37,22 @@ class ParkedRow:
 class Table:
     """An outbox, as a relay sees it.
 
-    Attributes:
+    Args:
+        database: the connection.
         name: the name of the table.
+        is_strict: whether all later rows wait for a parked one, and not only those of its stream.
+
+    Attributes:
+        name: as given.
     """
 
-    def __init__(self, database: Database, name: str) -> None:
+    def __init__(self, database: Database, name: str, *, is_strict: bool = False) -> None:
         self.name = name
         self._execute = database.execute
-        self._ready = f"FROM {name} WHERE stream_id NOT IN (SELECT stream_id FROM {name} WHERE error IS NOT NULL)"
+        parked = f"FROM {name} WHERE error IS NOT NULL"
+        self._ready = f"FROM {name} WHERE stream_id NOT IN (SELECT stream_id {parked})"
+        if is_strict:  # with `min(id)`, the database would search the whole table and not the index of parked rows
+            self._ready = f"FROM {name} WHERE id < (SELECT coalesce(min(id + 0), {POSITION_MAX}) {parked})"
 
     async def state(self) -> State:
         """Return the state.

@@ -164,7 +164,9 @@ async def test_a_removal_holds_back_only_rows_that_it_may_concern(shop, journal)
     shop.add("new", 2, 3)
     await interrupted(shop, journal, is_stored=False)
     shop.add("untried", 4)
-    await journal.delete_stream("other")
+    await journal.event_stream("new", Placed).persist(Placed(0))
+    for stream_id in ("other", "new"):
+        await journal.delete_stream(stream_id)
     relay = shop.relay(journal)
 
     with pytest.raises(OutboxError, match="stream 'new' waits"):

@@ -1,0 +1,65 @@
+"""Notes of the streams that have left the journal as a whole. A store keeps no trace of them.
+
+The relay of an outbox must know whether a stream has had a row and lost it, or has never existed. The row may come from
+a backup of any age, so the notes stay. Only a journal that an outbox feeds has them.
+
+Each step of a deletion saves one snapshot, with eight bytes of a digest for each stream. Its id has the highest
+position of their events, so a reader skips the deletions of older streams.
+
+Invariant: a note is durable before the ledger announces its deletion.
+"""
+
+from collections.abc import Sequence
+from hashlib import blake2b
+
+import msgspec
+
+from calliope.retention.ledger import Deletion, Ledger
+from calliope.stores.protocol import EventStore, StoredSnapshot
+from calliope.stores.record import StoredType, encode_plain
+
+OUTBOX_PREFIX = "calliope:outbox:"
+"""A relay saves a snapshot whose id begins like this before it stores its first row."""
+
+_PREFIX = "calliope:deleted:"
+_TYPE = StoredType("calliope.deleted", 1)
+_IDS_AT_ONCE = 1_024
+
+
+async def note_deletions(store: EventStore, deletions: Sequence[Deletion], timestamp: int) -> None:
+    """Record durably that streams may be gone from now on, unless none of them can have events of an outbox."""
+    if any(each.startswith(OUTBOX_PREFIX) for each in await store.snapshot_ids(after=OUTBOX_PREFIX, limit=1)):
+        payload = encode_plain(sorted(_digest(each.stream_id.encode()) for each in deletions))
+        note_id = f"{_place(max(each.last_position for each in deletions))}:{_digest(payload).hex()}"
+        await store.save_snapshot(StoredSnapshot(note_id, 0, _TYPE, timestamp, payload))
+
+
+async def deleted_among(store: EventStore, ledger: Ledger, stream_ids: set[str], after: int) -> set[str]:
+    """Return those streams that may have been deleted with an event from an outbox after a position.
+
+    That is all of them if a note is damaged, or if a program without notes may have deleted such a stream.
+    """
+    if (ledger.noted_after or 0) > after:
+        return stream_ids
+    wanted = {_digest(each.encode()) for each in stream_ids}
+    found, last_id = set[bytes](), _place(after + 1)
+    while ids := [each for each in await store.snapshot_ids(after=last_id, limit=_IDS_AT_ONCE) if _is_note(each)]:
+        for note_id in ids:
+            note = await store.load_snapshot(note_id, through=0)
+            if note is None or note.payload is None:
+                return stream_ids
+            found |= wanted.intersection(msgspec.msgpack.decode(note.payload, type=list[bytes]))
+        last_id = ids[-1]
+    return {each for each in stream_ids if _digest(each.encode()) in found}
+
+
+def _is_note(snapshot_id: str) -> bool:
+    return snapshot_id.startswith(_PREFIX)
+
+
+def _place(position: int) -> str:
+    return f"{_PREFIX}{position:020}"
+
+
+def _digest(content: bytes) -> bytes:
+    return blake2b(content, digest_size=8).digest()

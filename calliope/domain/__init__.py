@@ -28,6 +28,7 @@ from calliope.domain.jobs.work import JobRun
 from calliope.domain.outbox.outbox import Outbox
 from calliope.domain.outbox.relay import Relay
 from calliope.domain.outbox.table import ParkedRow
+from calliope.domain.outbox.waiting import WaitingEvent
 from calliope.domain.parked import ParkedEvents
 from calliope.domain.processes.events import CommandParked, CommandRejected
 from calliope.domain.processes.manager import ProcessManager, ProcessStatus
@@ -129,6 +130,7 @@ __all__ = [
     "Transaction",
     "UnsavedSnapshotWarning",
     "Verdict",
+    "WaitingEvent",
     "all_stand",
     "first_stands",
     "in_thread",

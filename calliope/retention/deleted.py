@@ -26,9 +26,14 @@ _TYPE = StoredType("calliope.deleted", 1)
 _IDS_AT_ONCE = 1_024
 
 
+async def has_outbox(store: EventStore) -> bool:
+    """Return whether a journal may have got rows from an outbox."""
+    return any(each.startswith(OUTBOX_PREFIX) for each in await store.snapshot_ids(after=OUTBOX_PREFIX, limit=1))
+
+
 async def note_deletions(store: EventStore, deletions: Sequence[Deletion], timestamp: int) -> None:
     """Record durably that streams may be gone from now on, unless none of them can have events of an outbox."""
-    if any(each.startswith(OUTBOX_PREFIX) for each in await store.snapshot_ids(after=OUTBOX_PREFIX, limit=1)):
+    if await has_outbox(store):
         payload = encode_plain(sorted(_digest(each.stream_id.encode()) for each in deletions))
         note_id = f"{_place(max(each.last_position for each in deletions))}:{_digest(payload).hex()}"
         await store.save_snapshot(StoredSnapshot(note_id, 0, _TYPE, timestamp, payload))

@@ -1,23 +1,30 @@
-"""Runs a statement on the application's own connection: of sqlite3, psycopg, SQLAlchemy or Django.
+"""Runs a statement on the application's own connection: of sqlite3, psycopg, asyncpg, SQLAlchemy or Django.
 
-Connections are recognised by the names of their classes, so none of these libraries is imported.
+Connections are recognised by the names of their classes, so no library is imported that the application does not use.
 """
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from importlib import import_module
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.lost_files import check_in_place, check_pooled_in_place
 from calliope.domain.outbox.rows import Dialect
+from calliope.domain.outbox.sessions import connection_of
 from calliope.domain.sqlite_files import is_journal_or_keys
 
 _KINDS = {
     ("sqlite3", "Connection"): "sqlite3",
     ("psycopg", "Connection"): "psycopg",
     ("psycopg", "AsyncConnection"): "async psycopg",
+    ("psycopg2", "connection"): "psycopg2",
+    ("asyncpg", "Connection"): "asyncpg",
+    ("asyncpg", "PoolConnectionProxy"): "asyncpg",
     ("sqlalchemy", "Connection"): "sqlalchemy",
+    ("sqlalchemy", "MockConnection"): "offline",  # Alembic's offline mode: it prints the statements
     ("sqlalchemy", "Session"): "session",
     ("sqlalchemy", "scoped_session"): "scoped",
     ("sqlalchemy", "AsyncConnection"): "async sqlalchemy",
@@ -34,16 +41,22 @@ class Statements(NamedTuple):
     """What to run on a connection.
 
     Attributes:
+        table: the outbox.
+        action: what happens to it. To add, a connection needs a transaction and a file that is not lost. To create, it
+            must not have the file of a journal or of keys.
         texts: returns the SQL for a dialect, with `?` for each value.
         values: the values of each statement.
-        adds_to: the table that gets a row. A connection that would commit it at once, or to a lost file, is refused.
-        checks_file: whether a connection to the file of a journal or of keys is refused.
     """
 
+    table: str
+    action: Literal["create", "add", "read"]
     texts: Callable[[Dialect], Sequence[str]]
     values: tuple[object, ...] = ()
-    adds_to: str = ""
-    checks_file: bool = False
+
+    @property
+    def adds_to(self) -> str:
+        """The table that gets a row, or an empty text."""
+        return self.table if self.action == "add" else ""
 
     def prepared(self, dialect: str, paramstyle: str, *, commits_at_once: bool) -> list[str]:
         """Return the SQL for a driver.
@@ -97,67 +110,94 @@ def check_connection(connection: object, method: str, *, is_async: bool) -> None
         TypeError: it cannot.
     """
     kind, given = kind_of(connection), f"{type(connection).__module__}.{type(connection).__qualname__}"
-    if kind is None:
+    if kind is None or (kind == "offline" and method != "create_table"):
         raise TypeError(
-            f"connection must be a connection of sqlite3, psycopg, SQLAlchemy or Django, or a session of SQLAlchemy,"
-            f" not a {given}"
+            "connection must be a connection of sqlite3, psycopg, psycopg2, asyncpg, SQLAlchemy or Django, or a session"
+            f" of SQLAlchemy, not a {given}"
         )
     if kind.startswith("async") != is_async:
         call = f"outbox.{method}(…)" if is_async else f"await outbox.{method}_async(…)"
         raise TypeError(f"a {given} is {'synchronous' if is_async else 'asynchronous'}: use `{call}`")
 
 
-def run(connection: Any, statements: Statements) -> None:
-    """Run statements on a synchronous connection, and do not commit."""
+def run(connection: Any, statements: Statements) -> list[Any]:
+    """Run statements on a synchronous connection, and do not commit. Return the rows of a query."""
     match kind_of(connection):
         case "scoped":
-            run(connection(), statements)
+            return run(connection(), statements)
         case "session":
-            if connection.autoflush:  # as before a query: the session's changes take their row locks first
-                connection.flush()
-            run(connection.connection(), statements)
+            return run(connection_of(connection, statements.table, creates=statements.action == "create"), statements)
         case "sqlalchemy":
-            if not connection.in_transaction():  # as the first statement would; a listener may send BEGIN
-                connection.begin()
-            dialect, at_once = connection.dialect, _commits_at_once(connection.connection.driver_connection)
-            if dialect.driver == "asyncpg":  # its connections have no such setting, but SQLAlchemy's adapter has
-                at_once = connection.connection.dbapi_connection.autocommit
-            _check_files(statements, dialect.name, connection.exec_driver_sql)
-            texts = statements.prepared(dialect.name, dialect.paramstyle, commits_at_once=at_once)
-            check_pooled_in_place(connection, statements.adds_to)
-            for text in texts:
-                connection.exec_driver_sql(text, statements.values)
+            return _run_pooled(connection, statements)
+        case "offline":
+            for text in statements.prepared(connection.dialect.name, "qmark", commits_at_once=False):
+                connection.execute(import_module("sqlalchemy").DDL(text))
+            return []
         case "django":
             at_once = connection.get_autocommit() and not connection.in_atomic_block
             with connection.cursor() as cursor:
                 _check_files(statements, connection.vendor, cursor.execute)
                 texts = statements.prepared(connection.vendor, "format", commits_at_once=at_once)
                 check_in_place(connection.connection, statements.adds_to, cursor.execute)
-                for text in texts:
-                    cursor.execute(text, statements.values)
+                return _rows(statements, texts, partial(_executed, cursor))
+        case "psycopg2":
+            with connection.cursor() as cursor:
+                if statements.adds_to and _commits_at_once(connection):
+                    cursor.execute("SELECT 1")  # inside `with connection`, the first statement begins a transaction
+                texts = statements.prepared("postgresql", "format", commits_at_once=_commits_at_once(connection))
+                return _rows(statements, texts, partial(_executed, cursor))
         case kind:
             driver = ("sqlite", "qmark") if kind == "sqlite3" else ("postgresql", "format")
             _check_files(statements, driver[0], connection.execute)
             texts = statements.prepared(*driver, commits_at_once=_commits_at_once(connection))
             check_in_place(connection, statements.adds_to, connection.execute)
-            for text in texts:
-                connection.execute(text, statements.values)
+            return _rows(statements, texts, connection.execute)
 
 
-async def run_async(connection: Any, statements: Statements) -> None:
-    """Run statements on an asynchronous connection, and do not commit."""
+async def run_async(connection: Any, statements: Statements) -> list[Any]:
+    """Do what `run` does, on an asynchronous connection."""
+    rows: list[Any] = []
     match kind_of(connection):
         case "async scoped":
-            await run_async(connection(), statements)
+            rows = await run_async(connection(), statements)
         case "async sqlalchemy":
-            await connection.run_sync(run, statements)
+            rows = await connection.run_sync(run, statements)
+        case "asyncpg":
+            at_once = not connection.is_in_transaction()
+            for text in statements.prepared("postgresql", "numeric_dollar", commits_at_once=at_once):
+                rows = [tuple(row) for row in await connection.fetch(text, *statements.values)]
         case _:
             for text in statements.prepared("postgresql", "format", commits_at_once=_commits_at_once(connection)):
-                await connection.execute(text, statements.values)
+                cursor = await connection.execute(text, statements.values)
+                rows = await cursor.fetchall() if statements.action == "read" else []
+    return rows
+
+
+def _run_pooled(connection: Any, statements: Statements) -> list[Any]:
+    """Run statements on a `Connection` of SQLAlchemy."""
+    if not connection.in_transaction():  # as the first statement would; a listener may send BEGIN
+        connection.begin()
+    dialect, at_once = connection.dialect, _commits_at_once(connection.connection.driver_connection)
+    if dialect.driver == "asyncpg":  # its connections have no such setting, but SQLAlchemy's adapter has
+        at_once = connection.connection.dbapi_connection.autocommit
+    _check_files(statements, dialect.name, connection.exec_driver_sql)
+    texts = statements.prepared(dialect.name, dialect.paramstyle, commits_at_once=at_once)
+    check_pooled_in_place(connection, statements.adds_to)
+    return _rows(statements, texts, connection.exec_driver_sql)
+
+
+def _rows(statements: Statements, texts: Sequence[str], execute: Callable[[str, tuple[object, ...]], Any]) -> list[Any]:
+    results = [execute(text, statements.values) for text in texts]
+    return list(results[-1].fetchall()) if statements.action == "read" else []
+
+
+def _executed(cursor: Any, text: str, values: tuple[object, ...]) -> Any:
+    cursor.execute(text, values)
+    return cursor
 
 
 def _check_files(statements: Statements, dialect: str, execute: Callable[[str], Any]) -> None:
-    if statements.checks_file and dialect == "sqlite":
+    if statements.action == "create" and dialect == "sqlite":
         for row in execute("PRAGMA database_list").fetchall():
             file = row["file"] if isinstance(row, Mapping) else row[2]  # the application chooses the form of rows
             if file:

@@ -15,9 +15,11 @@ from anyio import to_thread
 from typing_extensions import TypeForm
 
 from calliope.domain.outbox.connections import Statements, check_connection, run, run_async
+from calliope.domain.outbox.declaring import declare
 from calliope.domain.outbox.keys import OutboxKeys
 from calliope.domain.outbox.relay import POLL_SECONDS, Relay
 from calliope.domain.outbox.rows import checked_table, definitions, packed
+from calliope.domain.outbox.waiting import COLUMNS, WaitingEvent, waiting_in
 from calliope.domain.reacting.stop import STOP_SECONDS
 from calliope.errors import KeyStoreError, shortened
 from calliope.events.codec import EventCodec
@@ -65,16 +67,28 @@ class Outbox(Generic[E]):
         self._keys = None if keys is None else OutboxKeys(keyring_of(keys, read_only=False))
         self._codec: EventCodec[E] = EventCodec(events, keyring=None if self._keys is None else self._keys.keyring)
         self._insert = f"INSERT INTO {table} (stream_id, event_id, events) VALUES (?, ?, ?)"
+        self._create = Statements(table, "create", partial(definitions, table))
+        self._read = Statements(table, "read", lambda _: [f"SELECT {', '.join(COLUMNS)} FROM {table} ORDER BY id"])
+
+    def declare_tables(self, metadata: object) -> None:
+        """Declare the outbox to a `MetaData` of SQLAlchemy, so that Alembic and `create_all` create it and keep it.
+
+        Without this, Alembic's `revision --autogenerate` writes a migration that drops the outbox with its rows.
+
+        Raises:
+            TypeError: it is no `MetaData`.
+        """
+        declare(self.table, metadata)
 
     def create_table(self, connection: object) -> None:
         """Create the outbox unless it exists, with a connection as for `add`. The caller commits."""
         check_connection(connection, "create_table", is_async=False)
-        run(connection, Statements(partial(definitions, self.table), checks_file=True))
+        run(connection, self._create)
 
     async def create_table_async(self, connection: object) -> None:
         """Do what `create_table` does, with a connection as for `add_async`."""
         check_connection(connection, "create_table", is_async=True)
-        await run_async(connection, Statements(partial(definitions, self.table), checks_file=True))
+        await run_async(connection, self._create)
 
     def add(
         self,
@@ -89,7 +103,8 @@ class Outbox(Generic[E]):
         """Add events in the transaction of a connection. They reach the journal if that transaction commits.
 
         Args:
-            connection: a connection of sqlite3, psycopg, SQLAlchemy or Django, or a session of SQLAlchemy.
+            connection: a connection of sqlite3, psycopg, psycopg2, SQLAlchemy or Django, or a session of SQLAlchemy.
+                A session with several binds uses the one whose database has the outbox.
             stream_id: a plain stream.
             event_or_events: an event, or a list or tuple of events that the journal stores as a whole.
             tags: one label or several, for all of the events.
@@ -123,12 +138,29 @@ class Outbox(Generic[E]):
         metadata: Mapping[str, Any] | None = None,
         event_id: str | UUID | None = None,
     ) -> str:
-        """Do what `add` does, with an `AsyncConnection` of psycopg or SQLAlchemy, or an `AsyncSession`."""
+        """Do what `add` does, with an asynchronous connection of psycopg, asyncpg or SQLAlchemy, or `AsyncSession`."""
         check_connection(connection, "add", is_async=True)
         row = partial(self._row, stream_id, event_or_events, tags, metadata, event_id)
         first_id, insert = await to_thread.run_sync(row) if _is_personal(event_or_events) else row()
         await run_async(connection, insert)
         return first_id
+
+    def waiting(self, connection: object) -> list[WaitingEvent[E]]:
+        """Return all events that no relay has moved yet, in order, for a test. The connection is as for `add`.
+
+        The list includes parked events, and those of the connection's own open transaction.
+
+        Raises:
+            ValueError: a row is damaged.
+            UnreadableEventError: an event does not fit the classes of this outbox.
+        """
+        check_connection(connection, "waiting", is_async=False)
+        return self._decoded(run(connection, self._read))
+
+    async def waiting_async(self, connection: object) -> list[WaitingEvent[E]]:
+        """Do what `waiting` does, with a connection as for `add_async`."""
+        check_connection(connection, "waiting", is_async=True)
+        return await to_thread.run_sync(self._decoded, await run_async(connection, self._read))
 
     def relay(
         self,
@@ -155,6 +187,10 @@ class Outbox(Generic[E]):
         """
         return Relay(journal, database, self.table, poll_seconds, stop_seconds, clock, strict_order=self._strict_order)
 
+    def _decoded(self, rows: Sequence[Any]) -> list[WaitingEvent[E]]:
+        with nullcontext() if self._keys is None else self._keys.lent():
+            return waiting_in(rows, self._codec)
+
     def _row(
         self,
         stream_id: str,
@@ -176,7 +212,7 @@ class Outbox(Generic[E]):
                 stream_id, "plain", self._codec, events, 0, tags=tags, metadata=metadata, event_id=event_id
             )
         values = (stream_id, str(event_id), packed(request.events))
-        return str(event_id), Statements(lambda _: [self._insert], values, adds_to=self.table)
+        return str(event_id), Statements(self.table, "add", lambda _: [self._insert], values)
 
 
 def _is_personal(events: object) -> bool:

@@ -112,7 +112,7 @@ class Relay:
     async def parked(self) -> list[ParkedRow]:
         """Return the parked rows, oldest first; at most 1,000."""
         with self._table() as table:
-            await table.state()
+            await table.state_if_any()
             return await table.parked()
 
     async def retry(self, row: ParkedRow) -> None:

@@ -6,7 +6,7 @@ to a backup, and its rows may be in the journal already.
 
 import logging
 
-from calliope.domain.errors import OutboxError
+from calliope.domain.outbox.journals import state_for
 from calliope.domain.outbox.rows import State
 from calliope.domain.outbox.table import Table
 from calliope.journal import Journal
@@ -17,20 +17,8 @@ _logger = logging.getLogger(__name__)
 
 
 async def checked_state(table: Table, journal: Journal) -> State:
-    """Return the state of an outbox that feeds this journal. An outbox without a journal gets this one.
-
-    Raises:
-        OutboxError: it feeds another journal. Two journals would each get some of the events, or both the same.
-    """
-    state = await table.state()
-    if state.journal_id is None:
-        await table.assign(journal.id)
-        state = await table.state()
-    if state.journal_id != journal.id:
-        raise OutboxError(
-            f"outbox {table.name} feeds journal {state.journal_id}, not {journal.id}; nothing was moved. To change the"
-            f" journal, stop all relays and run: UPDATE {table.name}_state SET journal_id = NULL"
-        )
+    """Do what `state_for` does, and notice if the journal was restored."""
+    state = await state_for(table, journal)
     restore = await last_restore(journal.store)
     if restore.name != state.restore:
         if state.batches > await _batches(journal, state.outbox_id):

@@ -10,7 +10,8 @@ The first table has a row for each call of `add`:
     tried_after   NULL if no relay has tried the row. Otherwise the journal may have it after this position.
     error         why the row is parked, or NULL
 
-The second table, whose name ends with `_state`, has one row; see `State`.
+The second table, whose name ends with `_state`, has one row; see `State`. If the tables were created from their
+declaration (`declaring.py`), the first relay inserts it.
 """
 
 import re
@@ -47,7 +48,7 @@ class State(NamedTuple):
     Attributes:
         format: the version of the stored format.
         outbox_id: random; it distinguishes the outboxes that feed one journal.
-        journal_id: the journal that the outbox feeds; None before the first relay.
+        journal_id: the journal that the outbox feeds (`journals.py`); None before the first relay.
         restore: the name of that journal's last restore.
         batches: how many batches the relays have begun.
         position: the journal's head when the last batch began.
@@ -92,8 +93,13 @@ def definitions(table: str, dialect: Dialect) -> list[str]:
             " outbox_id TEXT NOT NULL, journal_id TEXT, restore TEXT NOT NULL, batches BIGINT NOT NULL,"
             " position BIGINT NOT NULL)"
         ),
-        f"INSERT INTO {table}_state VALUES (1, {FORMAT_VERSION}, {random}, NULL, '', 0, 0) ON CONFLICT DO NOTHING",
+        first_state(table, random),
     ]
+
+
+def first_state(table: str, outbox_id: str) -> str:
+    """Return the statement that inserts the state unless it exists; `outbox_id` is an expression of SQL."""
+    return f"INSERT INTO {table}_state VALUES (1, {FORMAT_VERSION}, {outbox_id}, NULL, '', 0, 0) ON CONFLICT DO NOTHING"
 
 
 def packed(events: Sequence[NewEvent]) -> bytes:

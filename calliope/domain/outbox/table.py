@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import accumulate
+from uuid import uuid4
 
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.database import Database
-from calliope.domain.outbox.rows import FORMAT_VERSION, Row, State
+from calliope.domain.outbox.rows import FORMAT_VERSION, Row, State, first_state
 from calliope.limits import POSITION_MAX
 from calliope.stores.postgres.client.outages import sqlstate_of
 
@@ -58,19 +59,33 @@ class Table:
         """Return the state.
 
         Raises:
-            OutboxError: the outbox does not exist, or has a newer format.
+            OutboxError: the outbox does not exist, has a newer format, or has lost its state.
         """
+        if (state := await self.state_if_any()) is None:
+            raise OutboxError(f"the row of {self.name}_state was deleted while the relay ran; start the relay again")
+        return state
+
+    async def state_if_any(self) -> State | None:
+        """Do what `state` does, but return None if the table is empty, as SQLAlchemy and Alembic create it."""
         try:
             found = await self._execute(f"SELECT * FROM {self.name}_state")
         except Exception as error:
             if sqlstate_of(error) != "42P01" and not str(error).startswith("no such table"):
                 raise
-            found = []
+            raise OutboxError(
+                f"the database has no outbox {self.name}: call `create_table` and commit, or run your migrations"
+            ) from None
         if not found:
-            raise OutboxError(f"the database has no outbox {self.name}: call `create_table`, and commit")
+            return None
         if (version := found[0][1]) > FORMAT_VERSION:
             raise OutboxError(f"outbox {self.name} has format {version}; this release knows up to {FORMAT_VERSION}")
         return State(*found[0][1:])
+
+    async def create_state(self, *, are_rows_new: bool) -> None:
+        """Give the outbox a state, unless it has one. If its rows need not be new, the journal may have each."""
+        if not are_rows_new:
+            await self._execute(f"UPDATE {self.name} SET tried_after = 0")
+        await self._execute(first_state(self.name, f"'{uuid4().hex}'"))
 
     async def is_idle(self) -> bool:
         """Return whether no row can move."""
@@ -122,10 +137,11 @@ class Table:
         statement = f"DELETE FROM {self.name} WHERE stream_id = ? AND event_id = ? AND error IS NOT NULL"
         await self._execute(statement, row.stream_id, row.event_id)
 
-    async def assign(self, journal_id: str) -> None:
-        """Record which journal the outbox feeds, unless it has one."""
-        statement = f"UPDATE {self.name}_state SET journal_id = ?, position = 0 WHERE journal_id IS NULL"
-        await self._execute(statement, journal_id)
+    async def assign(self, journal: str, former: str) -> None:
+        """Record which journal the outbox feeds, unless it has another one than `former`."""
+        await self._execute(f"UPDATE {self.name} SET tried_after = 0 WHERE tried_after > 0")  # of another journal
+        statement = f"UPDATE {self.name}_state SET journal_id = ?, position = 0 WHERE coalesce(journal_id, ?) = ?"
+        await self._execute(statement, journal, former, former)
 
     async def note_restored_journal(self, restore: str, position: int) -> None:
         """Record that the journal gives the positions after this one to other events."""

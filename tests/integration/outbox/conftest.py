@@ -1,6 +1,8 @@
 from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
 
-import psycopg
+import psycopg2
 import pytest
 
 from tests import postgres
@@ -12,10 +14,17 @@ def anyio_backend():
 
 
 @pytest.fixture
-def table(postgres_url) -> Iterator[str]:
+def connect(postgres_url):
+    """Returns a new connection of psycopg2, which an older project has too."""
+    return partial(psycopg2.connect, postgres_url)
+
+
+@pytest.fixture
+def table(connect) -> Iterator[str]:
     """The name of an outbox in a new schema."""
     schema = postgres.new_schema()
-    with psycopg.connect(postgres_url, autocommit=True) as connection:
-        connection.execute(f"CREATE SCHEMA {schema}")
+    with closing(connect()) as connection:
+        connection.autocommit = True
+        connection.cursor().execute(f"CREATE SCHEMA {schema}")
         yield f"{schema}.outbox"
-        connection.execute(f"DROP SCHEMA {schema} CASCADE")
+        connection.cursor().execute(f"DROP SCHEMA {schema} CASCADE")

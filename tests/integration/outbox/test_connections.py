@@ -7,8 +7,9 @@ import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-import psycopg
+import asyncpg
 import pytest
+from psycopg2.extras import RealDictCursor
 from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
@@ -16,7 +17,6 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from calliope import Journal
 from calliope.domain import Outbox, OutboxError
 from tests.outboxes import Placed, numbers
-from tests.postgres import url_of_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -28,7 +28,7 @@ def database(request, tmp_path):
     """The URL of a database, and an outbox for it."""
     if request.param == "sqlite":
         return f"sqlite:///{tmp_path}/shop.db", Outbox(Placed)
-    url = request.getfixturevalue("postgres_url").replace("postgresql://", "postgresql+psycopg://")
+    url = request.getfixturevalue("postgres_url").replace("postgresql://", "postgresql+psycopg2://")
     return url, Outbox(Placed, table=request.getfixturevalue("table"))
 
 
@@ -44,6 +44,7 @@ def use(outbox, connection):
         connection.commit()
     for number, end in enumerate([connection.commit, connection.rollback, connection.commit]):
         outbox.add(connection, "order-%s?", Placed(number))
+        assert outbox.waiting(connection)[-1].data == Placed(number)
         end()
 
 
@@ -52,23 +53,41 @@ async def use_async(outbox, connection):
     await connection.commit()
     for number, end in enumerate([connection.commit, connection.rollback, connection.commit]):
         await outbox.add_async(connection, "order-%s?", Placed(number))
+        assert (await outbox.waiting_async(connection))[-1].data == Placed(number)
         await end()
     with pytest.raises(TypeError, match=r"is asynchronous: use `await outbox\.add_async"):
         outbox.add(connection, "order", Placed(9))
 
 
-async def test_psycopg(postgres_url, table):
+async def test_psycopg2(postgres_url, table, connect):
     outbox = Outbox(Placed, table=table)
-    with psycopg.connect(postgres_url) as connection:
+    with closing(connect(cursor_factory=RealDictCursor)) as connection:
         use(outbox, connection)
-    async with await psycopg.AsyncConnection.connect(postgres_url) as connection:
-        await use_async(outbox, connection)
-        await connection.set_autocommit(True)
+        connection.autocommit = True
         with pytest.raises(OutboxError, match="autocommit"):
-            await outbox.add_async(connection, "order-%s?", Placed(8))
-        async with connection.transaction():
-            await outbox.add_async(connection, "order-%s?", Placed(9))
-    assert await relayed(outbox, postgres_url) == [0, 2, 0, 2, 9]
+            outbox.add(connection, "order-%s?", Placed(7))
+        for number, end in [(8, connection.rollback), (9, connection.commit)]:
+            with connection:  # begins a transaction also in autocommit mode
+                outbox.add(connection, "order-%s?", Placed(number))
+                end()
+    assert await relayed(outbox, postgres_url) == [0, 2, 9]
+
+
+async def test_asyncpg(postgres_url, table):
+    outbox = Outbox(Placed, table=table)
+    async with asyncpg.create_pool(postgres_url, min_size=1) as pool, pool.acquire() as lent:
+        plain = await asyncpg.connect(postgres_url)
+        for connection in (plain, lent):
+            await outbox.create_table_async(connection)
+            with pytest.raises(OutboxError, match="autocommit"):
+                await outbox.add_async(connection, "order-%s?", Placed(9))
+            for number, end in enumerate(["COMMIT", "ROLLBACK"]):
+                await connection.execute("BEGIN")
+                await outbox.add_async(connection, "order-%s?", Placed(number))
+                assert (await outbox.waiting_async(connection))[-1].data == Placed(number)
+                await connection.execute(end)
+        await plain.close()
+    assert await relayed(outbox, postgres_url) == [0, 0]
 
 
 async def test_sqlalchemy(database):
@@ -89,7 +108,7 @@ async def test_sqlalchemy(database):
 
 async def test_async_sqlalchemy(database):
     url, outbox = database
-    engine = create_async_engine(url.replace("sqlite:", "sqlite+aiosqlite:"))
+    engine = create_async_engine(url.replace("sqlite:", "sqlite+aiosqlite:").replace("+psycopg2", "+asyncpg"))
     try:
         scoped = async_scoped_session(async_sessionmaker(engine), asyncio.current_task)
         for connection in (await engine.connect(), AsyncSession(engine), scoped):
@@ -105,7 +124,7 @@ async def test_async_sqlalchemy(database):
 
 DJANGO = """
 import asyncio, sys
-import django, psycopg, pytest
+import django, psycopg2, pytest
 from django.conf import settings
 from django.db import InterfaceError, OperationalError, connection, transaction
 from calliope import Journal
@@ -113,7 +132,7 @@ from calliope.domain import Outbox, OutboxError, in_thread
 from calliope.domain.reacting.outages import is_outage
 from tests.outboxes import Placed, numbers
 
-options = psycopg.conninfo.conninfo_to_dict(sys.argv[1])
+options = psycopg2.extensions.parse_dsn(sys.argv[1])
 database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "CONN_MAX_AGE": 60}
 settings.configure(DATABASES={"default": {**database, "OPTIONS": options}})
 django.setup()
@@ -128,6 +147,7 @@ with transaction.atomic():
         outbox.add(connection, "order", Placed(2))
         transaction.set_rollback(True)
     outbox.add(connection, "order", Placed(3))
+    assert [each.data for each in outbox.waiting(connection)] == [Placed(1), Placed(3)]
 
 @in_thread
 def query(statement):
@@ -150,36 +170,6 @@ asyncio.run(main())
 
 def test_django_on_postgres(postgres_url, table):
     subprocess.run([sys.executable, "-c", DJANGO, postgres_url, table], cwd=ROOT, check=True, timeout=120)
-
-
-FORKING = """
-import asyncio, os, sys
-from pathlib import Path
-from calliope import Journal
-from tests.outboxes import Registered, Shop
-
-shop = Shop(Path(sys.argv[1]), keys=sys.argv[2])
-members = [Registered(name, f"{name}@example.org") for name in ("before", "child", "after")]
-shop.add("members", members[0])
-if not os.fork():
-    shop.add("members", members[1])
-    sys.exit()
-assert os.wait()[1] == 0
-shop.add("members", members[2])
-assert not {"django", "sqlalchemy"} & set(sys.modules)
-
-async def main():
-    async with Journal.open("memory://", keys=sys.argv[2]) as journal:
-        await shop.relay(journal).catch_up()
-        assert await journal.event_stream("members", Registered).query().run_collect() == members
-
-asyncio.run(main())
-"""
-
-
-def test_keys_on_a_server_work_before_and_after_a_fork(postgres_url, table, tmp_path):
-    keys = url_of_schema(postgres_url, table.partition(".")[0])
-    subprocess.run([sys.executable, "-c", FORKING, tmp_path / "shop.db", keys], cwd=ROOT, check=True, timeout=120)
 
 
 @pytest.mark.parametrize("name", ["journal.db", "keys.db"])

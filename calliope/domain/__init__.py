@@ -13,8 +13,10 @@ from calliope.domain.derived.stream import DerivedStream
 from calliope.domain.errors import (
     CommandExpiredError,
     ConflictError,
+    EvolveError,
     OutboxError,
     PartitionsError,
+    SharedStateWarning,
     UnsavedSnapshotWarning,
 )
 from calliope.domain.identity import Identifier, uuid7
@@ -32,7 +34,16 @@ from calliope.domain.outbox.waiting import WaitingEvent
 from calliope.domain.parked import ParkedEvents
 from calliope.domain.processes.events import CommandParked, CommandRejected
 from calliope.domain.processes.manager import ProcessManager, ProcessStatus
-from calliope.domain.processes.process import CancelDeadline, Complete, Effect, Process, Rejected, Send, SetDeadline
+from calliope.domain.processes.process import (
+    CancelDeadline,
+    Complete,
+    Effect,
+    Process,
+    Rejected,
+    Send,
+    SetDeadline,
+    current_process_id,
+)
 from calliope.domain.projections.errors import (
     ForeignViewError,
     OffsetMovedError,
@@ -76,6 +87,7 @@ __all__ = [
     "DerivedStream",
     "Effect",
     "Every",
+    "EvolveError",
     "Executed",
     "ForeignViewError",
     "Identifier",
@@ -123,6 +135,7 @@ __all__ = [
     "Scheduler",
     "Send",
     "SetDeadline",
+    "SharedStateWarning",
     "Specification",
     "Target",
     "TimerFired",
@@ -132,6 +145,7 @@ __all__ = [
     "Verdict",
     "WaitingEvent",
     "all_stand",
+    "current_process_id",
     "first_stands",
     "in_thread",
     "routed",

@@ -4,6 +4,7 @@ CalliopeError
 ├── ExpectedVersionError     the aggregate has another version: load it again, then decide again
 ├── ConflictError            other writers were faster at every attempt: try again later
 ├── CommandExpiredError      the deadline has passed
+├── EvolveError              `evolve` failed for events that are stored: correct it
 ├── OutboxError              an outbox cannot be used, or has a parked row
 └── PartitionsError          a projection or receptor has run with another number of partitions
 """
@@ -44,12 +45,35 @@ class CommandExpiredError(CalliopeError):
         super().__init__(f"the command for stream {stream_id!r} expired at {deadline.isoformat()}; nothing was stored")
 
 
+class EvolveError(CalliopeError):
+    """`evolve` or a conflict policy failed for events that are stored. Its own error is the `__cause__`.
+
+    Attributes:
+        stream_id: the stream of the aggregate or process, or the stream for the events of a decision.
+        is_executed: whether this call has stored these events. If not, they were there before, and it stored nothing.
+    """
+
+    def __init__(self, stream_id: str, error: Exception, *, is_executed: bool = False) -> None:
+        self.stream_id = stream_id
+        self.is_executed = is_executed
+        what = (
+            f"the command was executed and its events are stored in stream {stream_id!r}, but evolve failed for them"
+            if is_executed
+            else f"the state for stream {stream_id!r} cannot be computed: evolve failed for events that are stored"
+        )
+        super().__init__(f"{what}: {error!r}; correct evolve so that it accepts every stored event")
+
+
 class PartitionsError(CalliopeError):
     """A projection or receptor has another number of partitions in the journal, or that number cannot change now."""
 
 
 class UnsavedSnapshotWarning(UserWarning):
     """A snapshot could not be saved. No data is lost, but loading takes longer."""
+
+
+class SharedStateWarning(UserWarning):
+    """A part of a state is shared with callers, or with other aggregates or processes. The message says what to do."""
 
 
 class OutboxError(CalliopeError):

@@ -1,5 +1,11 @@
 """`Rejection`: the domain rejects a command and gives its reasons."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+_failed_streams: ContextVar[list[str]] = ContextVar("failed_streams")
+
 
 class Rejection(Exception):
     """The domain rejects a command or a value for known reasons.
@@ -29,3 +35,23 @@ class Rejection(Exception):
 
     def __str__(self) -> str:
         return "; ".join(self.reasons)
+
+
+@contextmanager
+def failed_streams() -> Iterator[list[str]]:
+    """Collect the ids of the streams whose repositories reject a command, or fail, during a block.
+
+    The sender of a command does not know the prefix of the repository. The exception cannot carry the id: it belongs to
+    the program, which may raise the same object for many streams.
+    """
+    stream_ids: list[str] = []
+    token = _failed_streams.set(stream_ids)
+    try:
+        yield stream_ids
+    finally:
+        _failed_streams.reset(token)
+
+
+def note_failure_in(stream_id: str) -> None:
+    """Add a stream to the enclosing `failed_streams`, if there is one."""
+    _failed_streams.get([]).append(stream_id)

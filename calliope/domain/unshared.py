@@ -1,81 +1,185 @@
-"""Copies mutable states and events, so that an `evolve` that works in place changes only its own state."""
+"""Tells whether a value of any class can change, and copies it so that the copy shares nothing that can."""
 
-from collections.abc import Collection
+from collections import deque
+from collections.abc import Callable, Collection, Iterator
 from copy import copy, deepcopy
-from datetime import date, datetime
+from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, auto
+from functools import lru_cache
+from gc import get_referents
+from logging import Logger
+from numbers import Number
+from pathlib import PurePath
+from re import Pattern
+from sys import maxsize
+from types import BuiltinFunctionType, FunctionType, MappingProxyType, MemberDescriptorType, ModuleType
 from typing import Any, TypeVar
 from uuid import UUID
 
-from calliope.events.values.parts import field_names
+from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
 
-State = TypeVar("State")
-Event = TypeVar("Event")
+T = TypeVar("T")
 
-_SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID})
+_SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID, object})
+_CONSTANTS = (Enum, Number, date, time, timedelta, tzinfo, range, PurePath, Pattern, Logger)
+_COLLECTIONS = (dict, MappingProxyType, tuple, list, frozenset, set, deque)
+_CODE = (type, FunctionType, BuiltinFunctionType)
 
 
-def unshared(initial: State) -> State:
-    """Return an initial state that its user may change: the same object if it is immutable, otherwise a copy.
+class _Kind(Enum):
+    CONSTANT = auto()
+    FROZEN = auto()  # its members cannot be replaced, but they may be mutable
+    MUTABLE = auto()  # also every class that is not known to be one of the others
 
-    If it cannot be copied, for example because it contains a lock, return the same object.
+
+def for_each_class(function: Callable[[Any], T]) -> Callable[[Any], T]:
+    """Return a function of a class that remembers its results."""
+    return lru_cache(CLASSES_REMEMBERED_MAX)(function)
+
+
+def unshared(value: T) -> T:
+    """Return a value that its user may change: the same object if it is immutable, otherwise a copy.
+
+    The copy shares the parts that cannot be copied, such as a lock. `deep_copy` reports them.
     """
-    if not is_mutable(initial):
-        return initial
-    try:
-        return deepcopy(initial)
-    except Exception:  # __deepcopy__ and __reduce__ may raise anything
-        return initial
+    return deep_copy(value, {})[0] if is_mutable(value) else value
 
 
-def unshared_event(event: Event) -> Event:
+def unshared_event(event: T) -> T:
     """Return an event as `unshared` does, but faster if it has only simple values."""
-    names = field_names(type(event))
-    if names is None or not _SCALARS.issuperset([type(getattr(event, name, None)) for name in names]):
+    if not hasattr(event, "__dataclass_fields__") or not _SCALARS.issuperset(map(type, members_of(event))):
         return unshared(event)
-    return event if _is_frozen(type(event)) else copy(event)
+    return copy(event) if _kind_of(type(event)) is _Kind.MUTABLE else event
+
+
+def detach_error(error: Exception, state: Any) -> None:
+    """Replace those arguments and attributes of an error with copies that contain mutable parts of a state."""
+    if not is_mutable((*error.args, *vars(error).values())) or not (own := mutable_parts(state)):
+        return
+
+    def detached(value: Any) -> Any:
+        return value if own.keys().isdisjoint(mutable_parts(value)) else unshared(value)
+
+    vars(error).update({name: detached(value) for name, value in vars(error).items()})
+    object.__setattr__(error, "args", tuple(map(detached, error.args)))  # the error may be a frozen dataclass
+
+
+def deep_copy(value: T, copies: dict[int, Any]) -> tuple[T, list[Any]]:
+    """Return a copy of a value, and the parts that it shares with the value because they cannot be copied.
+
+    Args:
+        value: the value.
+        copies: the `memo` of `copy.deepcopy`: the copy of each part, by the id of the part.
+    """
+    if _has_copied(value, copies):
+        return copies.get(id(value), value), []
+    # From the inside out, so that a failure affects only its own part, and a long chain needs no deep recursion.
+    shared = []
+    inner_first = list(parts_in(value))[::-1]
+    for part in sorted(inner_first, key=lambda part: bool(members_of(part))):
+        if isinstance(part, MappingProxyType):  # `deepcopy` refuses these
+            copies[id(part)] = MappingProxyType(deep_copy(get_referents(part)[0], copies)[0])
+        elif not _has_copied(part, copies):
+            copies[id(part)] = part
+            shared.append(part)
+    return copies.get(id(value), value), shared
+
+
+def _has_copied(value: Any, copies: dict[int, Any]) -> bool:
+    count = len(copies)
+    try:
+        deepcopy(value, copies)
+    except Exception:  # __deepcopy__ and __reduce__ may raise anything
+        while len(copies) > count:  # these may be half built
+            copies.popitem()
+        return False
+    return True
 
 
 def is_mutable(value: Any) -> bool:
     """Return whether anything in a value can be changed in place."""
-    if isinstance(value, (list, dict, set, bytearray)):
-        return True
-    if isinstance(value, (tuple, frozenset)):
-        return any(map(is_mutable, value))
-    names = field_names(type(value))
-    if names is None:
-        is_unhashable = type(value).__hash__ is None  # such as a deque or an array of NumPy
-        return is_unhashable or hasattr(value, "__dict__") or hasattr(type(value), "__slots__")
-    return not _is_frozen(type(value)) or any(is_mutable(getattr(value, name, None)) for name in names)
+    return not is_small_and_immutable(value, maxsize)
 
 
 def is_small_and_immutable(value: Any, values_max: int) -> bool:
     """Return whether nothing in a value can be changed in place; False if it consists of too many values to check."""
-    waiting = [value]
+    waiting, seen = [value], set[int]()
     while waiting:
         value = waiting.pop()
-        if type(value) in _SCALARS or isinstance(value, Enum):
+        if type(value) in _SCALARS or (kind := _kind_of(type(value))) is _Kind.CONSTANT or id(value) in seen:
             continue
-        if isinstance(value, (tuple, frozenset)):
-            parts: Collection[Any] = value
-        elif (names := field_names(type(value))) is not None and _is_frozen(type(value)):
-            parts = [getattr(value, name, None) for name in names]
-        elif is_mutable(value):
+        if kind is _Kind.MUTABLE:
             return False
-        else:
-            continue
-        values_max -= len(parts)
+        seen.add(id(value))
+        members = members_of(value)
+        values_max -= len(members)
         if values_max < 0:
             return False
-        waiting += parts
+        waiting += members
     return True
 
 
-def _is_frozen(value_class: Any) -> bool:
-    """Return whether the fields of a dataclass, struct or pydantic model cannot be set. Others count as mutable."""
-    if hasattr(value_class, "__dataclass_params__"):
-        return bool(value_class.__dataclass_params__.frozen)
-    if hasattr(value_class, "__struct_config__"):
-        return bool(value_class.__struct_config__.frozen)
-    return bool(getattr(value_class, "model_config", {}).get("frozen"))
+def mutable_parts(value: Any) -> dict[int, Any]:
+    """Return the objects in a value that can be changed in place, by id. The value itself may be one of them."""
+    return {id(part): part for part in parts_in(value) if _kind_of(type(part)) is _Kind.MUTABLE}
+
+
+def parts_in(value: Any) -> Iterator[Any]:
+    """Yield a value and all objects in it, except constants: each once, and the outer ones first."""
+    waiting, seen = [value], set[int]()
+    for part in waiting:
+        if type(part) not in _SCALARS and _kind_of(type(part)) is not _Kind.CONSTANT and id(part) not in seen:
+            seen.add(id(part))
+            yield part
+            waiting.extend(members_of(part))
+
+
+def members_of(value: Any) -> Collection[Any]:
+    """Return the elements and attributes of an object, including private ones and those that are not fields."""
+    value_class = type(value)
+    if value_class in (tuple, list, frozenset, set):
+        return value  # type: ignore[no-any-return]
+    slots, has_attributes = _layout_of(value_class)
+    members = [*vars(value).values()] if has_attributes else []
+    for slot in slots:
+        try:  # noqa: SIM105 - `suppress` takes longer than the rest of this function
+            members.append(slot.__get__(value))
+        except AttributeError:  # it is not set
+            pass
+    if not isinstance(value, _COLLECTIONS):
+        return members
+    if isinstance(value, (dict, MappingProxyType)):
+        return [*members, *value, *value.values()]
+    return [*members, *value]
+
+
+@for_each_class
+def _layout_of(value_class: Any) -> tuple[tuple[MemberDescriptorType, ...], bool]:
+    """Return the slots of a class, and whether its objects have a `__dict__` to look into."""
+    if hasattr(value_class, "__del__") or value_class is ModuleType:  # a partial copy could close a resource
+        return (), False
+    slots = [
+        slot
+        for base in value_class.__mro__
+        if "__slots__" in vars(base) or hasattr(base, "__struct_fields__")
+        for name, slot in vars(base).items()
+        if isinstance(slot, MemberDescriptorType) and name != "__pydantic_fields_set__"
+    ]
+    return tuple(slots), bool(value_class.__dictoffset__)
+
+
+@for_each_class
+def _kind_of(value_class: Any) -> _Kind:
+    if value_class in _SCALARS or issubclass(value_class, _CONSTANTS + _CODE):
+        return _Kind.CONSTANT
+    if issubclass(value_class, (tuple, frozenset, MappingProxyType)):
+        is_frozen = True
+    elif hasattr(value_class, "__dataclass_params__"):
+        is_frozen = value_class.__dataclass_params__.frozen
+    elif hasattr(value_class, "__struct_config__"):
+        is_frozen = value_class.__struct_config__.frozen
+    else:  # pydantic lets a program set the private attributes of a frozen model
+        has_private = getattr(value_class, "__private_attributes__", None)
+        is_frozen = not has_private and bool(getattr(value_class, "model_config", {}).get("frozen"))
+    return _Kind.FROZEN if is_frozen and not hasattr(value_class, "__del__") else _Kind.MUTABLE

@@ -6,6 +6,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from typing_extensions import TypeForm
 
+from calliope.domain.states.lending import Loan
 from calliope.events.recorded_event import PersistReply
 
 State = TypeVar("State")
@@ -49,6 +50,10 @@ class Aggregate(Protocol[State, Event]):
         """The id of the stream."""
         ...
 
+    def lend(self) -> Loan[State]:
+        """Return a loan of the current state, for a result."""
+        ...
+
     async def load(self, state_type: TypeForm[State] | None) -> None:
         """Read the newest snapshot and the events after it. Without a snapshot or a `state_type`, read all events."""
         ...
@@ -68,7 +73,11 @@ class Aggregate(Protocol[State, Event]):
         ...
 
     def take(self, events: Sequence[Event], reply: PersistReply[Event]) -> None:
-        """Apply events to the state that were just stored after the included ones."""
+        """Apply events to the state that were just stored after the included ones. The state may keep them.
+
+        Raises:
+            EvolveError: the aggregate is then no longer loaded.
+        """
         ...
 
     async def stored_as(self, event_id: str) -> Stored[Event] | None:

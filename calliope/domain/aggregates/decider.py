@@ -7,10 +7,10 @@ same for all deciders and is in `Repository`.
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from functools import reduce
-from typing import Generic, TypeVar
+from functools import cached_property
+from typing import Any, Generic, TypeVar
 
-from calliope.domain.unshared import unshared
+from calliope.domain.states.evolution import Evolution
 from calliope.limits import EVOLVE_VERSION_MAX, checked_number
 
 State = TypeVar("State")
@@ -26,9 +26,9 @@ class Decider(Generic[State, Command, Event]):
 
     Name the three types, as here, because type checkers cannot infer the events from the result of `decide`.
 
-    Both functions must be pure: they read no clock, draw no random numbers, and change neither the state nor the
-    command. The reason is that a conflict decides a command again, and loading applies the same events again. The
-    command must contain everything they need to know.
+    Both functions must be pure: they read no clock, draw no random numbers, and change nothing, except that `evolve`
+    may change the state that it gets. The reason is that a conflict decides a command again, and loading applies the
+    same events again. The command must contain everything they need to know.
 
     Attributes:
         initial: the state before the first event. Prefer an immutable value, such as a frozen dataclass; each aggregate
@@ -49,9 +49,13 @@ class Decider(Generic[State, Command, Event]):
     def __post_init__(self) -> None:
         checked_number("evolve_version", self.evolve_version, minimum=1, maximum=EVOLVE_VERSION_MAX)
 
+    @cached_property
+    def _evolution(self) -> Evolution[State, Event]:
+        return Evolution(self.initial, self.evolve)
+
     def new_state(self) -> State:
         """Return the state before the first event, for one aggregate. Its mutable parts are not shared."""
-        return unshared(self.initial)
+        return self._evolution.new_state()
 
     def events_of(self, command: Command, state: State) -> tuple[Event, ...]:
         """Return the events that a command causes; there may be none.
@@ -63,11 +67,16 @@ class Decider(Generic[State, Command, Event]):
 
     def state_after(self, events: Iterable[Event], state: State) -> State:
         """Return the state after further events."""
-        return reduce(self.evolve, events, state)
+        return self._evolution.state_after(events, state)
 
     def state_of(self, events: Iterable[Event]) -> State:
         """Return the state of an aggregate with these events."""
         return self.state_after(events, self.new_state())
+
+
+def evolution_of(decider: Decider[State, Any, Event]) -> Evolution[State, Event]:
+    """Return what copies and evolves the states of a decider."""
+    return decider._evolution  # noqa: SLF001 - not a part of the public class
 
 
 def listed_events(events: Event | Sequence[Event] | None) -> tuple[Event, ...]:

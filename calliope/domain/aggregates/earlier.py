@@ -68,7 +68,7 @@ class EarlierStates(Generic[State, Event]):
         def apply(record: RecordedEvent[Event]) -> None:
             nonlocal state, position
             if record.sequence_number > version:
-                state = self.decider.evolve(state, record.data)
+                state = self.decider.state_after([record.data], state)
             position = record.position
 
         stream = self.journal.event_stream(stream_id, self.event_type)

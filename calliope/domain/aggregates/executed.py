@@ -1,9 +1,9 @@
 """The results of a repository: a loaded aggregate, and the outcome of a command."""
 
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
-from calliope.domain.unshared import unshared
+from calliope.domain.states.lending import Loan
 
 State = TypeVar("State")
 Event = TypeVar("Event")
@@ -11,24 +11,34 @@ Result = TypeVar("Result")
 
 
 class _CopiedWhenRead:
-    """Gives the reader of a result its own copy of a mutable state, so that changes do not reach the repository.
-
-    Most callers of `execute` never read the state, and copying a large one takes longer than the command.
-    """
+    """Turns the `Loan` in a result into a state when the first reader asks for it."""
 
     def __get__(self, result: Any, result_class: Any = None) -> Any:
         if result is None:
             return self
-        if "_lent" in vars(result):
-            vars(result)["state"] = unshared(vars(result).pop("_lent"))
+        if (loan := vars(result).get("_lent")) is not None:
+            vars(result).setdefault("state", loan.copy())  # another thread may have been faster
+            vars(result).pop("_lent", None)
         return vars(result)["state"]
 
     def __set__(self, result: Any, state: object) -> None:
-        vars(result)["_lent"] = state
+        vars(result)["_lent" if isinstance(state, Loan) else "state"] = state
+
+
+def _attributes_of(result: Any) -> dict[str, Any]:
+    """Return what `pickle` and `copy` take of a result: its state, never the loan."""
+    state = result.state
+    return {**vars(result), "state": state}
+
+
+def when_read(loan: Loan[State]) -> State:
+    """Return a loan as the `state` argument of a result."""
+    return cast(State, loan)
 
 
 def _with_own_state(result_class: type[Result]) -> type[Result]:
     result_class.state = _CopiedWhenRead()  # type: ignore[attr-defined] # the dataclass has the field
+    result_class.__getstate__ = _attributes_of  # type: ignore[method-assign,assignment]
     return result_class
 
 
@@ -53,8 +63,9 @@ class Executed(Generic[State, Event]):
 
     Attributes:
         events: the events that the command caused; there may be none.
-        state: the aggregate's state after these events and any later ones. If it is mutable, this is a copy.
-        version: the sequence number of the last event in that state.
+        state: the aggregate's state at `version`. If it is mutable, this is a copy.
+        version: the sequence number of the last of these events. For a duplicate, or if there are none, that of the
+            aggregate's last event.
         position: the position of the last of these events in the journal: a reader that has reached it has seen them.
             If there are none, the position of the aggregate's last event; 0 if it has none.
         duplicate: whether the command was already executed earlier. Then `events` are those of the first execution.

@@ -25,8 +25,8 @@ from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy
-from calliope.domain.aggregates.decider import Decider, listed_events
-from calliope.domain.unshared import is_mutable, unshared, unshared_event
+from calliope.domain.aggregates.decider import Decider, evolution_of, listed_events
+from calliope.domain.unshared import is_mutable, unshared_event
 from calliope.events.codec import UnknownEvent
 from calliope.events.recorded_event import RecordedEvent, common_place
 from crdts import VersionVector
@@ -172,7 +172,7 @@ class History(Generic[State, Event]):
         folded = self._folded[count - 1] if count else self._beginning
         if not is_mutable(folded.state):
             return folded
-        state = unshared(self._beginning.state)
+        state = evolution_of(self._decider).copy(self._beginning.state)
         for earlier in self._folded[:count]:
             state = self._after_copies(earlier.events, state)
         return replace(folded, state=state)
@@ -214,7 +214,9 @@ class History(Generic[State, Event]):
         if change.version.descends(before.counting):
             return change.events
         is_twin = not all(map(change.version.descends, self._versions.get(change.id, ())))
-        return () if is_twin else self._judged(before.state, change)
+        judged = () if is_twin else self._judged(before.state, change)
+        stored = set(map(id, change.events))  # the policy may have put parts of the state into other events
+        return tuple([event if id(event) in stored else unshared_event(event) for event in judged])
 
     def _judged(self, state: State, change: Change[Event]) -> Sequence[Event]:
         """Let the policy judge the known events. Unknown ones always count, or the state could not show them."""

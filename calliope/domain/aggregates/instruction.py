@@ -10,6 +10,7 @@ from uuid import UUID
 
 from calliope.domain.aggregates.decider import Decider
 from calliope.domain.errors import CommandExpiredError
+from calliope.domain.unshared import detach_error, unshared_event
 from calliope.errors import ExpectedVersionError, shortened
 from calliope.limits import checked_number, checked_text
 from calliope.streams.event_stream import MicrosecondClock
@@ -83,11 +84,15 @@ class Instruction:
     def decided(
         self, decider: Decider[State, Any, Event], command: Any, state: State, version: int, clock: MicrosecondClock
     ) -> tuple[tuple[Event, ...], Exception | None]:
-        """Return the events that a command causes, or the error that rejects it."""
+        """Return the events that a command causes, or the error that rejects it.
+
+        The events are copies, because `decide` may put parts of the state or of the command into them.
+        """
         try:
             self.check(version, clock)
-            return decider.events_of(command, state), None
+            return tuple(map(unshared_event, decider.events_of(command, state))), None
         except Exception as refusal:
+            detach_error(refusal, state)
             return (), refusal
 
     def wrote(self, metadata: Mapping[str, Any]) -> bool:

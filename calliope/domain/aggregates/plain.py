@@ -7,7 +7,9 @@ from typing import Any, Generic, TypeVar
 from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.aggregate import Stored
-from calliope.domain.aggregates.decider import Decider
+from calliope.domain.aggregates.decider import Decider, evolution_of
+from calliope.domain.errors import EvolveError
+from calliope.domain.states.lending import Lender, Loan
 from calliope.errors import AggregateClosedError, EventsRemovedError, ExpectedVersionError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import PersistReply, RecordedEvent
@@ -52,9 +54,11 @@ class PlainAggregate(Generic[State, Event]):
         self._is_closed = is_closed
         self._checked_at = 0
         self._state_type: TypeForm[State] | None = None
+        self._lender = Lender(evolution_of(decider))
         self._clear()
 
     def _clear(self) -> None:
+        self._lender.abandon()
         self.state = self._decider.new_state()
         self.version = 0
         self.position = 0
@@ -65,6 +69,10 @@ class PlainAggregate(Generic[State, Event]):
     def stream_id(self) -> str:
         """The id of the stream."""
         return self._stream.stream_id
+
+    def lend(self) -> Loan[State]:
+        """Return a loan of the current state, for a result."""
+        return self._lender.lend(self.state)
 
     async def load(self, state_type: TypeForm[State] | None) -> None:
         """Read the newest snapshot and the events after it, with one request to the journal.
@@ -82,7 +90,7 @@ class PlainAggregate(Generic[State, Event]):
             if snapshot is None:
                 self._take(restored.records)
             elif restored.records:
-                self.state, self.version = snapshot.state, snapshot.sequence_number
+                self.move_to(snapshot.state, snapshot.sequence_number, 0)
                 self.snapshot_version = snapshot.sequence_number
                 self._take(restored.records)
             else:
@@ -131,15 +139,15 @@ class PlainAggregate(Generic[State, Event]):
 
     def take(self, events: Sequence[Event], reply: PersistReply[Event]) -> None:
         """Apply events to the state that were just stored after the included ones."""
-        state = self._decider.state_after(events, self.state)
-        self.state, self.version, self.position = state, reply.sequence_number, reply.position
+        self._apply(events, reply.sequence_number, reply.position, is_executed=True)
 
     def request_for(self, events: Sequence[Event], metadata: Mapping[str, Any], event_id: str | None) -> AppendRequest:
         """Return the checked and encoded request for events, without an expected version."""
         return self._stream.prepared(events, event_id=event_id, metadata=metadata or None).request
 
     def move_to(self, state: State, version: int, position: int) -> None:
-        """Take the state after events that were just stored after the included ones."""
+        """Take another state, which shares nothing mutable with the present one."""
+        self._lender.abandon()
         self.state, self.version, self.position = state, version, position
 
     async def stored_as(self, event_id: str) -> Stored[Event] | None:
@@ -173,7 +181,13 @@ class PlainAggregate(Generic[State, Event]):
         """Apply consecutive records to the state; skip those that it already includes."""
         if records:
             new = records[max(self.version + 1 - records[0].sequence_number, 0) :]
-            self._set(self._decider.state_after([record.data for record in new], self.state), records[-1])
+            self._apply([record.data for record in new], records[-1].sequence_number, records[-1].position)
 
-    def _set(self, state: State, last: RecordedEvent[Event]) -> None:
-        self.state, self.version, self.position = state, last.sequence_number, last.position
+    def _apply(self, events: Sequence[Event], version: int, position: int, *, is_executed: bool = False) -> None:
+        try:
+            self._lender.before_change(events)
+            state = self._decider.state_after(events, self.state)
+        except Exception as error:
+            self._clear()  # `evolve` may have changed the state in part
+            raise EvolveError(self.stream_id, error, is_executed=is_executed) from error
+        self.state, self.version, self.position = state, version, position

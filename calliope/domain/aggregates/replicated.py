@@ -1,18 +1,20 @@
 """`ReplicatedAggregate`: the aggregate of a stream that several replicas write concurrently."""
 
 import os
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar
 
 from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.aggregate import Stored
 from calliope.domain.aggregates.conflict_policy import ConflictPolicy
-from calliope.domain.aggregates.decider import Decider
+from calliope.domain.aggregates.decider import Decider, evolution_of
 from calliope.domain.aggregates.history import EXECUTION, History, changes_in
 from calliope.domain.aggregates.plain import PROBE
 from calliope.domain.aggregates.resuming import SharedSnapshots, all_records
+from calliope.domain.errors import EvolveError
+from calliope.domain.states.lending import Lender, Loan
 from calliope.errors import EventsRemovedError, ExpectedVersionError, ReplicaIdInUseError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import PersistReply, RecordedEvent
@@ -50,6 +52,7 @@ class ReplicatedAggregate(Generic[State, Event]):
         self._open_probes = open_probes
         self._stream = open_stream()
         self._history = History(decider, policy)
+        self._lender = Lender(evolution_of(decider))
         self.state = decider.new_state()
         self.version = 0
         self.position = 0
@@ -61,11 +64,17 @@ class ReplicatedAggregate(Generic[State, Event]):
         """The id of the stream."""
         return self._stream.stream_id
 
+    def lend(self) -> Loan[State]:
+        """Return a loan of the current state, for a result."""
+        return self._lender.lend(self.state)
+
     async def load(self, state_type: TypeForm[State] | None) -> None:
         """Read the newest snapshot that fits and the other events, or all events. `state_type` is not needed."""
         snapshots = self._snapshots
         resumed = await (all_records(self._stream) if snapshots is None else snapshots.resumed(self._stream))
-        self._history.begin(changes_in(resumed.records), resumed.start)
+        self._lender.abandon()
+        with self._evolving():
+            self._history.begin(changes_in(resumed.records), resumed.start)
         self._note([] if resumed.last is None else [resumed.last])
         if snapshots is not None:
             self.snapshot_version = sum(resumed.covered.values()) + snapshots.every
@@ -75,9 +84,11 @@ class ReplicatedAggregate(Generic[State, Event]):
         """Read the events that were written or have arrived since; load again if some of them belong far back."""
         with suppress(EventsRemovedError):  # a snapshot may replace them; if not, loading raises the error again
             records = await self._stream.records(after=self.version).run_collect()
-            if self._history.add(changes_in(records)):
-                self._note(records)
-                return
+            with self._evolving():
+                self._lender.before_change(None if records else ())  # they may not come last, or not count
+                if self._history.add(changes_in(records)):
+                    self._note(records)
+                    return
         await self.load(None)
 
     async def save_snapshot(self) -> None:
@@ -109,7 +120,10 @@ class ReplicatedAggregate(Generic[State, Event]):
 
     def take(self, events: Sequence[Event], reply: PersistReply[Event]) -> None:
         """Apply events to the state that were just stored. They have observed everything, so they come last."""
-        self._history.add(changes_in(reply.records))
+        changes = changes_in(reply.records)
+        with self._evolving(is_executed=True):
+            self._lender.before_change([event for change in changes for event in change.events])
+            self._history.add(changes)
         self._note(reply.records)
 
     async def stored_as(self, event_id: str) -> Stored[Event] | None:
@@ -120,6 +134,14 @@ class ReplicatedAggregate(Generic[State, Event]):
             return None
         first, last = reply.records[0].sequence_number, reply.sequence_number
         return Stored(tuple(await self._stream.query(after=first - 1, until=last).run_collect()), reply.position)
+
+    @contextmanager
+    def _evolving(self, *, is_executed: bool = False) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            self.is_loaded = False  # the history may have changed in part
+            raise EvolveError(self.stream_id, error, is_executed=is_executed) from error
 
     def _note(self, records: Sequence[RecordedEvent[Event]]) -> None:
         self.state = self._history.state

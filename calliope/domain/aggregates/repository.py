@@ -17,7 +17,7 @@ from calliope.domain.aggregates.cache import AggregateCache
 from calliope.domain.aggregates.conflict_policy import ConflictPolicy, all_stand
 from calliope.domain.aggregates.decider import Decider
 from calliope.domain.aggregates.earlier import EarlierStates, Moment
-from calliope.domain.aggregates.executed import Executed, Loaded
+from calliope.domain.aggregates.executed import Executed, Loaded, when_read
 from calliope.domain.aggregates.history import accepted_records
 from calliope.domain.aggregates.instruction import Instruction
 from calliope.domain.aggregates.plain import PlainAggregate
@@ -26,6 +26,8 @@ from calliope.domain.aggregates.resuming import SharedSnapshots
 from calliope.domain.aggregates.together import BATCH_COMMANDS_MAX, Batch, Ticket
 from calliope.domain.errors import ConflictError, UnsavedSnapshotWarning
 from calliope.domain.identity import Identifier
+from calliope.domain.rejection import note_failure_in
+from calliope.domain.unshared import unshared_event
 from calliope.errors import ExpectedVersionError, shortened
 from calliope.events.codec import NO_TYPE, UntypedEvent, event_classes
 from calliope.events.recorded_event import RecordedEvent
@@ -167,6 +169,7 @@ class Repository(Generic[State, Command, Event]):
             ConflictError: other writers were faster at every attempt; nothing was stored.
             AggregateClosedError: the stream was archived as a whole, or closed; nothing was stored.
             CommandExpiredError: the deadline has passed; nothing was stored.
+            EvolveError: `evolve` failed; the error says whether the events of this command are stored.
             EventError, JournalError: the events cannot be read or persisted; see `EventStream.persist`.
             TypeError, ValueError: an argument is invalid; nothing was stored.
 
@@ -191,6 +194,7 @@ class Repository(Generic[State, Command, Event]):
                     ticket.is_withdrawn = True  # if this batch meets a conflict, the next one must not store it
                     await ticket.batch.wait()
                 if ticket is None or not isinstance(ticket.outcome, Executed):
+                    note_failure_in(instruction.stream_id)
                     raise
                 return ticket.outcome
             finally:
@@ -213,13 +217,14 @@ class Repository(Generic[State, Command, Event]):
             EventsRemovedError: the state needs events that were deleted, or that are in an archive that is not open.
             TypeError, ValueError: an argument is invalid, or `at` is given for replicated aggregates.
             EventError, JournalError: its events cannot be read.
+            EvolveError: `evolve` failed for its current state.
             AggregateClosedError: its stream was archived as a whole, or closed.
         """
         if position is not None or at is not None:
             return await self._earlier(self._stream_id(stream_id), position, at)
         async with self._cache.lent(self._stream_id(stream_id)) as aggregate:
             await self._make_current(aggregate)
-            return Loaded(aggregate.state, aggregate.version)
+            return Loaded(when_read(aggregate.lend()), aggregate.version)
 
     def accepted(self, records: Sequence[RecordedEvent[Event]]) -> Sequence[RecordedEvent[Event]]:
         """Return the events of an aggregate that count, in the order that is the same on all replicas.
@@ -326,12 +331,13 @@ class Repository(Generic[State, Command, Event]):
     async def _stored(
         self, aggregate: Aggregate[State, Event], events: tuple[Event, ...], instruction: Instruction
     ) -> Executed[State, Event]:
-        reply = await aggregate.persist(events, metadata=instruction.metadata, event_id=instruction.event_id)
+        kept = tuple(map(unshared_event, events))  # the caller gets `events`, and the state may keep these
+        reply = await aggregate.persist(kept, metadata=instruction.metadata, event_id=instruction.event_id)
         if instruction.event_id is not None and not instruction.wrote(reply.stored_metadata):
             earlier = tuple(record.data for record in reply.records)
             return await self._duplicate(aggregate, earlier, reply.position)
-        aggregate.take(events, reply)
-        return Executed(events, aggregate.state, aggregate.version, aggregate.position)
+        aggregate.take(kept, reply)
+        return Executed(events, when_read(aggregate.lend()), aggregate.version, aggregate.position)
 
     async def _without_events(
         self, aggregate: Aggregate[State, Event], instruction: Instruction, refusal: Exception | None
@@ -343,13 +349,13 @@ class Repository(Generic[State, Command, Event]):
                 return await self._duplicate(aggregate, earlier.events, earlier.position)
         if refusal is not None:
             raise refusal
-        return Executed((), aggregate.state, aggregate.version, aggregate.position)
+        return Executed((), when_read(aggregate.lend()), aggregate.version, aggregate.position)
 
     async def _duplicate(
         self, aggregate: Aggregate[State, Event], earlier: tuple[Event, ...], position: int
     ) -> Executed[State, Event]:
         await aggregate.catch_up()
-        return Executed(earlier, aggregate.state, aggregate.version, position, duplicate=True)
+        return Executed(earlier, when_read(aggregate.lend()), aggregate.version, position, duplicate=True)
 
     async def _make_current(self, aggregate: Aggregate[State, Event]) -> None:
         if aggregate.is_loaded:

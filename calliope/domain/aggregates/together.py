@@ -15,10 +15,11 @@ from typing import Any, Generic, TypeVar
 import anyio
 from msgspec import structs
 
-from calliope.domain.aggregates.decider import Decider
-from calliope.domain.aggregates.executed import Executed
+from calliope.domain.aggregates.decider import Decider, evolution_of
+from calliope.domain.aggregates.executed import Executed, when_read
 from calliope.domain.aggregates.instruction import Instruction
 from calliope.domain.aggregates.plain import PlainAggregate
+from calliope.domain.states.lending import Lender, Loan
 from calliope.domain.unshared import is_small_and_immutable, unshared_event
 from calliope.errors import ExpectedVersionError, StorageError
 from calliope.personal.keyring import Keyring
@@ -84,6 +85,7 @@ class _Step(Generic[State, Event]):
     events: tuple[Event, ...]
     refusal: Exception | None
     state: State
+    loan: Loan[State]
 
 
 class Batch(Generic[State, Event]):
@@ -120,7 +122,7 @@ class Batch(Generic[State, Event]):
 
         Cancellation does not affect a commit that has begun. The aggregate is then only outdated.
         """
-        # An `evolve` that works in place would show the pending state to the readers of earlier results.
+        # An `evolve` that works in place would put pending events into the state of the aggregate.
         if not is_small_and_immutable(aggregate.state, VALUES_PER_COMMAND * len(tickets)):
             return
         await self._decide(aggregate, tickets)
@@ -146,6 +148,7 @@ class Batch(Generic[State, Event]):
     async def _decide(self, aggregate: PlainAggregate[State, Event], tickets: Iterable[Ticket[State, Event]]) -> None:
         """Decide commands in order, until one must be executed alone."""
         state, version, byte_count, event_ids = aggregate.state, aggregate.version, 0, set[str]()
+        lender = Lender(evolution_of(self._decider))  # a state between the first and the last may be mutable
         for ticket in tickets:
             instruction, event_id = ticket.instruction, ticket.instruction.event_id
             is_other_kind = bool(self._parts) and (event_id is None) == bool(event_ids)  # all parts have ids, or none
@@ -161,6 +164,7 @@ class Batch(Generic[State, Event]):
                     if self._keyring is not None:
                         await self._keyring.prepare(subjects_in(events))
                     part = ticket.context.run(aggregate.request_for, events, instruction.metadata, event_id)
+                    lender.before_change(events)
                     state = self._decider.state_after(map(unshared_event, events), state)
                 except Exception:  # the same happens when the command is executed alone, and its caller gets the error
                     return
@@ -169,7 +173,7 @@ class Batch(Generic[State, Event]):
                 byte_count += sum([len(event.payload) for event in part.events])
                 if event_id is not None:
                     event_ids.add(event_id)
-            self._steps.append(_Step(ticket, events, refusal, state))
+            self._steps.append(_Step(ticket, events, refusal, state, lender.lend(state)))
 
     async def _commit(self) -> None:
         failure: Exception | None = StorageError("the commit was interrupted; the events may or may not be stored")
@@ -194,5 +198,5 @@ class Batch(Generic[State, Event]):
         for step in self._steps:
             if step.events:
                 last = next(remaining)[-1]
-            executed = Executed(step.events, step.state, last.sequence_number, last.position)
+            executed = Executed(step.events, when_read(step.loan), last.sequence_number, last.position)
             step.ticket.outcome = executed if step.refusal is None else step.refusal

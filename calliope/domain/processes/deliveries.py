@@ -165,6 +165,7 @@ class ProcessDeliveries:
             kind, answer = f"parked {instance.sequence_number}", CommandParked(command_id, outcome.error)
         elif outcome.reasons is not None:
             answer = CommandRejected(command_id, decided.to, decided.command, outcome.reasons)
+            instance.rejected_in[command_id] = outcome.rejected_in or decided.to
         event_id = derived_id(instance.stream.stream_id, command_id, kind)
         records = await self._appended(instance, answer, event_id)
         if outcome.error is not None:

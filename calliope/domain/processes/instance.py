@@ -7,13 +7,12 @@ from typing import Any, Generic, TypeVar
 
 import anyio
 
-from calliope.domain.errors import UnsavedSnapshotWarning
+from calliope.domain.errors import EvolveError, UnsavedSnapshotWarning
 from calliope.domain.processes import events as recorded
 from calliope.domain.processes.events import ProcessEvent
-from calliope.domain.processes.process import Process
+from calliope.domain.processes.process import Process, evolution_of
 from calliope.domain.processes.snapshot import ProcessSnapshot, StateForm
 from calliope.domain.reacting.carried import Carrier
-from calliope.domain.unshared import unshared
 from calliope.events.recorded_event import RecordedEvent
 from calliope.personal.redaction import Hide, unhidden
 from calliope.streams.event_stream import EventStream
@@ -50,13 +49,15 @@ class ProcessInstance(Generic[State, Event]):
         deadlines: the deadlines that it waits for, by id.
         parked: the reason why its next command is not delivered, or None.
         owner: the manager that wrote the last reaction or outcome, and that delivers the next commands.
+        has_failed: whether a record could not be applied. The process must then be loaded again before it reacts.
+        rejected_in: the full stream id of each command whose rejection this manager has yet to receive, by command id.
         sequence_number: the last record of the stream that was applied.
         snapshot_number: the last record that the newest known snapshot includes.
     """
 
     __slots__ = (
         "_events",
-        "_evolve",
+        "_evolution",
         "_evolve_version",
         "_form",
         "_former_stream",
@@ -65,8 +66,10 @@ class ProcessInstance(Generic[State, Event]):
         "_snapshots",
         "completed",
         "deadlines",
+        "has_failed",
         "owner",
         "parked",
+        "rejected_in",
         "sequence_number",
         "snapshot_number",
         "state",
@@ -87,7 +90,19 @@ class ProcessInstance(Generic[State, Event]):
     ) -> None:
         self.stream = stream
         self._former_stream = former_stream
-        self.state = unshared(process.initial)
+        self._form = form
+        self._snapshots = snapshots
+        self._evolution = evolution_of(process)
+        self._evolve_version = process.evolve_version
+        self._events = events
+        self._hide = hide
+        self._loading: anyio.Lock | None = None
+        self.has_failed = False
+        self.rejected_in: dict[str, str] = {}
+        self._clear()
+
+    def _clear(self) -> None:
+        self.state = self._evolution.new_state()
         self.through = 0
         self.completed = False
         self.undelivered: dict[str, RecordedEvent[recorded.CommandDecided]] = {}
@@ -96,13 +111,6 @@ class ProcessInstance(Generic[State, Event]):
         self.owner: str | None = None
         self.sequence_number = 0
         self.snapshot_number = 0
-        self._form = form
-        self._snapshots = snapshots
-        self._evolve = process.evolve
-        self._evolve_version = process.evolve_version
-        self._events = events
-        self._hide = hide
-        self._loading: anyio.Lock | None = None
 
     @property
     def is_open(self) -> bool:
@@ -119,6 +127,7 @@ class ProcessInstance(Generic[State, Event]):
                 complete = await self._restore()
             if not complete:
                 await self.refresh()
+            self.has_failed = False
         if not loading.statistics().tasks_waiting:
             self._loading = None
 
@@ -223,7 +232,12 @@ class ProcessInstance(Generic[State, Event]):
     def _fold(self, records: Iterable[RecordedEvent[ProcessEvent]]) -> None:
         for record in records:
             if record.sequence_number > self.sequence_number:
-                self._note(record.data, record)
+                try:
+                    self._note(record.data, record)
+                except Exception:
+                    self._clear()  # the state lacks this record, or has a part of it
+                    self.has_failed = True
+                    raise
                 self.sequence_number = record.sequence_number
                 self.owner = record.metadata.get(INSTANCE, self.owner)
 
@@ -235,7 +249,11 @@ class ProcessInstance(Generic[State, Event]):
     def _(self, event: recorded.EventReceived, record: RecordedEvent[Any]) -> None:
         if event.position < record.position:  # else the journal is a copy with lower positions
             self.through = max(self.through, event.position)  # a parked event may be received late
-        self.state = self._evolve(self.state, self._events.value_of(event.event, record))
+        received = self._events.value_of(event.event, record)
+        try:
+            self.state = self._evolution.state_after([received], self.state)
+        except Exception as error:
+            raise EvolveError(record.stream_id, error) from error
         if event.deadline_id is not None:
             self.deadlines.pop(event.deadline_id, None)
 

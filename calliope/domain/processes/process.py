@@ -6,16 +6,22 @@ and `ProcessManager` does it exactly once.
 """
 
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import cached_property
 from typing import Any, Generic, TypeVar
 
+from calliope.domain.states.evolution import Evolution
+from calliope.domain.unshared import unshared_event
 from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import EVOLVE_VERSION_MAX, STREAM_ID_BYTES_MAX, TAG_BYTES_MAX, checked_number, checked_text
 from calliope.runtime.instants import due_at
 
 State = TypeVar("State")
 Event = TypeVar("Event")
+
+_process_id: ContextVar[str | None] = ContextVar("process_id", default=None)
 
 
 @dataclass(frozen=True)
@@ -97,7 +103,7 @@ class Process(Generic[State, Event]):
         initial: the state before the first event. If it is mutable, each process gets a copy.
         correlate: takes a recorded event and returns the id of the process that should receive it, or None.
         react: takes the state *after* an event, and the event. Returns an effect, or a list or tuple of effects; an
-            empty list or None if there is nothing to do.
+            empty list or None if there is nothing to do. `current_process_id` tells it which process reacts.
         evolve: takes the state and an event, and returns the next state.
         on_rejected: takes a rejected command and returns an event, which the process then receives like any other; or
             None to ignore the rejection. Without this function, a rejection is only recorded and logged.
@@ -115,15 +121,39 @@ class Process(Generic[State, Event]):
     def __post_init__(self) -> None:
         checked_number("evolve_version", self.evolve_version, minimum=1, maximum=EVOLVE_VERSION_MAX)
 
-    def after(self, state: State, event: Event) -> tuple[State, tuple[Effect, ...]]:
-        """Return the state after an event, and the effects of the event.
+    @cached_property
+    def _evolution(self) -> Evolution[State, Event]:
+        return Evolution(self.initial, self.evolve)
+
+    def after(self, state: State, event: Event, process_id: str | None = None) -> tuple[State, tuple[Effect, ...]]:
+        """Return the state after an event, and the effects of the event. `process_id` is for `current_process_id`.
 
         Raises:
             TypeError: `react` returned something that is not an effect.
             Exception: any error of the functions.
         """
-        evolved = self.evolve(state, event)
-        return evolved, _checked_effects(self.react(evolved, event))
+        evolved = self._evolution.state_after([unshared_event(event)], state)
+        token = _process_id.set(process_id)
+        try:
+            return evolved, _checked_effects(self.react(evolved, event))
+        finally:
+            _process_id.reset(token)
+
+
+def current_process_id() -> str:
+    """Return the id of the process whose `react` is running, as `correlate` has returned it.
+
+    Raises:
+        RuntimeError: the caller is not the `react` of a process.
+    """
+    if (process_id := _process_id.get()) is None:
+        raise RuntimeError("current_process_id works only in a react that a ProcessManager or ProcessSubject calls")
+    return process_id
+
+
+def evolution_of(process: Process[State, Event]) -> Evolution[State, Event]:
+    """Return what copies and evolves the states of a process."""
+    return process._evolution  # noqa: SLF001 - not a part of the public class
 
 
 def _checked_effects(effects: Any) -> tuple[Effect, ...]:

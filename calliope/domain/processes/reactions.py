@@ -16,12 +16,10 @@ from calliope.domain.processes.events import (
 )
 from calliope.domain.processes.instance import ProcessInstance
 from calliope.domain.processes.parts import ProcessParts
-from calliope.domain.processes.process import Rejected
-from calliope.domain.reacting.delivering import derived_id
+from calliope.domain.processes.process import Rejected, evolution_of
+from calliope.domain.reacting.delivering import derived_id, log_rejection
 from calliope.domain.reacting.follower_log import FollowerLog
-from calliope.domain.unshared import unshared
 from calliope.events.recorded_event import RecordedEvent
-from calliope.personal.payloads import shown
 from calliope.streams.many_writes import PreparedWrite, persisted_together
 
 State = TypeVar("State")
@@ -67,11 +65,15 @@ class Reactions(Generic[State, Event]):
         Raises:
             Exception: any error of the process's functions.
         """
+        if instance.has_failed:
+            await instance.load()
         if isinstance(cause.data, (CommandRetried, CommandSkipped)):
             await instance.refresh()
             await self._log.recover_all(instance.stream.stream_id)
             return None
-        if instance.completed or (cause.position <= instance.through and not is_late):
+        if cause.position <= instance.through and not is_late:
+            return None
+        if instance.completed and not isinstance(cause.data, CommandRejected):
             return None
         event = self._event_in(instance, cause)
         return None if event is None else self._received(instance, event, cause)
@@ -81,7 +83,8 @@ class Reactions(Generic[State, Event]):
     ) -> PreparedWrite[ProcessEvent]:
         stream_id = instance.stream.stream_id
         # The event changes the process when its record is applied, so an `evolve` that works in place gets a copy here.
-        _, effects = self._parts.process.after(unshared(instance.state), event)
+        state = evolution_of(self._parts.process).copy(instance.state)
+        _, effects = self._parts.process.after(state, event, self._parts.streams.key_in(stream_id))
         deadline_id = cause.data.deadline_id if isinstance(cause.data, DeadlineReached) else None
         received = EventReceived(cause.id, cause.position, self._parts.events.carried(event), deadline_id)
         with caused_by(cause):
@@ -98,18 +101,20 @@ class Reactions(Generic[State, Event]):
                 deadline = instance.deadlines.get(deadline_id)
                 return None if deadline is None else self._parts.events.value_of(deadline.data.event, deadline)
             case CommandRejected():
-                return self._answer_to(cause)
+                return self._answer_to(instance, cause)
             case event:
                 return cast(Event, event)
 
-    def _answer_to(self, cause: RecordedEvent[CommandRejected]) -> Event | None:
+    def _answer_to(
+        self, instance: ProcessInstance[State, Event], cause: RecordedEvent[CommandRejected]
+    ) -> Event | None:
         rejected = cause.data
         command = self._parts.commands.value_of(rejected.command, cause)
-        on_rejected = self._parts.process.on_rejected
+        stream_id = instance.rejected_in.pop(rejected.command_id, rejected.to)
+        on_rejected = None if instance.completed else self._parts.process.on_rejected
         event = None if on_rejected is None else on_rejected(Rejected(command, rejected.to, rejected.reasons))
         if event is None:
-            what = (cause.stream_id, shown(command), rejected.to, rejected.reasons)
-            _logger.warning("%s: %r to %r was rejected: %s", *what)
+            log_rejection(_logger, cause.stream_id, command, stream_id, rejected.reasons)
         return event
 
 

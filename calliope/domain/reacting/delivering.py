@@ -14,12 +14,12 @@ from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgr
 from calliope.domain.reacting.parked import Parked, in_words, storable, text_of
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.user_calls import finish
-from calliope.domain.rejection import Rejection
+from calliope.domain.rejection import Rejection, failed_streams
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Backoff, Clock
 from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.clock import LOOP_CLOCK, check_clock
-from calliope.personal.payloads import has_marks
+from calliope.personal.payloads import has_marks, shown
 from calliope.personal.redaction import without_text
 
 REASONS_CHARACTERS_MAX = 64_000
@@ -50,12 +50,14 @@ class Outcome:
         error: why it failed at every attempt, or None.
         cause: the last error itself.
         is_open: whether the delivery was stopped before there was an answer. It must then be delivered again.
+        rejected_in: the full id of the stream, if a repository has rejected it.
     """
 
     reasons: tuple[str, ...] | None = None
     error: str | None = None
     cause: Exception | None = None
     is_open: bool = False
+    rejected_in: str | None = None
 
 
 class Delivery:
@@ -119,13 +121,15 @@ class Delivery:
         """
         stop = stop or Stop()
         failures, carried_out = 0, self._carried_out
+        failed: list[str] = []
         while not stop.requested:
             try:
                 if decrypted is not None and has_marks(type(command)):
                     command = decrypted()
-                await finish(self._deliver(to, command, command_id=command_id))
+                with failed_streams() as failed:
+                    await finish(self._deliver(to, command, command_id=command_id))
             except self._rejections as rejection:
-                return Outcome(reasons=reasons_of(rejection))
+                return Outcome(reasons=reasons_of(rejection), rejected_in=failed[-1] if failed else None)
             except Exception as error:
                 is_general = carried_out == self._carried_out or is_postgres_away(error)
                 if is_journal_away(error) or (is_general and self._outages.is_outage(error)):
@@ -143,6 +147,13 @@ class Delivery:
                 self._outages.over()
                 return Outcome()
         return Outcome(is_open=True)
+
+
+def log_rejection(
+    logger: logging.Logger, sender: str, command: object, stream_id: str, reasons: tuple[str, ...]
+) -> None:
+    """Warn that a command was rejected. `sender` is the stream of its process or receptor."""
+    logger.warning("%s: %r to %r was rejected: %s", sender, shown(command), stream_id, reasons)
 
 
 def parked_command(record: RecordedEvent[Any], outcome: Outcome, attempts: int) -> Parked:

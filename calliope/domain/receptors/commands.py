@@ -1,5 +1,6 @@
 """`ReceptorCommands`: creates the commands for events, delivers them, and records rejections and failures."""
 
+import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -7,7 +8,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from calliope.context import caused_by
 from calliope.domain.processes.process import Send
 from calliope.domain.reacting.carried import Carried, Carrier
-from calliope.domain.reacting.delivering import Delivery, Outcome, derived_id, parked_command
+from calliope.domain.reacting.delivering import Delivery, Outcome, derived_id, log_rejection, parked_command
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.outages import Outages
@@ -20,6 +21,8 @@ from calliope.journal import Journal
 from calliope.streams.event_stream import EventStream
 
 Event = TypeVar("Event")
+
+_logger = logging.getLogger(__name__)
 
 
 class ReceptorCommand(NamedTuple):
@@ -114,6 +117,8 @@ class ReceptorCommands(Generic[Event]):
                 command.to, command.command, command.command_id, stop, decrypted=decoded
             )
             if outcome.reasons is not None:
+                sender, stream_id = reserved_name("receptor", self._name), outcome.rejected_in or command.to
+                log_rejection(_logger, sender, command.command, stream_id, outcome.reasons)
                 await self._outages.through(lambda: self._record_rejected(command, outcome.reasons or ()))
             elif outcome.error is not None:
                 await self._outages.through(lambda: self._record_parked(command, outcome))

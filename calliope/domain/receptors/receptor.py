@@ -64,7 +64,9 @@ class Receptor(Generic[Event]):
     It works while a program runs it: `async with receptor.running():`, or `await receptor.run()`. If several programs
     run it on one journal, one of them delivers the commands, and another one takes over when it ends.
 
-    Rejected commands are recorded in the stream `calliope:receptor:<name>`. A command that fails at every attempt is
+    A rejected command is logged as a warning, and recorded in the stream `calliope:receptor:<name>`.
+
+    A command that fails at every attempt is
     *parked*: it is recorded there with its error, and the receptor continues. The same happens with an event that
     cannot be read, or for which `react` raises an error. `ParkedEvents` and `calliope parked` list, retry and skip what
     is parked.

@@ -4,7 +4,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from calliope.domain.processes.process import CancelDeadline, Complete, Effect, Process, Rejected, SetDeadline
+from calliope.domain.processes.process import (
+    CancelDeadline,
+    Complete,
+    Effect,
+    Process,
+    Rejected,
+    SetDeadline,
+    evolution_of,
+)
 from calliope.domain.unshared import unshared
 
 State = TypeVar("State")
@@ -30,14 +38,16 @@ class ProcessSubject(Generic[State, Event]):
 
     Args:
         process: the process.
+        process_id: what `current_process_id` returns in `react`.
     """
 
-    def __init__(self, process: Process[State, Event]) -> None:
+    def __init__(self, process: Process[State, Event], process_id: str = "process-1") -> None:
         self._process = process
+        self._process_id = process_id
 
     def outcome(self, given: Sequence[Any], when: Sequence[Any], /) -> Sequence[Effect]:
         """Return the effects of the stimuli, one after the other. A completed process no longer reacts."""
-        telling = _Telling(self._process)
+        telling = _Telling(self._process, self._process_id)
         for stimulus in given:
             telling.receive(stimulus)
         return [effect for stimulus in when for effect in telling.receive(stimulus)]
@@ -46,9 +56,10 @@ class ProcessSubject(Generic[State, Event]):
 class _Telling(Generic[State, Event]):
     """The state of one process during one scenario."""
 
-    def __init__(self, process: Process[State, Event]) -> None:
+    def __init__(self, process: Process[State, Event], process_id: str) -> None:
         self._process = process
-        self._state = unshared(process.initial)
+        self._process_id = process_id
+        self._state = evolution_of(process).new_state()
         self._deadlines: dict[str, Any] = {}
         self._completed = False
 
@@ -56,7 +67,8 @@ class _Telling(Generic[State, Event]):
         event = self._event_of(stimulus)
         if self._completed or event is None:
             return ()
-        self._state, effects = self._process.after(self._state, event)
+        self._state, effects = self._process.after(self._state, event, self._process_id)
+        effects = unshared(effects)  # they may contain parts of the state, which the next event changes
         for effect in effects:
             self._note(effect)
         return effects

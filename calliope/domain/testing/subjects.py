@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
 from calliope.domain.aggregates.decider import Decider
+from calliope.domain.unshared import unshared_event
 from calliope.streams.conditional.query import Query, checked_queries
 
 Given = TypeVar("Given", contravariant=True)
@@ -47,11 +48,11 @@ class DeciderSubject:
 
     def outcome(self, given: Sequence[Any], when: Sequence[Any], /) -> Sequence[Any]:
         """Return the events of all commands. Each command is decided on the state after the ones before it."""
-        state = self._decider.state_of(given)
+        state = self._decider.state_of(map(unshared_event, given))
         happened: list[Any] = []
         for command in when:
-            events = self._decider.events_of(command, state)
-            state = self._decider.state_after(events, state)
+            events = [unshared_event(event) for event in self._decider.events_of(command, state)]
+            state = self._decider.state_after(map(unshared_event, events), state)
             happened += events
         return happened
 
@@ -74,5 +75,5 @@ class DecisionSubject:
         for command in when:
             queries = checked_queries(self._reads(command))
             seen = [event for event in [*given, *happened] if any(query.matches(event) for query in queries)]
-            happened += self._decider.events_of(command, self._decider.state_of(seen))
+            happened += self._decider.events_of(command, self._decider.state_of(map(unshared_event, seen)))
         return happened

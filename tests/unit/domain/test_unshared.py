@@ -90,6 +90,18 @@ def test_an_immutable_value_stays_the_same_object(initial):
     assert unshared(initial) is initial
 
 
-def test_a_value_that_cannot_be_copied_is_shared():
-    initial = [Lock()]
-    assert unshared(initial) is initial
+def test_only_the_part_that_cannot_be_copied_is_shared():
+    lock, things = Lock(), ["loom"]
+    copied = unshared({"lock": lock, "things": things, "view": MappingProxyType({"things": things})})
+    assert (copied["lock"], copied["things"]) == (lock, things)
+    assert copied["view"]["things"] is copied["things"] is not things
+
+
+def test_a_chain_that_is_too_long_for_deepcopy_is_copied():
+    chain = end = []
+    for _ in range(2_000):
+        chain = [chain]
+    copied = unshared(chain)
+    while copied:
+        (copied,) = copied
+    assert copied is not end

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.errors import SharedStateWarning
-from calliope.domain.states.common import Common, defaults_of, is_collection, named_by
+from calliope.domain.states.constants import Common, defaults_of, is_collection, named_by
 from calliope.domain.unshared import deep_copy, is_mutable, members_of, mutable_parts, parts_in
 
 State = TypeVar("State")

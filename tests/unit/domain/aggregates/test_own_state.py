@@ -14,8 +14,8 @@ import msgspec
 import pydantic
 import pytest
 
-from calliope import Journal
-from calliope.domain import Decider, EvolveError, Rejection, Repository, SharedStateWarning
+from calliope import Journal, Query
+from calliope.domain import Decider, Decisions, EvolveError, Rejection, Repository, SharedStateWarning
 from calliope.domain.states.lending import TRAIL_EVENTS_MAX
 
 pytestmark = pytest.mark.anyio
@@ -301,6 +301,15 @@ async def test_an_error_of_evolve_says_that_the_events_are_stored_and_leaves_no_
         await lists.execute("a", Added(3))
     assert (own.value.is_executed, later.value.is_executed, own.value.__cause__) == (True, False, error)
     assert (first.state, (await lists.load("a")).state) == ([1], [1, 2])
+
+
+async def test_an_error_of_evolve_in_a_decision_is_no_rejection(journal):
+    decider = Decider(0, lambda item, _: Added(item), lambda total, added: total + 6 // added.item)
+    decisions = Decisions(journal, decider, Added, reads=lambda _: Query(types=Added), stream=lambda _: "a")
+    await decisions.execute(0)
+    with pytest.raises(EvolveError, match="evolve failed for events that are stored") as raised:
+        await decisions.execute(1)
+    assert (raised.value.is_executed, await journal.event_stream("a", Added).version()) == (False, 1)
 
 
 async def test_each_of_many_callers_learns_whether_its_events_are_stored(journal):

@@ -67,6 +67,7 @@ nav:
       - domain/decisions.md
       - domain/projections.md
       - domain/partitions.md
+      - domain/orm-classes.md
       - domain/rebuilding-a-projection.md
       - domain/erasing-from-views.md
       - domain/process-managers.md

@@ -12,22 +12,25 @@ them. Readers in all processes see the old view until that transaction commits. 
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from hashlib import blake2s
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, TypeVar, overload
 
 import anyio
-from sqlalchemy import Executable, Row, Table, text
+from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
+from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
+from calliope.domain.projections.sql import mapped
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
-from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
+from calliope.domain.projections.sql.definitions import define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
+from calliope.domain.projections.sql.enums import define_enums, enums_in
+from calliope.domain.projections.sql.guards import reading_session
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
-from calliope.domain.projections.sql.places import file_for_view, place_of
+from calliope.domain.projections.sql.places import place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,
     drop_beside,
@@ -38,6 +41,8 @@ from calliope.domain.projections.sql.postgres import (
 from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
+from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
+from calliope.domain.projections.sql.sqlite_place import DjangoConnection, SqlitePlace, path_beside
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
@@ -45,8 +50,9 @@ from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.errors import StorageError
 from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.stores.lanes.forks import fork_count
-from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite.files.open_file import OpenFile
+
+T = TypeVar("T")
 
 _open_views: "dict[SqlView, tuple[int, str | None]]" = {}
 """For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
@@ -59,33 +65,39 @@ class SqlView:
     refused. One database can contain several views with different tables.
 
     Args:
-        database: the path or URL of a SQLite file, a `postgresql://` URL, or an `AsyncEngine`, which you must dispose
-            of. It can be the URL of the journal, once that exists. For "shop.db", the view is then in "shop.db-views".
-        definitions: the tables: each a `Table`, or SQL such as `CREATE TABLE IF NOT EXISTS …`.
+        database: the path or URL of a SQLite file, a `postgresql://` URL, a connection of Django, or an engine, which
+            you must dispose of. It can be the URL of the journal, once that exists. For "shop.db", the view is then in
+            "shop.db-views". With "memory://" it is in a temporary file, which is deleted when the view is closed.
+        definitions: the tables: each a mapped class, a `Table`, or SQL such as `CREATE TABLE IF NOT EXISTS …`.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
 
     Attributes:
-        path: the SQLite file; None for another database.
+        path: the SQLite file; None for another database. For "memory://" and Django, it is set when the view opens.
         can_rebuild: whether the view can be rebuilt: in a SQLite file that is given by its path, or in PostgreSQL.
         schema_beside: the PostgreSQL schema in which a rebuild fills this view; None if this view is not being rebuilt.
     """
 
-    def __init__(self, database: str | os.PathLike[str] | AsyncEngine, *definitions: Definition) -> None:
-        for definition in definitions:
-            if not isinstance(definition, (Table, str)):
-                raise TypeError(f"a definition must be a Table or SQL, not {definition!r}")
+    def __init__(
+        self,
+        database: str | os.PathLike[str] | AsyncEngine | Engine | DjangoConnection,
+        *definitions: type[Any] | FromClause | str,
+    ) -> None:
+        self._given = definitions
+        self._definitions = mapped.definitions_in(definitions)
+        tables = {each for each in self._definitions if isinstance(each, Table)}
+        self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._given_engine = database if isinstance(database, AsyncEngine) else None
         if needs_postgres_engine(database):
             database = postgres_engine(database)
-        self.path = None if isinstance(database, AsyncEngine) else _path_of(database)
+        self._sqlite = None if isinstance(database, AsyncEngine) else SqlitePlace(database)
+        self.path = None if self._sqlite is None else self._sqlite.path
         self._engine = database if isinstance(database, AsyncEngine) else None
         self.schema_beside: str | None = None
         on_postgres = self._engine is not None and is_postgres(self._engine)
-        self.can_rebuild = self.path is not None or on_postgres
-        self._definitions = definitions
-        self._tables, self._shape = table_names(definitions, keeps_case=on_postgres), shape_of(definitions)
+        self.can_rebuild = self._sqlite is not None or on_postgres
+        self._tables, self._shape = table_names(self._definitions, keeps_case=on_postgres), shape_of(self._definitions)
         self._is_defined = False
         self._writing: AsyncEngine | None = None
         self._reading: AsyncEngine | None = None
@@ -93,22 +105,26 @@ class SqlView:
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
-        if self.path is None:
+        if self._sqlite is None:
             if (file := _file_of(_opened(self._engine))) is not None and is_journal_or_keys(file):
                 raise ValueError(f"a view would damage the journal or keys in {file}: give the path, not an engine")
             self._note_opening(_named_file(_opened(self._engine)))
             self._writing = self._reading = self._engine
         else:
-            self.path = file_for_view(self.path)
+            self.path = self._sqlite.open()
             self._note_opening(self.path)
             self._writing = sqlite_engine(self.path, begin="IMMEDIATE")
-            self._reading = sqlite_engine(self.path, begin="DEFERRED")
+            # In shared memory, a reader that waits within a transaction would keep a switch from ending.
+            self._reading = sqlite_engine(self.path, begin=None if is_shared_memory(self.path) else "DEFERRED")
         try:
             for engine in (self._writing, self._reading):
                 survive_cancellations(_opened(engine))
+            if enums := enums_in(self._definitions, _opened(self._writing).dialect):
+                async with transaction(_opened(self._writing)) as connection:
+                    await define_enums(connection, enums)
             async with transaction(self._usable(self._writing)) as connection:
                 self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
-            if self.path is not None:
+            if self.path is not None and not is_shared_memory(self.path):
                 self._open_file = OpenFile(self.path)
                 self._open_file.forget_log()  # connections come and go, and each one checks the log that it uses
         except BaseException:
@@ -130,8 +146,18 @@ class SqlView:
         """Return a context manager with a connection for queries, which all see the view at the same moment."""
         return transaction(self._usable(self._reading))
 
-    async def fetch(self, query: str | Executable, /, **values: Any) -> Sequence[Row[Any]]:
-        """Return the rows of a query: SQL with `:names`, or a SQLAlchemy statement."""
+    @overload
+    async def fetch(self, query: str, /, **values: Any) -> Sequence[Row[Any]]: ...
+    @overload
+    async def fetch(self, query: Executable, /, **values: Any) -> Sequence[Any]: ...
+    async def fetch(self, query: str | Executable, /, **values: Any) -> Sequence[Any]:
+        """Return the rows of a query: SQL with `:names`, or a SQLAlchemy statement.
+
+        In a view of mapped classes, `select(Order)` returns objects, which refuse changes. Their own relationships are
+        loaded, unless the query has options.
+        """
+        if self._mapped_tables and not isinstance(query, str) and query.is_select:
+            return await self._load(lambda session: mapped.fetch(session, query, values))
         executable = text(query) if isinstance(query, str) else query
 
         async def fetched() -> Sequence[Row[Any]]:
@@ -139,6 +165,11 @@ class SqlView:
                 return (await connection.execute(executable, values)).fetchall()
 
         return await until_planned_anew(fetched)
+
+    async def get(self, kind: type[T], key: Any, /) -> T | None:
+        """Return the object of a mapped class with a primary key, as `fetch` would; None if there is none."""
+        found: T | None = await self._load(lambda session: mapped.get(session, kind, key))
+        return found
 
     # The methods that a projection needs from its target.
 
@@ -187,10 +218,15 @@ class SqlView:
             entry = await entry_of(connection, name, locked=True)
             if entry.position != offset:
                 raise OffsetMovedError(name, offset, entry.position)
-            batch = Transaction(SqlTransaction(connection), offset)
+            rows = SqlTransaction(connection, self._mapped_tables)
+            batch = Transaction(rows, offset)
+            batch.after_handler = rows._after_handler if self._mapped_tables else None  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, self._claim(name).is_replaced_in(entry)
-            yield batch
-            await batch.view.flush()
+            try:
+                yield batch
+                await rows.flush()
+            finally:
+                rows._release()  # noqa: SLF001 - not for handlers
             await keep_offset(connection, name, batch.reached, batch.lineage)
 
     @asynccontextmanager
@@ -204,15 +240,15 @@ class SqlView:
         """
         async with self.reading() as connection:
             await self._claim(name).check_sole(connection, "cannot be rebuilt")
-        if self.path is None:
+        if self._sqlite is None or self.path is None:
             async with self._rebuilding_in_schema(name) as beside:
                 yield beside
             return
-        path = _path_beside(self.path, name)
+        path = self._sqlite.beside(self.path, name)
         remove_file(path)
         async with AsyncExitStack() as stack:
             stack.callback(remove_file, path)
-            yield await stack.enter_async_context(SqlView(path, *self._definitions))
+            yield await stack.enter_async_context(SqlView(path, *self._given))
 
     async def switch(self, name: str, rebuilt: Target[SqlTransaction]) -> bool:
         """Replace the tables and the offset with those of a rebuilt view, unless this view includes more."""
@@ -265,7 +301,7 @@ class SqlView:
         if is_postgres(_opened(self._writing)):
             await drop_beside(_opened(self._writing), name)
         elif (path := self._file()) is not None:
-            remove_file(_path_beside(path, name))
+            remove_file(path_beside(path, name))
         try:
             await self.erase_deleted()
         except (TimeoutError, PermissionError) as error:
@@ -295,6 +331,17 @@ class SqlView:
     def _claim(self, name: str) -> Claim:
         return Claim(name, self._tables, self._shape)
 
+    async def _load(self, query: Callable[[Session], T]) -> T:
+        def run(connection: Connection) -> T:
+            with reading_session(connection) as session:
+                return query(session)
+
+        async def loaded() -> T:
+            async with self.reading() as connection:
+                return await connection.run_sync(run)
+
+        return await until_planned_anew(loaded)
+
     async def _entry(self, name: str) -> Entry:
         async with self.reading() as connection:
             return await entry_of(connection, name)
@@ -309,7 +356,7 @@ class SqlView:
             )
         async with (
             engine_beside(engine, name, self._definitions) as (beside, schema),
-            SqlView(beside, *self._definitions) as view,
+            SqlView(beside, *self._given) as view,
         ):
             view.schema_beside = schema
             yield view
@@ -321,6 +368,8 @@ class SqlView:
             for engine in engines:
                 if engine is not None and engine is not self._given_engine:
                     await engine.dispose()
+        if self._sqlite is not None and self.is_open:  # a forked process leaves the files of its parent alone
+            self._sqlite.close()
         _open_views.pop(self, None)
 
 
@@ -338,15 +387,3 @@ def _file_of(engine: AsyncEngine) -> Path | None:
 def _named_file(engine: AsyncEngine) -> Path | None:
     name = engine.url.database or ":memory:"
     return Path(name) if engine.dialect.name == "sqlite" and name != ":memory:" else None
-
-
-def _path_of(database: str | os.PathLike[str]) -> Path:
-    path = str(database).removeprefix("sqlite:///")
-    if path in ("", ":memory:") or "://" in path:
-        shown = without_password(str(database))
-        raise ValueError(f"{shown!r} is not the path of a SQLite file or a PostgreSQL URL; pass an AsyncEngine instead")
-    return Path(path).absolute()
-
-
-def _path_beside(path: Path, name: str) -> Path:
-    return path.with_name(f"{path.name}-rebuild-{blake2s(name.encode(), digest_size=4).hexdigest()}")

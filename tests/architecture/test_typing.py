@@ -12,6 +12,7 @@ import pytest
 from tests.architecture.test_readme import BLOCKS, ROOT
 
 USER_CODE = Path(__file__).parent / "typed_user_code.py"
+VIEWS = Path(__file__).parent / "typed_views.py"
 PIPELINES = ROOT / "tests" / "unit" / "flow" / "typed_pipelines.py"
 
 MYPY_SETTINGS = """
@@ -55,7 +56,7 @@ async def mistakes(journal: Journal, events: EventStream[ItemAdded | Paid], numb
 @pytest.fixture
 def programs(tmp_path: Path) -> Path:
     """Return a folder with users' programs, the examples of all documents, and `mistakes.py`."""
-    for program in (USER_CODE, PIPELINES):
+    for program in (USER_CODE, VIEWS, PIPELINES):
         (tmp_path / program.name).write_text(program.read_text())
     for number, block in enumerate(BLOCKS):
         if "import django" not in block:  # Django has no types

@@ -34,6 +34,7 @@ class Transaction(Generic[View]):
         reflected: what the view reflects, apart from `last`. The projection sets it.
         saved: the lineage that the target has read in this transaction, if it does so.
         is_replaced: whether the view was rebuilt with other definitions than the target has.
+        after_handler: if the target sets it, it is called after each handler. Its result is awaited unless it is None.
     """
 
     def __init__(self, view: View, reached: int) -> None:
@@ -43,6 +44,7 @@ class Transaction(Generic[View]):
         self.reflected = Lineage()
         self.saved: str | None = None
         self.is_replaced = False
+        self.after_handler: Callable[[], Awaitable[None] | None] | None = None
 
     @property
     def lineage(self) -> str | None:

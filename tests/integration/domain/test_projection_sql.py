@@ -394,7 +394,7 @@ async def test_using_a_view_that_is_not_open_is_a_clear_error(tmp_path):
         await SqlView(tmp_path / "v.db").offset("numbers")
 
 
-@pytest.mark.parametrize("database", ["", ":memory:", "mysql://host/database", "memory://"])
+@pytest.mark.parametrize("database", ["", ":memory:", "mysql://host/database", "nats://host/name"])
 def test_a_path_that_is_not_a_file_is_rejected(database):
     with pytest.raises(ValueError, match="is not the path of a SQLite file"):
         SqlView(database)

@@ -24,7 +24,7 @@ _CHECKED = "calliope_checked_for_pooler"
 _FILE = "calliope_open_file"
 
 
-def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = MappingProxyType({})) -> AsyncEngine:
+def sqlite_engine(path: Path, *, begin: str | None, attached: Mapping[str, Path] = MappingProxyType({})) -> AsyncEngine:
     """Return an engine for a file in WAL mode: readers see the last commit and block no other connection.
 
     Commits are not synced to disk, so a power failure may lose the last ones. It always loses view and offset together,
@@ -33,7 +33,7 @@ def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = Mapp
     Args:
         path: the file. It is created if it does not exist.
         begin: how transactions start. For a writer use `IMMEDIATE`: a transaction that starts as a reader and then
-            writes can be rejected, however long it waits.
+            writes can be rejected, however long it waits. With None, each statement commits by itself.
         attached: other files to attach, by their schema names.
     """
     url = URL.create("sqlite+aiosqlite", database=str(path))
@@ -52,7 +52,8 @@ def sqlite_engine(path: Path, *, begin: str, attached: Mapping[str, Path] = Mapp
 
     @event.listens_for(engine.sync_engine, "begin")
     def begin_transaction(connection: Any) -> None:
-        connection.exec_driver_sql(f"BEGIN {begin}")
+        if begin is not None:
+            connection.exec_driver_sql(f"BEGIN {begin}")
 
     return engine
 

@@ -114,6 +114,10 @@ async def _keep(connection: AsyncConnection, name: str, **values: Any) -> None:
         await connection.execute(insert(OFFSETS).values({"name": name, "position": 0, **values}))
 
 
+def owned_in(stored: str | None) -> frozenset[str] | None:
+    """Return the names of tables in a value of the column `owned`."""
+    return None if stored is None else frozenset(json.loads(stored))
+
+
 def _entry(row: Row[Any]) -> Entry:
-    owned = None if row.owned is None else frozenset(json.loads(row.owned))
-    return Entry(row.position, row.lineage, owned, tuple((row.shapes or "").split()), row.view_id or "")
+    return Entry(row.position, row.lineage, owned_in(row.owned), tuple((row.shapes or "").split()), row.view_id or "")

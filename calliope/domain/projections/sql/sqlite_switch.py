@@ -20,6 +20,11 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.sql.claims import Prepare
 from calliope.domain.projections.sql.engine import quoted, sqlite_engine, transaction
 from calliope.domain.projections.sql.offsets import OFFSETS
+from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
+
+_LOCK = f"UPDATE main.{OFFSETS.name} SET position = 0 WHERE 0"
+_LOCK_IN_MEMORY = "PRAGMA main.incremental_vacuum"
+"""Takes the write lock and changes nothing. In shared memory, an UPDATE would keep `prepare` from reading the table."""
 
 _OBJECTS = (
     "SELECT type, name, sql FROM rebuilt.sqlite_schema"
@@ -47,7 +52,7 @@ async def switch_tables(serving: Path, rebuilt: Path, prepare: Prepare) -> bool:
     engine = sqlite_engine(serving, begin="DEFERRED", attached={"rebuilt": rebuilt})  # IMMEDIATE would lock both
     try:
         async with transaction(engine) as connection:
-            await connection.exec_driver_sql(f"UPDATE main.{OFFSETS.name} SET position = 0 WHERE 0")  # takes the lock
+            await connection.exec_driver_sql(_LOCK_IN_MEMORY if is_shared_memory(serving) else _LOCK)
             exchange = await prepare(connection)
             if exchange is None:
                 return False

@@ -1,0 +1,80 @@
+"""The mapped classes of a view: which tables they have, and how a query returns their objects."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from sqlalchemy import Executable, Select, Table, inspect
+from sqlalchemy.orm import Mapper, Session, selectinload
+from sqlalchemy.orm.interfaces import ORMOption
+from sqlalchemy.schema import sort_tables_and_constraints
+
+from calliope.domain.projections.sql.definitions import Definition
+
+
+def mappers_in(given: Sequence[object]) -> list[Mapper[Any]]:
+    """Return the mappers of the classes among a view's arguments, and of their subclasses."""
+    return [mapper for each in given if (own := _mapper_of(each)) is not None for mapper in own.self_and_descendants]
+
+
+def definitions_in(given: Sequence[object]) -> tuple[Definition, ...]:
+    """Return a view's arguments with tables in place of classes. A table then follows those to which it refers.
+
+    Raises:
+        TypeError: an argument is neither a mapped class, nor a table, nor SQL.
+    """
+    mappers = mappers_in(given)
+    found: list[Definition] = []
+    for each in given:
+        if isinstance(each, (Table, str)):
+            found.append(each)
+        elif tables := [table for mapper in mappers_in([each]) for table in _tables_of(mapper, mappers)]:
+            found += tables
+        else:
+            raise TypeError(f"a definition must be a Table or SQL, or a class that is mapped to a table, not {each!r}")
+    if not mappers:
+        return tuple(found)
+    tables = list(dict.fromkeys(each for each in found if isinstance(each, Table)))
+    pairs = sort_tables_and_constraints(tables)  # type: ignore[no-untyped-call]
+    ordered = [table for table, _ in pairs if table is not None]
+    last = max(index for index, each in enumerate(found) if isinstance(each, Table))
+    first = min(index for index, each in enumerate(found) if isinstance(each, Table))
+    between = [each for each in found[first : last + 1] if isinstance(each, str)]
+    return (*found[:first], *ordered, *between, *found[last + 1 :])
+
+
+def get(session: Session, kind: type[Any], key: Any, *, refresh: bool = False) -> Any:
+    """Return the object with a primary key, with its relationships; None if there is none."""
+    return session.get(kind, key, options=_relationships_of(kind), populate_existing=refresh)
+
+
+def fetch(session: Session, query: Executable, values: Mapping[str, Any], *, refresh: bool = False) -> Sequence[Any]:
+    """Return the objects of a query that selects one class, and otherwise its rows."""
+    selected = [each["expr"] for each in query.column_descriptions] if isinstance(query, Select) else []
+    classes = [each for each in selected if _is_entity(each)]
+    if not query._with_options:  # noqa: SLF001 - SQLAlchemy refuses two options for one relationship
+        query = query.options(*[option for each in classes for option in _relationships_of(each)])
+    result = session.execute(query, values, execution_options={"populate_existing": refresh})
+    if getattr(result, "_unique_filter_state", None):  # a joined collection repeats its parent, and nothing else tells
+        result = result.unique()
+    return result.scalars().all() if len(selected) == len(classes) == 1 else result.all()
+
+
+def _relationships_of(entity: Any) -> list[ORMOption]:
+    """Return options that load what SQLAlchemy would load at its first use. That use could not be awaited."""
+    relationships = inspect(entity).mapper.relationships
+    return [selectinload(getattr(entity, each.key)) for each in relationships if each.lazy in ("select", True)]
+
+
+def _is_entity(selected: object) -> bool:
+    found = inspect(selected, raiseerr=False)
+    return bool(getattr(found, "is_mapper", False) or getattr(found, "is_aliased_class", False))
+
+
+def _mapper_of(given: object) -> Mapper[Any] | None:
+    found = inspect(given, raiseerr=False)
+    return found if isinstance(found, Mapper) else None
+
+
+def _tables_of(mapper: Mapper[Any], among: Sequence[Mapper[Any]]) -> Iterator[Table]:
+    links = [each.secondary for each in mapper.relationships if each.mapper in among and not each.viewonly]
+    return (each for each in (*mapper.tables, *links) if isinstance(each, Table))

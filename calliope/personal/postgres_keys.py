@@ -24,6 +24,7 @@ from calliope.stores.lanes.forks import fork_count
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_read_only, translated
 from calliope.stores.postgres.client.rows import Connection
+from calliope.stores.postgres.published import add_replica_identities
 from calliope.stores.postgres.reading.readers import may_repeat
 from calliope.stores.postgres.schema import lock_schema
 from calliope.stores.retry import Pauses
@@ -44,6 +45,7 @@ _logger = logging.getLogger(__name__)
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS format (version integer NOT NULL);
+ALTER TABLE format REPLICA IDENTITY FULL;
 INSERT INTO format SELECT 1 WHERE NOT EXISTS (SELECT FROM format);
 CREATE TABLE IF NOT EXISTS key (
     id bytea PRIMARY KEY,
@@ -189,6 +191,7 @@ class PostgresKeys:
                     "%s: pg_stats can show forgotten keys until the owner of the tables opens them once on the primary",
                     self,
                 )
+        add_replica_identities(connection, self._address.shown, "format")
 
     def _run(self, work: Callable[[Connection], T]) -> T:
         """Do work that can be repeated. Like a journal, wait for an absent server, and follow a failover."""

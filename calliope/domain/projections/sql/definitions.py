@@ -12,6 +12,7 @@ from sqlalchemy.schema import CreateIndex, CreateTable
 
 from calliope.domain.projections.sql.offsets import OFFSETS, other_entries, upgrade
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
+from calliope.domain.projections.sql.published import warn_of_missing_identities
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 Definition = Table | str
@@ -63,6 +64,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
             if not may_differ or not (sqlstate_of(error) in _OF_ANOTHER_VERSION or "no such column" in str(error.orig)):
                 raise
             is_complete = False
+    if is_postgres(connection):
+        await warn_of_missing_identities(connection, tables)
     return is_complete
 
 

@@ -1,5 +1,6 @@
 """Converts PostgreSQL's errors (https://www.postgresql.org/docs/current/errcodes-appendix.html) to our own."""
 
+import re
 from copy import copy
 
 import psycopg
@@ -9,6 +10,9 @@ from calliope.errors import CalliopeError, JournalBusyError, JournalFormatError,
 from calliope.stores.postgres.client.outages import is_read_only, says_disconnected
 
 __all__ = ["is_about_content", "is_lost", "is_read_only", "may_pass", "translated"]
+
+_LACKS_IDENTITY = re.compile(r"\W(journal|replica)[^\w ].*REPLICA IDENTITY")
+"""The server quotes the table's name and shows this keyword in its hint, in every language."""
 
 
 def translated(error: Exception, shown: str) -> Exception:
@@ -30,6 +34,12 @@ def translated(error: Exception, shown: str) -> Exception:
             return StorageError(f"the server is read-only; nothing was written ({described})")
         case errors.InsufficientPrivilege() | errors.UndefinedTable() | errors.UndefinedColumn():
             return JournalFormatError(f"this schema cannot be used as a journal ({described})")
+        case errors.ObjectNotInPrerequisiteState() if _LACKS_IDENTITY.search(described):
+            return StorageError(
+                f"the journal's tables are published and need a replica identity; nothing was written ({described})."
+                " Open the journal once as the owner of its tables, or run in its schema:"
+                " ALTER TABLE journal REPLICA IDENTITY FULL; ALTER TABLE replica REPLICA IDENTITY FULL"
+            )
         case psycopg.Error():
             return StorageError(f"the storage failed; nothing was written ({described})")
     return error

@@ -18,6 +18,7 @@ from anyio.lowlevel import EventLoopToken, current_token
 
 from calliope.flow import Source
 from calliope.stores.lanes.forks import fork_count
+from calliope.synchronous.greenlets import has_gevent_threads, start_real_thread, wait_in_greenlet, warn_of_eventlet
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -141,6 +142,7 @@ class ThreadBridge(Bridge):
 
     def __init__(self) -> None:
         started: Future[tuple[EventLoopToken, asyncio.Event]] = Future()
+        self._ended: Future[None] = Future()
 
         async def serve() -> None:
             started.set_result((current_token(), end := asyncio.Event()))
@@ -157,10 +159,19 @@ class ThreadBridge(Bridge):
                 if started.done():
                     raise
                 started.set_exception(error)
+            finally:
+                self._ended.set_result(None)
 
-        self._thread = threading.Thread(target=run, name="calliope-event-loop", daemon=True)
-        self._thread.start()
+        warn_of_eventlet()
+        self._thread: threading.Thread | None = None
+        if has_gevent_threads():
+            start_real_thread(run)
+            wait_in_greenlet(started)
+        else:
+            self._thread = threading.Thread(target=run, name="calliope-event-loop", daemon=True)
+            self._thread.start()
         token, self._end = started.result()
+        self._loop = cast(asyncio.AbstractEventLoop, token.native_token)
         super().__init__(token)
         _open_bridges[self] = None
 
@@ -177,11 +188,15 @@ class ThreadBridge(Bridge):
                 blocks.push(block)
 
     def _run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        if has_gevent_threads():
+            result = self._submit(function)
+            wait_in_greenlet(result)
+            return result.result()
         if threading.current_thread() is not threading.main_thread() or _own_loop() is not None:
             return super()._run(function)
         # Only the main thread runs signal handlers. A signal does not end its wait if it comes just before that wait,
         # or reaches another thread. So the wait has a timeout, which anyio does not offer.
-        result = asyncio.run_coroutine_threadsafe(function(), cast(asyncio.AbstractEventLoop, self._token.native_token))
+        result = self._submit(function)
         while True:
             try:
                 result.exception(SIGNAL_SECONDS)  # this returns a `TimeoutError` of the function
@@ -189,11 +204,15 @@ class ThreadBridge(Bridge):
                 continue
             return result.result()
 
+    def _submit(self, function: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
+        return asyncio.run_coroutine_threadsafe(function(), self._loop)
+
     def _end_loop(self) -> None:
         if not self._has_ended:
             self._has_ended = True
-            anyio.from_thread.run_sync(self._end.set, token=self._token)
-            self._thread.join(10)  # a signal handler may have interrupted a call in this very thread
+            self._loop.call_soon_threadsafe(self._end.set)
+            wait = partial(wait_in_greenlet, self._ended) if self._thread is None else self._thread.join
+            wait(10)  # a signal handler may have interrupted a call in this very thread
 
 
 _open_bridges: dict[ThreadBridge, None] = {}

@@ -40,6 +40,7 @@ import msgspec
 
 from calliope.errors import JournalClosedError, StorageError
 from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
+from calliope.stores.lanes.queues import new_queue
 from calliope.stores.lanes.turns import TURN_REQUESTS_MIN, Turns
 
 Request = TypeVar("Request")
@@ -100,7 +101,7 @@ class CommitLane(Generic[Request, Reply, Outcome]):
         self._underway_since: float | None = None
         self._ended = anyio.Event()
         self._turn_over: anyio.Event | None = None
-        self._queue: SimpleQueue[list[Pending[Request, Reply]] | None] = SimpleQueue()
+        self._queue: SimpleQueue[list[Pending[Request, Reply]] | None] = new_queue()
         self._loop = EventLoop()
         threading.Thread(target=self._work, name="calliope-commit-lane", daemon=True).start()
 

@@ -22,6 +22,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from calliope.errors import JournalClosedError
 from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
+from calliope.stores.lanes.queues import new_queue
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -69,7 +70,7 @@ class ReadLane(Generic[R]):
         self._handing_over = False
         self._closed = False
         self._loop = EventLoop()
-        self._queue: SimpleQueue[list[_Pending[R]] | None] = SimpleQueue()
+        self._queue: SimpleQueue[list[_Pending[R]] | None] = new_queue()
 
     async def submit(self, read: Callable[[R], T]) -> T:
         """Call `read` in another thread and return its result.

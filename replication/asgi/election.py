@@ -2,7 +2,8 @@
 
 The workers of one machine and one user share a private folder. The worker that locks the folder opens the application
 and serves it on a socket there. The operating system releases the lock however that worker ends, and the others keep
-trying to get it.
+trying to get it. If a cleaner of temporary files removes a socket, the worker closes the application, and the election
+begins again.
 """
 
 import logging
@@ -43,11 +44,15 @@ def private_socket(name: str) -> Path:
         raise OSError("workers share an application through a Unix socket, which this system lacks")
     digest = sha256(os.fsencode(name)).hexdigest()[:16]  # the path of a socket has at most about 100 bytes
     folder = Path(tempfile.gettempdir(), f"calliope-{os.geteuid()}-{digest}")
-    folder.mkdir(mode=0o700, exist_ok=True)
+    _make_private(folder)
+    return folder / "socket"
+
+
+def _make_private(folder: Path) -> None:
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     status = folder.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
         raise PermissionError(f"{folder} must be a folder that only this user can enter; remove it, or set TMPDIR")
-    return folder / "socket"
 
 
 async def serve_when_elected(path: Path, opened: Opened, has_ended: anyio.Event) -> None:
@@ -57,20 +62,41 @@ async def serve_when_elected(path: Path, opened: Opened, has_ended: anyio.Event)
         JournalBusyError: a node that does not belong to these workers holds the journal.
         Exception: what the application raises when it opens, runs or closes.
     """
-    # Locking the folder itself also keeps systemd-tmpfiles from cleaning it.
-    folder = os.open(path.parent, os.O_RDONLY)
-    try:
-        while not try_lock(folder):
-            if await _is_set_soon(has_ended):
+    while not has_ended.is_set():
+        _make_private(path.parent)
+        # Locking the folder itself also keeps systemd-tmpfiles from cleaning it.
+        folder = os.open(path.parent, os.O_RDONLY)
+        try:
+            # The lock of a removed folder still counts: its holder has to close the application first.
+            while not try_lock(folder):
+                if await _is_set_soon(has_ended):
+                    return
+            if _identity(path.parent) == _identity(folder):
+                await _serve_while_reachable(path, opened, has_ended)
+        finally:
+            os.close(folder)
+
+
+async def _serve_while_reachable(path: Path, opened: Opened, has_ended: anyio.Event) -> None:
+    async with AsyncExitStack() as stack:
+        application = await _entered(stack, opened, has_ended)
+        if application is None:
+            return
+        await stack.enter_async_context(_serving(application, path))
+        sockets = {each: _identity(each) for each in (path, *path.parent.iterdir())}
+        _log.info("process %d serves the shared application", os.getpid())
+        while not await _is_set_soon(has_ended):
+            if any(identity is None or _identity(each) != identity for each, identity in sockets.items()):
+                _log.warning("a socket in %s was removed, so the shared application is opened again", path.parent)
                 return
-        async with AsyncExitStack() as stack:
-            application = await _entered(stack, opened, has_ended)
-            if application is not None:
-                await stack.enter_async_context(_serving(application, path))
-                _log.info("process %d serves the shared application", os.getpid())
-                await has_ended.wait()
-    finally:
-        os.close(folder)
+
+
+def _identity(file: Path | int) -> tuple[int, int] | None:
+    try:
+        status = os.stat(file)
+    except FileNotFoundError:
+        return None
+    return status.st_dev, status.st_ino
 
 
 async def _is_set_soon(event: anyio.Event) -> bool:

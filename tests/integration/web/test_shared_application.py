@@ -1,19 +1,24 @@
 """Servers forward to the one process that serves an aiohttp application, and take over from it."""
 
 import os
+import shutil
 import ssl
 import tempfile
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 
 import aiohttp
 import pytest
 import trustme
 from yarl import URL
 
+from crdts import ORSet
+from replication.asgi import SharedNode
 from replication.asgi.election import private_socket
 from tests.asgi_server import WAITING_SECONDS, uvicorn
 from tests.nginx import nginx
+from tests.outboxes import until
 
 pytestmark = pytest.mark.anyio
 
@@ -123,6 +128,32 @@ async def test_a_worker_whose_application_fails_says_so_and_stops(client):
         serving.wait_until(lambda: serving.process.poll() is not None)
         assert "its server stops: the follower died" in serving.log
         assert (await (await client.get(f"{other.url}/a/b/echo/")).json())["pid"] == other.process.pid
+
+
+@pytest.mark.parametrize("is_whole_folder", [False, True])
+async def test_one_worker_serves_again_after_the_temporary_folder_was_cleaned(client, is_whole_folder):
+    with two_workers() as (first, second, folder):
+        for _ in range(2):
+            (path,) = Path(folder).glob("calliope-*/socket")  # noqa: ASYNC240 - one small folder
+            (partial(shutil.rmtree, path.parent) if is_whole_folder else path.unlink)()
+            answers = [await (await client.post(f"{each.url}/a/b/echo/")).json() for each in (first, second)]
+            assert answers[0]["pid"] == answers[1]["pid"]
+        serving, other = (first, second) if answers[0]["pid"] == first.process.pid else (second, first)
+        serving.stop()
+        assert (await (await client.post(f"{other.url}/a/b/echo/")).json())["pid"] == other.process.pid
+        assert (first.log + second.log).count("was removed") == 2
+
+
+@pytest.mark.parametrize("name", ["keys", "socket"])
+async def test_a_node_serves_keys_after_one_of_its_sockets_was_removed(tmp_path, name):
+    shared = SharedNode(tmp_path / "shop.db", replica_id="web")
+    async with shared.running():
+        await shared.replicator.update("cart", ORSet, lambda cart: cart.add("tea"))
+        path = shared._key_socket().with_name(name)
+        path.unlink()
+        await until(path.exists)
+        await shared.replicator.update("cart", ORSet, lambda cart: cart.add("rum"))
+        assert (await shared.replicator.get("cart", ORSet)).value == {"tea", "rum"}
 
 
 def test_the_socket_needs_a_private_folder(tmp_path, monkeypatch):

@@ -2,13 +2,13 @@
 
 import os
 import secrets
+import signal
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
-import psycopg
 
 from examples.demo.postgres_server import PostgresServer
 
@@ -26,9 +26,9 @@ def server(*, waits_for_disk: bool = True) -> Iterator[str]:
         return
     with own_server() as running:
         if not waits_for_disk:
-            with psycopg.connect(running.url, autocommit=True) as connection:
-                connection.execute("ALTER SYSTEM SET fsync TO off")
-                connection.execute("SELECT pg_reload_conf()")
+            with (running.folder / "postgresql.auto.conf").open("a") as settings:  # this needs no driver
+                settings.write("fsync = off\n")
+            os.kill(running.process_id, signal.SIGHUP)
         yield running.url
 
 

@@ -6,6 +6,8 @@ responses.py    the streaming response of each framework
 lifespans.py    `lifespan`: what a service keeps open, and what happens if a part of it fails
 mounting.py     `mounted`: a lifespan and mounted applications for Django
 stopping.py     `until_stopped`: ends long responses when the server is told to stop
+hypercorn.py    how to stop a worker of hypercorn, and to see that it stops
+unsupported.py  warnings about servers and versions that cannot work
 documents/      Yjs documents that browsers edit together; it needs an extra, so nothing here imports it
 origins.py      the origins that an application lists
 protocol.py     the types of ASGI

@@ -31,8 +31,9 @@ from calliope.streams.event_stream import EventStream
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.web.feed_ids import REPLACED, FeedId, Numbered, id_at, why_stale
 from calliope.web.protocol import header
-from calliope.web.responses import scope_of, streaming_response
+from calliope.web.responses import framework_of, scope_of, streaming_response
 from calliope.web.stopping import until_stopped
+from calliope.web.unsupported import check_django
 from crdts import Crdt
 
 T = TypeVar("T")
@@ -40,8 +41,12 @@ T = TypeVar("T")
 ALIVE_SECONDS = 10.0
 """The time between two signs of life."""
 
-# nginx collects an answer in a buffer unless the last header forbids it.
-_HEADERS = {"content-type": "text/event-stream", "cache-control": "no-store, no-transform", "x-accel-buffering": "no"}
+_HEADERS = {
+    "content-type": "text/event-stream",
+    "cache-control": "no-store, no-transform",
+    "content-encoding": "identity",  # a `GZipMiddleware` would hold events back, or send what no browser can read
+    "x-accel-buffering": "no",  # nginx would collect the events in a buffer
+}
 _ALIVE = b":\n\n"
 _END = b""
 _FAILURE = b'event: failure\ndata: {"error":"the feed failed; see the log of the server"}\n\n'
@@ -91,8 +96,11 @@ def feed(
 
     Raises:
         TypeError, ValueError: an argument is invalid, or the request came from a WSGI server.
+        RuntimeError: the request came from Django 4 or older, which would never end a feed without a `limit`.
     """
     last = header(scope_of(request), b"last-event-id")
+    if framework_of(request) == "django":
+        check_django(is_endless=limit is None)
     checked_number("after", after)
     if isinstance(query, Source) != restarts:
         raise TypeError(

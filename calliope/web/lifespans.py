@@ -15,6 +15,7 @@ from anyio.abc import TaskStatus
 
 from calliope.runtime.background_tasks import OwnedTasks
 from calliope.web.stopping import stop_server
+from calliope.web.unsupported import warn_of_daphne
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,6 +29,7 @@ def lifespan(opened: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsync
     If a projection, a process manager or another part fails while the service runs, the error is logged at once and the
     server stops as after SIGTERM. The lifespan then ends with that error.
     """
+    warn_of_daphne(getattr(opened, "__name__", "the lifespan"))
     plain = asynccontextmanager(opened)
 
     @wraps(opened)
@@ -56,7 +58,8 @@ async def supervised(parts: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
             failures.append(error)
             if not has_ended.is_set():
                 _log.critical("a part of this service failed, so its server stops: %s", error, exc_info=error)
-                stop_server()
+                if not await stop_server():
+                    _log.critical("this server handles no SIGTERM, so it goes on without its parts; restart it")
         finally:
             has_closed.set()
 

@@ -6,6 +6,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 from calliope.web.protocol import Application, Receive, Scope, Send, path_below_mount
+from calliope.web.unsupported import warn_of_missing_lifespan
 
 
 def mounted(
@@ -28,8 +29,13 @@ def mounted(
         if not prefix.startswith("/"):
             raise ValueError(f"a prefix must begin with a slash, as '/calliope' does, not {prefix!r:.100}")
     longest_first = sorted((mounts or {}).items(), key=lambda mount: -len(mount[0]))
+    is_first_call = True
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        nonlocal is_first_call
+        if is_first_call and scope["type"] != "lifespan":
+            warn_of_missing_lifespan()
+        is_first_call = False
         if scope["type"] == "lifespan":
             await _live(lambda: lifespan(application), scope, receive, send)
             return

@@ -23,7 +23,7 @@ def scope_of(request: object) -> Scope:
     Raises:
         TypeError: the request belongs to no known framework, or to a WSGI server.
     """
-    _framework_of(request)
+    framework_of(request)
     scope: Scope | None = getattr(request, "scope", None)
     if scope is None:
         raise TypeError(f"a feed needs an ASGI server such as uvicorn, but {request!r:.100} did not come from one")
@@ -32,13 +32,14 @@ def scope_of(request: object) -> Scope:
 
 def streaming_response(request: object, status: int, headers: dict[str, str], body: AsyncIterator[bytes]) -> Any:
     """Return what a handler of this request returns to stream a body."""
-    framework = _framework_of(request)
+    framework = framework_of(request)
     module, name, status_argument = _RESPONSES[framework]
     arguments: dict[str, Any] = {"headers": headers, status_argument: status}
     return getattr(import_module(module), name)(body, **arguments)
 
 
-def _framework_of(request: object) -> str:
+def framework_of(request: object) -> str:
+    """Return the name of the package that a request belongs to."""
     for each in type(request).__mro__:
         if (package := each.__module__.partition(".")[0]) in _RESPONSES:
             return package

@@ -2,7 +2,8 @@
 
 ASGI has no message for that moment. uvicorn waits for all open responses before it ends the lifespan, so one open feed
 would keep it running for ever. This module therefore puts itself in front of the server's signal handlers.
-uvicorn also stops without a signal, such as after gunicorn's `--max-requests`, so this module watches it too.
+uvicorn also stops without a signal, such as after gunicorn's `--max-requests`, and hypercorn's workers get none. So
+this module watches these servers too.
 """
 
 import asyncio
@@ -15,19 +16,21 @@ from types import FrameType
 from typing import Any
 
 import anyio
-from anyio.lowlevel import current_token
+from anyio.lowlevel import RunVar, current_token
+
+from calliope.web.hypercorn import HypercornWorker, hypercorn_worker
 
 LOOKING_SECONDS = 0.5
-"""How often to look whether uvicorn stops, while a long response is open."""
+"""How often to look whether the server stops, while a long response is open."""
 
 
 class _Stop:
     """Whether a server was told to stop, and the blocks to cancel then. It ends when the server resets its handlers."""
 
-    def __init__(self, server: object) -> None:
+    def __init__(self, is_stopping: Callable[[], bool] | None) -> None:
         self.is_requested = False
         self.cancels: set[Callable[[], object]] = set()
-        self._server: Any = server if hasattr(server, "should_exit") else None
+        self._is_stopping = is_stopping
         self._is_watching = False
 
     def request(self) -> None:
@@ -36,17 +39,16 @@ class _Stop:
             cancel()
 
     def watch(self) -> None:
-        """Look at uvicorn now, and again as long as there are blocks."""
-        if self._server is not None and not self._is_watching:
-            self._look()
+        """Look at the server now, and again as long as there are blocks."""
+        if self._is_stopping is not None and not self._is_watching:
+            self._look(self._is_stopping)
 
-    def _look(self) -> None:
-        listeners = getattr(self._server, "servers", ())  # none during the lifespan's start
-        if self._server.should_exit or (listeners and not any(each.is_serving() for each in listeners)):
+    def _look(self, is_stopping: Callable[[], bool]) -> None:
+        if is_stopping():
             self.request()
         self._is_watching = bool(self.cancels) and not self.is_requested
         if self._is_watching:
-            asyncio.get_running_loop().call_later(LOOKING_SECONDS, self._look)
+            asyncio.get_running_loop().call_later(LOOKING_SECONDS, self._look, is_stopping)
 
 
 class _Handler:
@@ -59,11 +61,33 @@ class _Handler:
         self._of_server(number, frame)
 
 
+_hypercorn = RunVar[tuple[HypercornWorker, _Stop]]("hypercorn")
+
+
+def _stop_of_hypercorn() -> _Stop | None:
+    known = _hypercorn.get(None)
+    if known is None or known[0].has_ended:
+        if (worker := hypercorn_worker()) is None:
+            return None
+        # On Trio, hypercorn itself cancels the responses after its `--graceful-timeout`.
+        is_asyncio = isinstance(current_token().native_token, asyncio.AbstractEventLoop)
+        _hypercorn.set(known := (worker, _Stop(worker.is_stopping if is_asyncio else None)))
+    return known[1]
+
+
+def _is_uvicorn_stopping(server: Any) -> bool:
+    listeners = getattr(server, "servers", ())  # none during the lifespan's start
+    return bool(server.should_exit or (listeners and not any(each.is_serving() for each in listeners)))
+
+
 def _watched_stop() -> _Stop:
     handler = signal.getsignal(signal.SIGTERM)
     if isinstance(handler, _Handler):
         return handler.stop
-    stop = _Stop(getattr(handler, "__self__", None))
+    if (stop := _stop_of_hypercorn()) is not None:
+        return stop
+    server = getattr(handler, "__self__", None)
+    stop = _Stop(partial(_is_uvicorn_stopping, server) if hasattr(server, "should_exit") else None)
     # Without a handler, SIGTERM ends the process anyway. Only the main thread can set handlers.
     if callable(handler) and threading.current_thread() is threading.main_thread():
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -94,8 +118,11 @@ def until_stopped() -> Iterator[anyio.CancelScope]:
             stop.cancels.discard(cancel)
 
 
-def stop_server() -> bool:
-    """Ask the server in this process to stop gracefully. Return False if there is none that handles SIGTERM."""
+async def stop_server() -> bool:
+    """Ask the server in this process to stop gracefully. Return False if there is none that can be asked."""
+    if (worker := hypercorn_worker()) is not None:
+        await worker.stop()
+        return True
     is_handled = callable(signal.getsignal(signal.SIGTERM))
     if is_handled:
         signal.raise_signal(signal.SIGTERM)

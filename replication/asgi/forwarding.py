@@ -70,8 +70,10 @@ async def forward_request(session: aiohttp.ClientSession, url: URL, scope: Scope
 async def _pass_back(answer: aiohttp.ClientResponse, send: Send) -> None:
     headers = [(name.lower(), value) for name, value in answer.raw_headers]
     headers = [(name, value) for name, value in headers if name.decode("latin-1") not in _NOT_PASSED_BACK]
-    await send({"type": "http.response.start", "status": answer.status, "headers": headers})
     is_feed = answer.content_type in (_EVENTS, _LINES) and answer.content_length is None
+    if is_feed and "content-encoding" not in answer.headers:
+        headers.append((b"content-encoding", b"identity"))  # a `GZipMiddleware` would hold the lines back
+    await send({"type": "http.response.start", "status": answer.status, "headers": headers})
     unsent = b""
     try:
         with until_stopped() if is_feed else nullcontext():

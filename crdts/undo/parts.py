@@ -167,7 +167,8 @@ class _ItemPlaces(Places):
 
     @property
     def sequence(self) -> Any:
-        return self.value._part(ORDER)
+        stored = self.value._parts._stored(ORDER).get(RGA.type_name)  # a cleared list hides it, but keeps its traces
+        return self.value._part(ORDER) if stored is None else stored.value
 
     def skipped(self) -> list[int]:
         order, there = self.sequence, self.value._part(THERE)
@@ -188,8 +189,9 @@ class _ItemPlaces(Places):
             _updated(update, change, self.path_at(index, path), reverting)
 
     def announce(self, tag: int, *, hangs_right: bool) -> None:
-        if ORDER in self.value._parts:  # otherwise `sequence` is a stand-in that all empty lists share
-            super().announce(tag, hangs_right=hangs_right)
+        if not self.value._parts._stored(ORDER):  # `sequence` is a stand-in that all empty lists share
+            self.value._change(lambda parts, _: parts.update(ORDER, RGA, lambda _: None))
+        super().announce(tag, hangs_right=hangs_right)
 
     def _delete_again(self, own: int) -> None:
         self.value._change(lambda parts, _: parts.update(ORDER, RGA, lambda order: order._delete_again(own)))

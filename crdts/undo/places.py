@@ -2,7 +2,7 @@
 # ruff: noqa: SLF001 - this package is a part of the types
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import Any, Final
 
@@ -124,7 +124,7 @@ class Survey:
         """Return how many shown elements are before the visible element at an index."""
         return index - bisect_left(self._skipped, index)
 
-    def returned(self, indexes: range) -> Iterator[int]:
+    def returned(self, indexes: Iterable[int]) -> Iterator[int]:
         """Yield the elements that an undo has inserted, among those that are shown at some indexes."""
         return filter(is_returned, (self.runs.element_at(self._visible_index(index)) for index in indexes))
 

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 from functools import cached_property, reduce
-from itertools import accumulate, groupby
+from itertools import accumulate, filterfalse, groupby
 from typing import Any, NamedTuple
 
 from crdts.runs.run import offset_of
@@ -157,7 +157,8 @@ class Plan:
         # And text that was typed there may have been meant to follow the deleted one, or to precede it.
         is_unknown = not has_home and low < high
         is_open = is_unknown and bounds.lacks_before and bounds.lacks_after
-        if self.guess is None and (is_unknown or low > high or self._meets_stranger(gone, bounds)):
+        has_others = is_unknown and any(each not in self._sources for each in range(low, high))
+        if self.guess is None and (has_others or low > high or self._meets_stranger(gone, bounds)):
             self.guess = min(low, high)
         if low > high:  # an earlier guess or swap contradicts the homes; what was shown counts
             bounds = self._landmarks[0].bounds(gone.tag)
@@ -180,11 +181,18 @@ class Plan:
             shown.rank(tag := offset_of(element)) is None
             and not (had_home and (homes.rank(tag) is not None or self._survey.homes.is_known(element)))
             and not any(tag in tags for tags in self._reverting.familiar)
-            for element in self._survey.returned(near)
+            for element in self._survey.returned(filterfalse(self._sources.__contains__, near))
         )
 
     def _bounds(self, gone: Gone) -> Bounds:
         return reduce(Bounds.narrowed, (each.bounds(gone.tag) for each in self._landmarks))
+
+    @cached_property
+    def _sources(self) -> set[int]:
+        """The indexes of the items that move back. They leave, so their order with others does not matter."""
+        moved = (gone.moved_to for gap in self._gaps for gone in gap.elements if gone.moved_to is not None)
+        found = (self._survey.places.find(self._reverting.piece(name)) for name in moved)
+        return {each[0] for each in found if each and each[1]}
 
     @cached_property
     def _landmarks(self) -> list[Landmarks]:

@@ -32,6 +32,16 @@ def test_0_3_0_gets_the_same_values_from_undos_and_can_store_them(old):
         value = people[0].value
         stories.append((value.type_name, [operation.to_bytes() for operation in people[0].log]))
         expected.append((value.value, value.value))
+    tasks, log = crdts.ORList("ana"), []
+    tasks.listen(lambda operation: log.append(operation.to_bytes()))
+    history = crdts.UndoHistory(tasks)
+    tasks.append(crdts.Text, lambda text: text.set("a"))
+    with history.step():
+        tasks.clear()
+    tasks.tidy(tasks.version)
+    history.undo()  # it creates the order of the list by an operation of its own
+    stories.append(("ORList", log))
+    expected.append((["a"], ["a"]))
     command = [sys.executable, "-c", APPLY]
     done = subprocess.run(command, input=pickle.dumps(stories), cwd=old, stdout=subprocess.PIPE, check=True)
     source, states = pickle.loads(done.stdout)

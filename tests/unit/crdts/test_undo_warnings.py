@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdts import LWWMap, LWWRegister, ORList, ORMap, Text, UndoHistory
+from crdts import RGA, LWWMap, LWWRegister, ORList, ORMap, Text, UndoHistory
 
 
 def both_delete_at_the_end():
@@ -61,6 +61,54 @@ def test_an_undo_warns_if_all_that_its_step_remembers_is_gone(caplog):
     history.undo()
     assert len(note) == 10
     assert "may have brought a deletion back at the wrong place" in caplog.text
+
+
+@pytest.mark.parametrize("tidied_before", range(3))
+def test_one_person_moves_an_item_back_and_forth_after_tidying_without_a_warning(tidied_before, caplog):
+    items = RGA("ana")
+    items.extend("ab")
+    history = UndoHistory(items)
+    with history.step():
+        items.move(0, 1)
+        items.delete(0)
+        items.insert(0, "c")
+    for number, (call, expected) in enumerate([(history.undo, "ab"), (history.redo, "ca")] * 2):
+        if number >= tidied_before:
+            items.stabilize(items.version)
+        call()
+        assert items.value == list(expected)
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("index", [0, 1])
+def test_items_that_return_to_a_cleared_list_know_their_order(index, caplog):
+    tasks = ORList("ana")
+    history = UndoHistory(tasks)
+    for title in "ab":
+        tasks.insert(0, Text, lambda text, title=title: text.set(title))
+    for change in (tasks.clear, lambda: tasks.delete(index)):
+        with history.step():
+            change()
+        history.undo()
+        assert tasks.value == ["b", "a"]
+    assert not caplog.records
+
+
+def test_the_first_item_that_returns_to_a_tidied_list_is_recognised(caplog):
+    tasks = ORList("ana")
+    history = UndoHistory(tasks)
+    for title in "ab":
+        tasks.insert(0, Text, lambda text, title=title: text.set(title))
+    with history.step():
+        tasks.delete(0)
+        tasks.insert(0, Text, lambda text: text.set("c"))
+    with history.step():
+        tasks.clear()
+    tasks.tidy(tasks.version)
+    history.undo()
+    history.undo()
+    assert tasks.value == ["b", "a"]
+    assert not caplog.records
 
 
 def form_with_history():

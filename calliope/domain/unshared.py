@@ -176,7 +176,8 @@ def _kind_of(value_class: Any) -> _Kind:
     if issubclass(value_class, (tuple, frozenset, MappingProxyType)):
         is_frozen = True
     elif hasattr(value_class, "__dataclass_params__"):
-        is_frozen = value_class.__dataclass_params__.frozen
+        is_own = "__dataclass_params__" in vars(value_class)  # a plain subclass can set further attributes
+        is_frozen = is_own and value_class.__dataclass_params__.frozen
     elif hasattr(value_class, "__struct_config__"):
         is_frozen = value_class.__struct_config__.frozen
     else:  # pydantic lets a program set the private attributes of a frozen model

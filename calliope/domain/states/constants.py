@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from inspect import get_annotations, getclosurevars
 from operator import is_not
+from types import FunctionType
 from typing import Any
 
 from calliope.domain.unshared import for_each_class, is_mutable, members_of
@@ -67,12 +68,18 @@ def defaults_of(value_class: Any) -> Defaults | None:
 
 
 def named_by(function: Any) -> list[Any]:
-    """Return the classes and the mutable data that a function names outside itself."""
-    with suppress(TypeError, ValueError):  # it is another kind of callable, or a variable is not set yet
-        names = getclosurevars(function)
-        values = (*names.globals.values(), *names.nonlocals.values())
-        return [value for value in values if issubclass(type(value), type) or _is_mutable_data(value)]
-    return []
+    """Return the classes and the mutable data that a function names, itself or through functions of its module."""
+    found: list[Any] = []
+    functions = [function]
+    for each in functions:
+        with suppress(TypeError, ValueError):  # it is another kind of callable, or a variable is not set yet
+            names = getclosurevars(each)
+            for value in (*names.globals.values(), *names.nonlocals.values()):
+                if issubclass(type(value), type) or _is_mutable_data(value):
+                    found.append(value)
+                elif type(value) is FunctionType and value.__module__ == each.__module__ and value not in functions:
+                    functions.append(value)
+    return found
 
 
 def _is_default(base: type, name: str, value: Any) -> bool:

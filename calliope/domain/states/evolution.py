@@ -105,6 +105,8 @@ class Evolution(Generic[State, Event]):
         for original_id, part in copies.items():
             if original_id != id(part):
                 self._adopt_defaults(part)
+                if original_id in self._common:  # deeper in the state than `_without_common` looks
+                    self._watched[original_id] = self._common[original_id]
         return copied
 
     def _without_common(self, state: State) -> State:

@@ -80,6 +80,11 @@ class NoField:
         object.__setattr__(self, "items", [])
 
 
+class Subclass(Added):
+    def __init__(self):
+        self.items = ()
+
+
 class ClassLevel:
     items = []  # noqa: RUF012 - the mistake under test
 
@@ -134,6 +139,16 @@ async def test_evolve_may_return_a_constant_or_a_part_of_it(repository_of, reset
     assert empty == Cart()
 
 
+async def test_a_plain_subclass_of_a_frozen_dataclass_is_mutable(repository_of):
+    def evolve(state, event):
+        state.items += (event.item,)
+        return state
+
+    carts = repository_of(Subclass(), evolve)
+    await carts.execute("ada", Added(1))
+    assert (await carts.load("ben")).state.items == ()
+
+
 async def test_another_constant_keeps_its_identity_and_a_change_to_it_causes_a_warning(repository_of):
     closed, seen = Cart([0]), []
 
@@ -156,6 +171,22 @@ async def test_evolve_that_changes_a_default_deep_in_the_state_causes_a_warning(
     def evolve(cart, event):
         cart.items.append(Line())
         cart.items[-1].notes.append(event.item)
+        return cart
+
+    done = await repository_of(Cart(), evolve).execute("ada", Added(1))
+    with pytest.warns(SharedStateWarning, match="was changed in place"):
+        assert len(done.state.items) == 1
+
+
+async def test_a_changed_constant_deep_in_the_state_causes_a_warning(repository_of):
+    no_notes = []
+
+    def new_line():
+        return {"notes": no_notes}
+
+    def evolve(cart, event):
+        cart.items.append(new_line())
+        cart.items[-1]["notes"].append(event.item)
         return cart
 
     done = await repository_of(Cart(), evolve).execute("ada", Added(1))

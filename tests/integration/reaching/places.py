@@ -77,7 +77,9 @@ class Place:
         self.hosts = [pair.primary.folder]
         self.signal("pg_terminate_backend(pid, 30000)")
         self.sql(f"ALTER DATABASE {self.name} RESET ALL")
-        self.sql("DROP SCHEMA IF EXISTS orders, public CASCADE; CREATE SCHEMA public")
+        self.sql(
+            "SET ROLE NONE; DROP SCHEMA IF EXISTS orders, public CASCADE; CREATE SCHEMA public AUTHORIZATION owner"
+        )
 
     def url(self, driver: str = "") -> str:
         """Return the one URL that an application gives to all parts."""

@@ -1,9 +1,12 @@
 """Calliope understands PostgreSQL URLs in the same way as libpq."""
 
+import psycopg
 import pytest
+from hypothesis import given, strategies
 from psycopg.conninfo import conninfo_to_dict
 
 from calliope.stores.postgres.client.address import PostgresAddress
+from calliope.stores.postgres.client.url import PostgresUrl
 
 DOCUMENTED = (
     "postgresql://",
@@ -29,8 +32,8 @@ DOCUMENTED = (
 def test_the_documented_urls_of_libpq_work_with_and_without_our_parameters(url: str) -> None:
     expected = conninfo_to_dict(url)
     for added in ("", "schema=orders&readers=3", "timeout=7&"):
-        given = f"{url}{'&' if '?' in url.rpartition('@')[2] else '?'}{added}" if added else url
-        address = PostgresAddress.parse(given)
+        full = f"{url}{'&' if '?' in url.rpartition('@')[2] else '?'}{added}" if added else url
+        address = PostgresAddress.parse(full)
         understood = conninfo_to_dict(address.conninfo)
         assert {name: understood.get(name) for name in expected} == expected
         if "schema" in added:
@@ -61,6 +64,30 @@ def test_a_password_is_never_shown(password: str) -> None:
         assert "cret" not in shown
         assert shown.startswith("postgresql://ada@host/orders")
         assert "schema=x" in shown
+
+
+PIECES = ["a", "db", "5", ":", "@", "/", ",", "?", "&", "=", "+", "#", "%2F", "%00", "[::1]", "é"]
+
+
+@given(strategies.lists(strategies.sampled_from([*PIECES, "?host=", "&port=", "&ssl=true"]), max_size=9))
+def test_every_url_that_libpq_accepts_has_the_same_parts(pieces: list[str]) -> None:
+    url = "postgresql://" + "".join(pieces)
+    try:
+        expected = conninfo_to_dict(url)
+    except (psycopg.ProgrammingError, UnicodeDecodeError):
+        return
+    assert PostgresUrl.parse(url).given == expected
+
+
+def test_a_url_that_names_a_driver_follows_the_rules_of_sqlalchemy() -> None:
+    url = PostgresUrl.parse("postgresql+asyncpg:///d?host=a:1&host=b:2&ssl=require&prepared_statement_cache_size=0")
+    assert (url.driver, url.given) == ("asyncpg", {"dbname": "d", "host": "a,b", "port": "1,2", "sslmode": "require"})
+
+
+def test_an_old_psycopg_is_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(psycopg, "__version__", "3.1.18")
+    with pytest.raises(ImportError, match=r"needs psycopg 3\.2\.4 or newer, not 3\.1\.18"):
+        PostgresAddress.parse("postgresql:///shop")
 
 
 def test_an_unknown_mode_of_a_pooler_is_refused() -> None:

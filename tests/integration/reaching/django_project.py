@@ -1,0 +1,65 @@
+"""A Django project with one driver. Arguments: the driver, the server's folder, and the database."""
+
+import asyncio
+import sys
+
+if sys.argv[1] == "psycopg2":
+    sys.modules["psycopg"] = None  # Django would prefer it
+
+import django
+import pytest
+from django.conf import settings
+from django.db import InternalError, connection, transaction
+from django.db.backends.signals import connection_created
+from sqlalchemy import Column, MetaData, Table, select
+from sqlalchemy.dialects.postgresql import JSONB
+
+from calliope import Journal
+from calliope.domain import Outbox, Projection, in_thread
+from calliope.domain.reacting.outages import is_outage
+from calliope.domain.sql_view import SqlView
+from tests.outboxes import Placed
+
+OUTBOX = Outbox(Placed)
+
+driver, host, name = sys.argv[1:]
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": name, "USER": "today", "HOST": host}
+settings.configure(DATABASES={"default": {**database, "OPTIONS": {"assume_role": "owner"}, "CONN_MAX_AGE": 600}})
+connection_created.connect(
+    lambda connection, **_: connection.cursor().execute("SET search_path TO %s", ["orders"]), weak=False
+)
+django.setup()
+with transaction.atomic():
+    connection.cursor().execute("CREATE SCHEMA orders")
+    OUTBOX.create_table(connection)
+    OUTBOX.add(connection, "örders", Placed(7))
+
+sold = Table("sold", MetaData(), Column("details", JSONB))
+
+
+@in_thread
+def execute(statement: str) -> None:
+    connection.cursor().execute(statement)
+
+
+async def main() -> None:
+    async with Journal.open("memory://") as journal, SqlView(connection, sold) as view:
+        await OUTBOX.relay(journal, connection).catch_up()
+        projection = Projection("sold", journal, view)
+
+        @projection.on(Placed)
+        async def insert(record, rows) -> None:
+            await rows.execute(sold.insert().values(details={"number": record.data.number}))
+
+        await projection.catch_up()
+        assert await view.fetch(select(sold)) == [({"number": 7},)]
+
+    await execute("SET default_transaction_read_only = on")
+    with pytest.raises(InternalError) as refused:
+        await execute("DELETE FROM orders.sold")
+    assert is_outage(refused.value)
+    await execute("DELETE FROM orders.sold")  # on a new connection
+
+
+asyncio.run(main())
+assert connection.Database.__name__ == driver

@@ -16,7 +16,7 @@ def copied_attributes(record: StoredRecord, journal_id: str) -> Attributes:
     attributes = record.attributes
     if attributes.event_id is not None:
         return attributes
-    return Attributes(minted_id(journal_id, record.position), attributes.tags, attributes.metadata)
+    return msgspec.structs.replace(attributes, event_id=minted_id(journal_id, record.position))
 
 
 def content_of(journal_id: str) -> Callable[[StoredRecord], bytes]:

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from calliope.context import current_metadata
 from calliope.errors import CalliopeError
 from calliope.event_log.problems import TIME_FORMAT, EventLogError, UnclearValueError
+from calliope.events.bases import with_bases
 from calliope.events.codec import EventCodec, UntypedEvent
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.stores.record import NO_ATTRIBUTES, Attributes, NewEvent
@@ -122,7 +123,8 @@ def _row(line: int, fields: dict[str, Any], columns: Columns, read_time: ReadTim
     event = UntypedEvent(event_type, fields, schema_version)
     if columns.metadata is None and not tags and not current_metadata():  # fast path: only the time needs a check
         attributes = Attributes(None, (), metadata) if metadata else NO_ATTRIBUTES
-        return LogRow(line, stream_id, _codec.new_event(event, attributes))
+        new = _codec.new_event(event, attributes)
+        return LogRow(line, stream_id, with_bases([new], _codec.bases)[0] if _codec.bases else new)
     request = append_request(stream_id, "plain", _codec, event, 0, tags=tags, metadata=metadata)
     return LogRow(line, stream_id, request.events[0])
 

@@ -7,13 +7,15 @@ from collections.abc import Collection, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from msgspec import structs
+
 from calliope.event_log.columns import LogRow
 from calliope.events.codec import EventCodec, UntypedEvent, tagged_if_known
 from calliope.events.values.offsets import decode_data, encode_data
 from calliope.limits import PAYLOAD_BYTES_MAX, STREAM_ID_BYTES_MAX, checked_text
 from calliope.shared_keys.stream import IMPORTED_STREAM_ID
 from calliope.shared_keys.stream import STREAM_ID as KEYS_STREAM_ID
-from calliope.stores.record import Attributes, NewEvent, decode_plain, is_minted
+from calliope.stores.record import NewEvent, decode_plain, is_minted
 from calliope.streams.persisting import append_request
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -40,7 +42,7 @@ class RecordedRow(LogRow):
     def without_id(self) -> "RecordedRow":
         """Return the row without its id; the journal then gives the event a new one."""
         kind, payload, attributes = self.event.type, self.event.payload, self.event.attributes
-        event = NewEvent(kind, payload, Attributes(None, attributes.tags, attributes.metadata))
+        event = NewEvent(kind, payload, structs.replace(attributes, event_id=None))
         return recorded_row(LogRow(self.line, self.stream_id, event), self.timestamp)
 
 

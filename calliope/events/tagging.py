@@ -6,6 +6,8 @@ from itertools import product
 from math import inf
 from typing import Any
 
+from msgspec import structs
+
 from calliope.errors import EventEncodingError
 from calliope.event import definition_of, fields_in
 from calliope.limits import TAG_BYTES_MAX, TAGS_MAX, checked_text
@@ -20,13 +22,18 @@ TAGS_COUNTED_MAX = 10_000
 """A write stops counting its tags here. A template with several lists has a tag for each combination."""
 
 
+def templates_of(event_class: type) -> list[tuple[str, tuple[str, ...]]]:
+    """Return the templates that a class and its base classes declare, each with the names in it."""
+    return [(tag, fields_in(tag)) for base in event_class.__mro__ for tag in definition_of(base).tags]
+
+
 def _tagger_of(event_class: type) -> Tagger | None:
     """Return what derives the tags that a class and its base classes declare, or None if they declare none.
 
     Raises:
         TypeError: a tag could contain personal data.
     """
-    templates = [(tag, fields_in(tag)) for base in event_class.__mro__ for tag in definition_of(base).tags]
+    templates = templates_of(event_class)
     if not templates:
         return None
     if personal := {mark.attribute for mark in marks_of(event_class)}:
@@ -77,7 +84,7 @@ def with_tags(attributes: Attributes, tags: set[str], event: Any) -> Attributes:
     if len(joined) > TAGS_MAX:
         count = len(joined) if len(joined) <= TAGS_COUNTED_MAX else f"more than {TAGS_COUNTED_MAX}"
         raise EventEncodingError(shown(event), f"it has {count} tags, at most {TAGS_MAX} are allowed")
-    return Attributes(attributes.event_id, tuple(sorted(joined)), attributes.metadata)
+    return structs.replace(attributes, tags=tuple(sorted(joined)))
 
 
 def _values(event: Any, name: str) -> list[Any]:

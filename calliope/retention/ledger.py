@@ -8,6 +8,7 @@ is kept.
 Invariant: the ledger includes an event before the store removes it. So it may report too much, never too little.
 """
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from zlib import crc32
@@ -47,6 +48,7 @@ class Gap:
         lowest_id: the beginning of the lowest of their stream ids.
         highest_id: the beginning of the highest.
         kind: the kind of their streams.
+        tag_kinds: the kinds of tags that each of them had; see `kind_of_tag`. Earlier releases note none.
     """
 
     type: str
@@ -59,6 +61,7 @@ class Gap:
     lowest_id: str = ""
     highest_id: str = "\U0010ffff" * _ID_CHARACTERS
     kind: StreamKind = "plain"
+    tag_kinds: tuple[int, ...] = ()
 
     @classmethod
     def reported_by(cls, error: EventsRemovedError) -> "Gap":
@@ -79,6 +82,7 @@ class Gap:
             timestamp=max(self.timestamp, other.timestamp),
             lowest_id=min(self.lowest_id, other.lowest_id),
             highest_id=max(self.highest_id, other.highest_id),
+            tag_kinds=tuple([kind for kind in self.tag_kinds if kind in other.tag_kinds]),
         )
 
     def may_concern(self, selection: Selection) -> bool:
@@ -157,7 +161,8 @@ class Ledger:
             place = last.position, last.stream_id, last.sequence_number
             ids = {record.stream_id[:_ID_CHARACTERS] for record in typed}
             latest = max(record.timestamp for record in typed)
-            gaps.append(Gap(name, archive_id, is_traceless, *place, latest, min(ids), max(ids), last.kind))
+            kinds = _common_tag_kinds(typed)
+            gaps.append(Gap(name, archive_id, is_traceless, *place, latest, min(ids), max(ids), last.kind, kinds))
         return replace(self, tags=tags).with_gaps(gaps)
 
     def last_position_in(self, archive_id: str) -> int:
@@ -178,6 +183,17 @@ class Ledger:
             for gap in self.gaps
             if gap.position > after and gap.may_concern(selection) and (has_tags or not gap.type)
         ]
+
+
+def kind_of_tag(start: str) -> int:
+    """Return a hash of the word with which a tag begins, such as "course" in "course:art"; 0 stands for any tag."""
+    word = re.match(r"([^\W\d_]+)[\W\d_]", start)
+    return crc32(word[1].encode()) if word else 0
+
+
+def _common_tag_kinds(records: Sequence[StoredRecord]) -> tuple[int, ...]:
+    tag_sets = {record.attributes.tags for record in records}
+    return tuple(sorted(set.intersection(*[{0, *map(kind_of_tag, tags)} if tags else set() for tags in tag_sets])))
 
 
 async def ledger_of(store: EventStore) -> Ledger | None:

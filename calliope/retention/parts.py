@@ -127,7 +127,8 @@ class Parts:
             attributes.event_id if record.kind == "plain" else [attributes.event_id, record.writer, record.version]
         )
         metadata = {**attributes.metadata, ORIGIN: [record.stream_id, record.position, identity, *earlier]}
-        return NewEvent(record.type, record.payload, Attributes(event_id, attributes.tags, metadata))
+        plain = attributes if record.kind == "plain" else Attributes(tags=attributes.tags)
+        return NewEvent(record.type, record.payload, structs.replace(plain, event_id=event_id, metadata=metadata))
 
     def _original(self, copy: StoredRecord) -> StoredRecord:
         metadata = dict(copy.attributes.metadata)
@@ -139,7 +140,7 @@ class Parts:
         if isinstance(identity, list):
             attributes: Attributes = ReplicatedAttributes(identity[0], copy.attributes.tags, metadata, *identity[1:])
         else:
-            attributes = Attributes(identity, copy.attributes.tags, metadata)
+            attributes = structs.replace(copy.attributes, event_id=identity, metadata=metadata)
         return structs.replace(copy, stream_id=stream_id, position=position, attributes=attributes)
 
 

@@ -13,7 +13,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from calliope.errors import ConditionFailedError
+from calliope.errors import ConditionFailedError, UnknownEventTypeError
 from calliope.stores.protocol import AppendRequest, Page
 from calliope.stores.record import Selection, StoredRecord
 
@@ -33,6 +33,25 @@ class Unchecked(msgspec.Struct, frozen=True, gc=False):
     completed: Callable[[StoredRecord], StoredRecord]
 
 
+class Listed(msgspec.Struct, frozen=True, gc=False):
+    """The types that a caller has considered for its condition.
+
+    Attributes:
+        types: their names.
+        through: every record up to this position has one of them.
+    """
+
+    types: frozenset[str]
+    through: int
+
+
+class UnlistedTypeError(UnknownEventTypeError):
+    """A record may concern a condition, and its type is not `Listed`; nothing was written."""
+
+    def __init__(self, record: StoredRecord) -> None:
+        super().__init__(record.stream_id, record.position, *record.type, "is of a type that is new in the journal")
+
+
 class JointAppend(msgspec.Struct, frozen=True, gc=False):
     """A request to add events to one or more plain streams, all or nothing.
 
@@ -46,6 +65,8 @@ class JointAppend(msgspec.Struct, frozen=True, gc=False):
         unchecked: these records also match `unless` by their declared tags.
         setbacks: the length of the store's `Tail.setbacks` when the caller read up to `after`. The condition fails if
             a later setback went below that position, because new records reuse the lost positions.
+        listed: write nothing if a record after `after` has the tags of one of `unless`, and another type than these.
+            A store may also refuse for such a record with other tags.
     """
 
     parts: Sequence[AppendRequest]
@@ -54,6 +75,7 @@ class JointAppend(msgspec.Struct, frozen=True, gc=False):
     versions: dict[str, int] = {}
     unchecked: Unchecked | None = None
     setbacks: int | None = None
+    listed: Listed | None = None
 
 
 @runtime_checkable
@@ -67,6 +89,7 @@ class ConditionalStore(Protocol):
 
         Raises:
             ConditionFailedError: a record matches the condition; nothing was written.
+            UnlistedTypeError: see `JointAppend.listed`.
             ValueError: only some of the parts were written before, or the journal ends before the position `after`;
                 nothing was written.
             Exception: as in `EventStore.append`, for any of the parts.
@@ -106,8 +129,10 @@ def check_among(request: JointAppend, records: Iterable[StoredRecord], head: int
     """Check a condition against all records after its position. The errors are those of `append_jointly`."""
     if request.after > head:
         raise beyond_the_end(request.after, head)
-    unchecked = request.unchecked
+    unchecked, listed = request.unchecked, request.listed
     for record in records:
+        if listed and record.position > listed.through and record.type.name not in listed.types:
+            raise UnlistedTypeError(record)
         may_lack_tags = unchecked and record.position > unchecked.after and record.type.name in unchecked.types
         tagged = unchecked.completed(record) if unchecked and may_lack_tags else record
         if any(selection.matches(tagged) for selection in request.unless):

@@ -56,6 +56,16 @@ class ReplicatedAttributes(Attributes, frozen=True, array_like=True, gc=False):
     version: dict[str, int] = {}
 
 
+class SubclassAttributes(Attributes, frozen=True, array_like=True, gc=False):
+    """What the events of a request to a plain stream carry in addition if one of them has a base class.
+
+    Attributes:
+        bases: for each such type in the request, the stored names of its base classes.
+    """
+
+    bases: dict[str, tuple[str, ...]] = {}
+
+
 NO_ATTRIBUTES = Attributes()
 
 
@@ -100,13 +110,15 @@ _BEGIN_NO_OBJECT = bytes(range(0x80))  # in msgpack, each text, list and map beg
 
 
 def decode_attributes(data: bytes) -> Attributes:
-    """Return decoded attributes: an array of five elements in replicated streams, of three in plain ones."""
-    return _decode_replicated(data) if data[:1] == _ARRAY_OF_FIVE else _decode_plain(data)
+    """Return decoded attributes: an array of five elements in replicated streams, of three or four in plain ones."""
+    return _BY_FIRST_BYTE.get(data[:1], _decode_plain)(data)
 
 
-_ARRAY_OF_FIVE = b"\x95"
 _decode_plain = msgspec.msgpack.Decoder(Attributes).decode
-_decode_replicated = msgspec.msgpack.Decoder(ReplicatedAttributes).decode
+_BY_FIRST_BYTE: dict[bytes, Callable[[bytes], Attributes]] = {
+    b"\x94": msgspec.msgpack.Decoder(SubclassAttributes).decode,
+    b"\x95": msgspec.msgpack.Decoder(ReplicatedAttributes).decode,
+}
 
 
 class NewEvent(msgspec.Struct, frozen=True, gc=False):
@@ -158,6 +170,11 @@ class StoredRecord(msgspec.Struct, frozen=True, gc=False):
     def version(self) -> dict[str, int]:
         """What the writer had observed of a replicated stream, including this event; empty in a plain stream."""
         return self.attributes.version if isinstance(self.attributes, ReplicatedAttributes) else {}
+
+    @property
+    def bases(self) -> tuple[str, ...]:
+        """The stored names of the base classes of its class, if they were stored."""
+        return self.attributes.bases.get(self.type.name, ()) if isinstance(self.attributes, SubclassAttributes) else ()
 
 
 @dataclass(frozen=True, slots=True)

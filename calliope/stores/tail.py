@@ -69,6 +69,15 @@ class Tail:
             found[:0] = batch.after(position, selection)
         return found
 
+    def type_names_after(self, position: int) -> set[str]:
+        """Return at least the type names of the records after a position. The tail must cover the position."""
+        names = set[str]()
+        for batch in reversed(self._batches):
+            if batch.last_position <= position:
+                break
+            names.update([record.type.name for record in batch.records])
+        return names
+
     def publish(self, records: Sequence[StoredRecord]) -> None:
         """Add the records that directly follow `position`, and wake the readers that wait for them."""
         if not records:

@@ -7,6 +7,7 @@ from uuid import UUID
 
 from calliope.context import current_metadata
 from calliope.errors import shortened
+from calliope.events.bases import with_bases
 from calliope.events.codec import EventCodec
 from calliope.events.tagging import TAGS_COUNTED_MAX
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
@@ -62,7 +63,8 @@ def append_request(
             )
     else:
         events = [codec.new_event(event_or_events, first_attributes)]  # type: ignore[arg-type] # not a sequence
-    return AppendRequest(stream_id, kind, events, timestamp, expected_version, event_id)
+    marked = with_bases(events, codec.bases) if codec.bases and kind == "plain" else events
+    return AppendRequest(stream_id, kind, marked, timestamp, expected_version, event_id)
 
 
 def checked_tags(tags: str | Collection[str]) -> tuple[str, ...]:

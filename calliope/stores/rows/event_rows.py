@@ -113,7 +113,7 @@ def _share_attributes(records: Sequence[StoredRecord]) -> bool:
 
 
 def _without_id(attributes: Attributes) -> Attributes:
-    return attributes if attributes.event_id is None else Attributes(None, attributes.tags, attributes.metadata)
+    return attributes if attributes.event_id is None else msgspec.structs.replace(attributes, event_id=None)
 
 
 def _row_of_several(

@@ -9,10 +9,19 @@ because they are new, are checked here, once for each batch.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Generic
 
 from calliope.errors import ConditionFailedError, ExpectedVersionError
-from calliope.stores.conditions import JointAppend, Unchecked, beyond_the_end, first_match, repeated
+from calliope.stores.conditions import (
+    JointAppend,
+    Listed,
+    Unchecked,
+    UnlistedTypeError,
+    beyond_the_end,
+    first_match,
+    repeated,
+)
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.rows.placing import check_may_follow
@@ -67,6 +76,7 @@ class JointStaging(Generic[S, R]):
         self._indexed = 0
         self._absent: set[str] = set()
         self._checked: dict[frozenset[str], _Checked] = {}
+        self._listed_through: dict[Listed, int] = {}
 
     def stage(self, request: JointAppend) -> list[list[StoredRecord]]:
         """Check all parts and the condition, then stage all parts; see `ConditionalStore.append_jointly`."""
@@ -101,11 +111,30 @@ class JointStaging(Generic[S, R]):
         if after > self._tables.head:
             raise beyond_the_end(after, self._tables.head)
         for selection in request.unless:
+            if not self._may_have_tags(selection, after):
+                continue
             if position := self._staged_match(selection, after) or self._stored_match(selection, after):
                 raise ConditionFailedError(position, after)
+            if request.listed:
+                self._check_listed(request.listed)
         for record in self._completed(request.unchecked) if request.unchecked else ():
             if record.position > after and any(selection.matches(record) for selection in request.unless):
                 raise ConditionFailedError(record.position, after)
+
+    def _may_have_tags(self, selection: Selection, after: int) -> bool:
+        for tag in selection.tags:
+            if (self._last_tagged[tag] or 0) <= after and tag not in self._staged_by_tag:
+                return False
+        return True
+
+    def _check_listed(self, listed: Listed) -> None:
+        """Raise `UnlistedTypeError` if any record has another type. Requests with equal lists share the work."""
+        staged, after = self._staged.records, self._listed_through.get(listed, listed.through)
+        stored_through = staged[0].position - 1 if staged else self._tables.head
+        for record in chain(self._stored(frozenset(), after, stored_through), staged[max(after - stored_through, 0) :]):
+            if record.type.name not in listed.types:
+                raise UnlistedTypeError(record)
+        self._listed_through[listed] = stored_through + len(staged)
 
     def _completed(self, unchecked: Unchecked) -> list[StoredRecord]:
         """Return at least those unchecked records that lack declared tags, with these tags."""

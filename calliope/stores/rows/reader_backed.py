@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from typing import Generic, Protocol, TypeVar
 
 from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSummary
-from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.record import Selection, StoredRecord, StoredType
 
 T = TypeVar("T")
 
@@ -46,6 +46,10 @@ class Reader(Protocol):
 
     def snapshot_ids(self, after: str, limit: int) -> list[str]:
         """Return ids that have snapshots."""
+        ...
+
+    def stored_types(self) -> dict[int, StoredType]:
+        """Return the types of all events that were ever stored, by their numbers."""
         ...
 
 
@@ -99,3 +103,7 @@ class ReaderBacked(Generic[R]):
     async def snapshot_ids(self, *, after: str, limit: int) -> list[str]:
         """Return ids that have snapshots; see `EventStore.snapshot_ids`."""
         return await self._read(lambda reader: reader.snapshot_ids(after, limit))
+
+    async def type_names(self) -> set[str]:
+        """Return the type names of all events that were ever stored."""
+        return {each.name for each in (await self._read(lambda reader: reader.stored_types())).values()}

@@ -70,7 +70,7 @@ class SqliteReader:
 
     def __init__(self, connection: apsw.Connection, summaries: Summaries | None = None) -> None:
         self.connection = connection
-        self._row_readers = RowReaders(self._stored_types)
+        self._row_readers = RowReaders(self.stored_types)
         self._removals = RemovalCheck(connection)
         self._scanner = Scanner(connection, self._row_readers, summaries or Summaries())
 
@@ -230,7 +230,8 @@ class SqliteReader:
         )
         return [cast(str, snapshot_id) for (snapshot_id,) in rows]
 
-    def _stored_types(self) -> dict[int, StoredType]:
+    def stored_types(self) -> dict[int, StoredType]:
+        """Return all types, by their numbers."""
         rows = self.connection.execute("SELECT id, name, schema_version FROM event_type")
         return {cast(int, number): StoredType(cast(str, name), cast(int, version)) for number, name, version in rows}
 

@@ -3,16 +3,17 @@
 Each query is a read of its own. If they ended at different positions, no position would be right for the condition.
 """
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from calliope.limits import POSITION_MAX, checked_number
-from calliope.stores.protocol import EventStore
-from calliope.stores.record import StoredRecord
+from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.codecs import Codecs
 from calliope.streams.conditional.query import Condition, Query, Seen, checked_queries
+from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
+from calliope.streams.conditional.whole_journal import WholeJournal
 
 
 class Matches(NamedTuple):
@@ -32,12 +33,14 @@ class Matcher:
 
     Attributes:
         untagged: finds the events that lack declared tags.
+        unknown: finds the events whose types have no class.
     """
 
-    def __init__(self, reader: EventStore, codecs: Codecs) -> None:
+    def __init__(self, reader: WholeJournal, codecs: Codecs) -> None:
         self._reader = reader
         self._codecs = codecs
         self.untagged = Untagged(reader, codecs)
+        self.unknown = UnknownTypes(reader, codecs.known)
 
     async def read(self, queries: Sequence[Query], after: int, limit: int | None, event_type: Any) -> Seen[Any]:
         """Return the matching events; see `Journal.read`."""
@@ -55,26 +58,29 @@ class Matcher:
         found: dict[int, StoredRecord] = {}
         head = through = POSITION_MAX
         for query in queries:
-            reached = after
+            reached, selection = after, self.selection_of(query)
             while reached < through:
-                page = await self._reader.read_all(query.selection, after=reached, limit=min(limit, PAGE_RECORDS))
+                page = await self._reader.read_all(selection, after=reached, limit=min(limit, PAGE_RECORDS))
                 found.update({record.position: record for record in page.records})
                 head = min(head, page.head)
                 reached, through = page.through, _within(found, limit, min(through, head))
-            last = min(await self.last_untagged(query, after, through), through)
+            last = min(await self.untagged.last(self.untagged.names_in(selection), after, through), through)
+            self.untagged.check_removed(selection, after)
             if last > after:
-                async with aclosing(self.untagged.matching(query.selection, after, last)) as records:
+                async with aclosing(self.untagged.matching(selection, after, last)) as records:
                     async for record in records:
                         found[record.position] = record
                         if record.position >= (through := _within(found, limit, through)):
                             break
+        for query in queries:
+            await self.unknown.check(query, after, through)
         return Matches([found[position] for position in sorted(found) if position <= through], through, head)
 
-    def last_untagged(self, query: Query, after: int, through: int) -> Awaitable[int]:
-        """Return the last position at which the index of tags may miss an event of a query, or 0."""
+    def selection_of(self, query: Query) -> Selection:
+        """Return the selection of a query, and let the journal know its classes."""
         for event_class in query.classes:
-            self._codecs.plain(event_class)  # so that the journal can decode its events
-        return self.untagged.last(query.selection, after, through)
+            self._codecs.plain(event_class)
+        return query.selection
 
 
 def _within(found: dict[int, StoredRecord], limit: int, through: int) -> int:

@@ -10,7 +10,7 @@ from calliope.event import definition_of
 from calliope.events.codec import Family, event_classes, stored_names
 from calliope.events.recorded_event import RecordedEvent
 from calliope.events.tagging import declared_tags
-from calliope.limits import QUERIES_MAX, checked_number
+from calliope.limits import QUERIES_MAX, TYPE_NAME_BYTES_MAX, checked_number, checked_text
 from calliope.stores.record import Selection
 from calliope.streams.selecting import each_type, selection_of
 
@@ -27,12 +27,15 @@ class Query:
         types: stored names or classes; none: any type. A class includes its subclasses and its former names.
         skip_removed: ignore deleted events, and archived ones if the journal was opened without its archive, instead of
             raising `EventsRemovedError`.
+        ignore_unknown: the stored names of types that have no class in this program, and do not concern the query; it
+            may be empty. An event with the tags and any other type without a class then raises `UnknownEventTypeError`.
+            By default it is only logged, once for each type, unless it is a subclass of one of `types`.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
     """
 
-    __slots__ = ("_family", "_selection", "classes")
+    __slots__ = ("_family", "_selection", "classes", "ignore_unknown")
 
     def __init__(
         self,
@@ -40,6 +43,7 @@ class Query:
         tags: str | Collection[str] = (),
         types: str | type | Collection[str | type] = (),
         skip_removed: bool = False,
+        ignore_unknown: str | Collection[str] | None = None,
     ) -> None:
         # None would select every event, and a mapping would select by its keys alone.
         if type(tags) is not str and isinstance(tags, (NoneType, Mapping)):
@@ -47,6 +51,7 @@ class Query:
         self._selection = selection_of(tags, types, "", skip_removed=skip_removed, may_select_unknown=False)
         self.classes = [each for each in each_type(types) if not isinstance(each, str)]
         self._family = self._present_family()
+        self.ignore_unknown = None if ignore_unknown is None else _checked_names(ignore_unknown)
 
     @property
     def selection(self) -> Selection:
@@ -128,3 +133,12 @@ def checked_queries(queries: Query | Sequence[Query]) -> tuple[Query, ...]:
     if not 1 <= len(several) <= QUERIES_MAX:
         raise ValueError(f"give 1 to {QUERIES_MAX} queries, not {len(several)}; Query() selects all events")
     return several
+
+
+def _checked_names(names: str | Collection[str]) -> frozenset[str]:
+    if not isinstance(names, Collection):
+        raise TypeError(
+            f"ignore_unknown must be a list of stored type names, which may be empty, not {shortened(names)}"
+        )
+    several = (names,) if isinstance(names, str) else names
+    return frozenset([checked_text("a name in ignore_unknown", name, TYPE_NAME_BYTES_MAX) for name in several])

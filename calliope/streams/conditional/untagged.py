@@ -2,9 +2,12 @@
 
 The index of tags cannot find such events, and a decision must not overlook them. So the first query for a type compares
 the stored tags of all its events with the declared ones. Later queries compare only the new events, which are usually
-in the tail. Up to the last event that lacks a tag, a query then reads by type and derives the tags.
+in the tail; after a restart, `Notes` say where to continue. Up to the last event that lacks a tag, a query then reads
+by type and derives the tags.
 
-More such events can arrive while a write waits for the journal's lock. The store compares those: see `unchecked`.
+Removed events cannot be compared. The ledger of removals says which kinds of tags they had: see `check_removed`.
+
+More such events can arrive while a write waits for the journal's lock. The store compares those: see `completed`.
 """
 
 import logging
@@ -17,22 +20,25 @@ import anyio
 from msgspec import structs
 
 from calliope.errors import EventDecodingError, EventsRemovedError, UnreadableEventError
-from calliope.event import definition_of, tagged_classes
-from calliope.events.codec import Family, stored_names
-from calliope.events.tagging import declared_tags
+from calliope.event import definition_of, place_of, tagged_classes
+from calliope.events.codec import Family
+from calliope.events.tagging import declared_tags, templates_of
 from calliope.personal.marks import marks_of
 from calliope.personal.payloads import as_forgotten, is_sealed
-from calliope.stores.conditions import Unchecked
-from calliope.stores.protocol import EventStore
 from calliope.stores.record import Attributes, Selection, StoredRecord, decode_plain, encode_plain
 from calliope.stores.run import RecordRun
 from calliope.streams.codecs import Codecs
+from calliope.streams.conditional.notes import Notes
+from calliope.streams.conditional.whole_journal import WholeJournal
 from calliope.streams.reading import RecordDecoder, event_decoder
 
 T = TypeVar("T")
 
 PAGE_RECORDS = 2_048
 """The maximum number of records that are read at once."""
+
+NOTE_POSITIONS = 1_000
+"""The note of a type is renewed after so many positions."""
 
 _logger = logging.getLogger(__name__)
 
@@ -45,11 +51,28 @@ class KeysNeededError(UnreadableEventError):
 
 
 class _Compared:
-    """For each type, the position through which its events were compared, and the last one that lacks a tag, or 0."""
+    """What is known of the types that declare tags, until a class is defined or the journal has a setback.
 
-    def __init__(self) -> None:
+    Attributes:
+        classes: the classes of each type.
+        through: the position through which its events were compared.
+        last_untagged: the position of the last one that lacks a tag, or 0.
+        noted: the position in its note.
+        keys: the key of its note, or None if it cannot have one. A type is missing here until its note was looked for.
+    """
+
+    def __init__(self, setbacks: int) -> None:
+        self.valid_for = len(tagged_classes), setbacks
+        self.family = Family([event_class for reference in tagged_classes if (event_class := reference())])
+        self.classes: dict[str, dict[object, type]] = {}
+        for event_class in self.family.classes:
+            for name in definition_of(event_class).names:
+                self.classes.setdefault(name, {})[place_of(event_class)] = event_class
+        self.names = frozenset(self.classes)
         self.through = defaultdict[str, int](int)
         self.last_untagged = defaultdict[str, int](int)
+        self.noted = defaultdict[str, int](int)
+        self.keys: dict[str, bytes | None] = {}
 
 
 async def decoded(decoder: RecordDecoder[T], records: Sequence[StoredRecord]) -> list[T]:
@@ -67,53 +90,72 @@ class Untagged:
         codecs: the codecs of the journal.
     """
 
-    def __init__(self, reader: EventStore, codecs: Codecs) -> None:
+    def __init__(self, reader: WholeJournal, codecs: Codecs) -> None:
         self._reader = reader
+        self._known = codecs.known
         self._decoder = event_decoder(codecs.known)
         self._without_keys = codecs.known_without_keys
+        self._notes = Notes(reader)
         self._scanning = anyio.Lock()
-        self._valid_for: object = None
-        self._family = Family(())
-        self._tagged_names = frozenset[str]()
-        self._compared = _Compared(), _Compared()  # without and with `skip_removed`
+        self._compared: _Compared | None = None
 
-    async def last(self, selection: Selection, after: int, through: int) -> int:
-        """Return the last position of an event that a selection may miss, or 0. It reads between two positions."""
-        if after >= through or not (names := self._names_in(selection)):
+    def names_in(self, selection: Selection) -> frozenset[str]:
+        """Return the types that a selection looks for by tag, and that declare tags."""
+        if not selection.tags:
+            return frozenset()
+        known, setbacks = self._compared, len(self._reader.tail.setbacks)
+        if known is None or known.valid_for != (len(tagged_classes), setbacks) or known.family.has_grown():
+            known = self._compared = _Compared(setbacks)
+        if selection.types and selection.types <= known.names:  # the usual case needs no new set
+            return selection.types
+        return known.names & selection.types if selection.types else known.names
+
+    async def last(self, names: frozenset[str], after: int, through: int) -> int:
+        """Return the last position of an event that lacks a tag, or 0. It reads between two positions.
+
+        Args:
+            names: the types to look at, from `names_in`.
+            after: earlier events do not matter to the caller.
+            through: nor do later ones.
+        """
+        known, tail = self._compared, self._reader.tail
+        if after >= through or not names or known is None:
             return 0
-        known = self._compared[selection.skip_removed]
-        if (start := _start(known, names)) < through:
-            of_types = Selection(types=names, skip_removed=selection.skip_removed)
-            try:
-                if self._reader.tail.covers(start) and through <= self._reader.tail.position:
-                    await self._compare_on(known, of_types, start, through)
-                else:
-                    async with self._scanning:  # so that concurrent callers do not all read the same events
-                        if (start := _start(known, names)) < through:
-                            await self._compare_on(known, of_types, start, through)
-            except EventsRemovedError as error:
-                if selection.skip_removed or error.position is None or error.position > after:
-                    raise
-                return await self.last(replace(selection, skip_removed=True), after, through)  # they do not matter
+        if (start := min(map(known.through.__getitem__, names))) < through:
+            if tail.covers(start) and through <= tail.position and known.keys.keys() >= names:
+                await self._compare_on(known, names, through)
+            else:
+                async with self._scanning:  # so that concurrent callers do not all read the same events
+                    await self._recall(known, names)
+                    furthest = max(map(known.through.__getitem__, names))
+                    if behind := frozenset(name for name in names if known.through[name] < furthest - PAGE_RECORDS):
+                        await self._compare_on(known, behind, furthest)  # one type without a note does not slow all
+                    await self._compare_on(known, names, through)
         return max(map(known.last_untagged.__getitem__, names))
+
+    def check_removed(self, selection: Selection, after: int) -> None:
+        """Raise `EventsRemovedError` if a removed event lacked a kind of tag that a selection needs from its class.
+
+        The answer depends only on the ledger and the classes, so a restart does not change it.
+        """
+        if selection.skip_removed or not self._reader.removed_types:
+            return
+        for name in self.names_in(selection) & self._reader.removed_types:
+            classes = self._compared.classes[name].values() if self._compared else ()
+            starts = {template.partition("{")[0] for each in classes for template, _ in templates_of(each)}
+            needed = [start for start in starts if any(tag.startswith(start) for tag in selection.tags)]
+            self._reader.check_removed_had(name, needed, after)
 
     async def matching(self, selection: Selection, after: int, through: int) -> AsyncGenerator[StoredRecord, None]:
         """Yield the records between two positions that match a selection if their declared tags count too."""
-        of_types = Selection(types=self._names_in(selection), skip_removed=selection.skip_removed)
+        of_types = Selection(types=self.names_in(selection), skip_removed=selection.skip_removed)
         while after < through:
             records, after = await self._page(of_types, after, through)
             for record, event in zip(records, await decoded(self._decoder, records), strict=True):
                 if selection.tags <= declared_tags(event).union(record.attributes.tags):
                     yield record
 
-    def unchecked(self, selections: Sequence[Selection], after: int) -> Unchecked | None:
-        """Return what a store needs to find untagged events after a position; None if the selections can miss none."""
-        names = self._names_in(selections[0])
-        for selection in selections[1:]:
-            names |= self._names_in(selection)
-        return Unchecked(names, after, self._completed) if names else None
-
-    def _completed(self, record: StoredRecord) -> StoredRecord:
+    def completed(self, record: StoredRecord) -> StoredRecord:
         """See `Unchecked.completed`."""
         event = self._without_personal_data(record) if is_sealed(record.payload) else self._without_keys.decode(record)
         try:
@@ -144,39 +186,45 @@ class Untagged:
             raise KeysNeededError(record)
         return event
 
-    def _names_in(self, selection: Selection) -> frozenset[str]:
-        """Return the types that a selection looks for by tag, and that declare tags."""
-        if not selection.tags:
-            return frozenset()
-        valid_for = len(tagged_classes), len(self._reader.tail.setbacks)
-        if valid_for != self._valid_for or self._family.has_grown():
-            self._valid_for, self._compared = valid_for, (_Compared(), _Compared())
-            classes = [event_class for reference in tagged_classes if (event_class := reference())]
-            self._family = Family(classes)
-            self._tagged_names = frozenset[str]().union(*map(stored_names, classes))
-        if selection.types and selection.types <= self._tagged_names:  # the usual case needs no new set
-            return selection.types
-        return self._tagged_names & selection.types if selection.types else self._tagged_names
+    async def _recall(self, known: _Compared, names: frozenset[str]) -> None:
+        """Take over what any process has noted for the same classes and the same events."""
+        keys = {name: self._key_of(known, name) for name in names if name not in known.keys}
+        if usable := {name: key for name, key in keys.items() if key is not None}:
+            for name, (through, last_untagged) in (await self._notes.load(usable)).items():
+                known.noted[name] = through
+                _advance(known, name, through, last_untagged)
+        known.keys |= keys
 
-    async def _compare_on(self, known: _Compared, of_types: Selection, after: int, through: int) -> None:
+    def _key_of(self, known: _Compared, name: str) -> bytes | None:
+        try:
+            return self._notes.key_of(name, {*known.classes.get(name, {}).values(), *self._known.classes_of(name)})
+        except ValueError:  # two classes have one name; decoding reports that
+            return None
+
+    async def _compare_on(self, known: _Compared, names: frozenset[str], through: int) -> None:
+        after = min(map(known.through.__getitem__, names))
+        if after >= through:
+            return
         through = max(through, self._reader.tail.position)
-        found = await self._compare(of_types, after, through)
-        for name in of_types.types:
-            if name in found and not known.last_untagged[name]:
-                _logger.warning(
-                    "events of type %r up to position %d lack tags that their class declares; queries find them by"
-                    " reading all earlier events of that type, which is slower",
-                    name,
-                    found[name],
-                )
-            known.through[name] = max(known.through[name], through)
-            known.last_untagged[name] = max(known.last_untagged[name], found.get(name, 0))
+        found = await self._compare(names, after, through)
+        is_due = False
+        for name in names:
+            is_first = name in found and not known.last_untagged[name]
+            is_due = is_due or is_first or through - known.noted[name] >= NOTE_POSITIONS
+            _advance(known, name, through, found.get(name, 0))
+        if is_due:
+            known.noted.update(dict.fromkeys(names, through))
+            if notes := {key: known.last_untagged[name] for name in sorted(names) if (key := known.keys.get(name))}:
+                await self._notes.save(through, notes, known.valid_for[1])
 
-    async def _compare(self, of_types: Selection, after: int, through: int) -> dict[str, int]:
+    async def _compare(self, names: frozenset[str], after: int, through: int) -> dict[str, int]:
         """Return the position of the last event of each type that lacks a declared tag."""
-        found = {}
+        found, of_types = {}, Selection(types=names)
         while after < through:
-            records, after = await self._page(of_types, after, through)
+            try:  # without `skip_removed`, the reader learns of a removal, which `check_removed` needs
+                records, after = await self._page(of_types, after, through)
+            except EventsRemovedError:
+                records, after = await self._page(replace(of_types, skip_removed=True), after, through)
             for record, event in zip(records, await decoded(self._decoder, records), strict=True):
                 if not declared_tags(event).issubset(record.attributes.tags):
                     found[record.type.name] = record.position
@@ -193,5 +241,13 @@ class Untagged:
         return [record for record in records if record.position <= through], reached
 
 
-def _start(known: _Compared, names: frozenset[str]) -> int:
-    return min(map(known.through.__getitem__, names))
+def _advance(known: _Compared, name: str, through: int, last_untagged: int) -> None:
+    if last_untagged and not known.last_untagged[name]:
+        _logger.warning(
+            "events of type %r up to position %d lack tags that their class declares; queries find them by"
+            " reading all earlier events of that type, which is slower",
+            name,
+            last_untagged,
+        )
+    known.through[name] = max(known.through[name], through)
+    known.last_untagged[name] = max(known.last_untagged[name], last_untagged)

@@ -5,22 +5,33 @@ archived, or that lacks a declared tag. If such events may lie after the conditi
 that far itself, and gives the store the position that it reached. The store itself derives the tags of newer events.
 If that needs encryption keys, the store refuses, and the writer reads these events too.
 
+The store also looks for the unknown types that a query suspects. If it finds one, the writer judges it as a read does.
+
 Every removal is first recorded in the journal's ledger. So the request also expects the ledger's version: no event can
 be appended and archived unseen between the read and the write.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import reduce
+from operator import or_
 from typing import Any
 
-from calliope.errors import ConditionFailedError, EventsRemovedError, ExpectedVersionError, shortened
+from calliope.errors import (
+    ConditionFailedError,
+    EventsRemovedError,
+    ExpectedVersionError,
+    UnknownEventTypeError,
+    shortened,
+)
 from calliope.events.recorded_event import PersistReply
 from calliope.limits import POSITION_MAX
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import shown, subjects_in
 from calliope.runtime.tracing import persist_span
-from calliope.stores.conditions import ConditionalStore, JointAppend
+from calliope.stores.conditions import ConditionalStore, JointAppend, Unchecked, UnlistedTypeError
 from calliope.stores.protocol import AppendRequest, EventStore, head_of
-from calliope.stores.record import StoredRecord
+from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.conditional.change import Change, check_count, encoded_together
 from calliope.streams.conditional.matching import Matcher
 from calliope.streams.conditional.query import Condition
@@ -78,7 +89,7 @@ class JointWriter:
             reply = await self.append(encoded_together(changes), unless)
         return [PersistReply(records, change.record_of) for change, records in zip(changes, reply, strict=True)]
 
-    async def append(self, parts: Sequence[AppendRequest], unless: Condition | None) -> list[list[StoredRecord]]:
+    def append(self, parts: Sequence[AppendRequest], unless: Condition | None) -> Awaitable[list[list[StoredRecord]]]:
         """Store checked parts; return the records of each."""
         store = self._conditional
         if store is None:
@@ -87,27 +98,55 @@ class JointWriter:
                 " one lock for the whole journal, as in memory, SQLite and PostgreSQL; nothing was written"
             )
         if unless is None:
-            return await store.append_jointly(JointAppend(parts))
+            return store.append_jointly(JointAppend(parts))
         if not isinstance(unless, Condition):
             raise TypeError(f"unless must be a Condition, such as seen.changed, not {type(unless).__name__}")
-        selections = [query.selection for query in unless.queries]
-        after, compared = unless.after, self._store.tail.position
+        return self._append_unless(store, parts, unless)
+
+    async def _append_unless(
+        self, store: ConditionalStore, parts: Sequence[AppendRequest], unless: Condition
+    ) -> list[list[StoredRecord]]:
+        untagged, unknown, tail = self.matcher.untagged, self.matcher.unknown, self._store.tail
+        selections = list(map(self.matcher.selection_of, unless.queries))
+        after, compared = unless.after, tail.position
         while True:
             version, hidden_through = self._ledger
+            tagged = reduce(or_, map(untagged.names_in, selections))
             try:
-                for query in unless.queries:
-                    untagged = await self.matcher.last_untagged(query, after, compared)
-                    hidden_through = max(hidden_through, untagged)
+                last_untagged = await untagged.last(tagged, after, compared)
+                if compared < tail.position:  # that took time; the store would compare the new events under its lock
+                    last_untagged = await untagged.last(tagged, after, compared := tail.position)
+                hidden_through = max(hidden_through, last_untagged)
                 if hidden_through > after:
                     after = await self._read_past_hidden(unless, after)
-            except (ConditionFailedError, EventsRemovedError):
+            except (ConditionFailedError, EventsRemovedError, UnknownEventTypeError):
                 if earlier := await self._written_before(store, parts):
                     return earlier
                 raise
-            unchecked = self.matcher.untagged.unchecked(selections, max(after, compared))
-            request = JointAppend(parts, selections, after, {self._ledger_id: version}, unchecked, unless.setbacks)
+            suspected = self._suspected(unless, selections)
+            if suspected is not None and not unknown.is_listed_through(compared):
+                await unknown.list_through(compared)
+                suspected = self._suspected(unless, selections)
+            request = JointAppend(
+                parts,
+                selections + suspected if suspected else selections,
+                after,
+                {self._ledger_id: version},
+                Unchecked(tagged, max(after, compared), untagged.completed) if tagged else None,
+                unless.setbacks,
+                None if suspected is None else unknown.listed,
+            )
             try:
                 return await store.append_jointly(request)
+            except UnlistedTypeError as error:
+                await unknown.list_through(error.position)
+                continue
+            except ConditionFailedError as error:
+                for query in unless.queries if suspected else ():
+                    await unknown.check(query, after, error.position)
+                if not suspected or suspected == self._suspected(unless, selections):
+                    raise
+                continue
             except KeysNeededError:
                 compared = await head_of(self._store)
                 continue
@@ -116,7 +155,17 @@ class JointWriter:
                     raise
             last = await self._last_of(self._store, self._ledger_id)
             self._ledger = (0, 0) if last is None else (last.sequence_number, last.position)
-            compared = self._store.tail.position
+            compared = tail.position
+
+    def _suspected(self, unless: Condition, selections: Sequence[Selection]) -> list[Selection] | None:
+        """Return what selects the unknown types that may concern a condition; None if no type ever can."""
+        suspected: list[Selection] | None = None
+        for query, selection in zip(unless.queries, selections, strict=True):
+            if (types := self.matcher.unknown.suspects(query, selection.types)) is not None:
+                suspected = suspected or []
+                if types:
+                    suspected.append(replace(selection, types=types))
+        return suspected
 
     async def _read_past_hidden(self, unless: Condition, after: int) -> int:
         """Check a condition against the events that the store cannot find; return where the store must begin."""

@@ -40,7 +40,7 @@ class PostgresReader:
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
-        self._row_readers = RowReaders(self._stored_types)
+        self._row_readers = RowReaders(self.stored_types)
         self.summaries = PostgresSummaries(connection)
         self.type_index = PostgresTypeIndex(connection)
         ranges = SearchRanges(connection, self.summaries)
@@ -179,7 +179,8 @@ class PostgresReader:
     def _rows(self, statement: str, asked: dict[str, Any]) -> Sequence[tuple[Any, ...]]:
         return fetched(self.connection, statement, asked)
 
-    def _stored_types(self) -> dict[int, StoredType]:
+    def stored_types(self) -> dict[int, StoredType]:
+        """Return all types, by their numbers."""
         rows = self._rows("SELECT id, name, schema_version FROM event_type", {})
         return {number: StoredType(name, version) for number, name, version in rows}
 

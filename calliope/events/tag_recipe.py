@@ -1,0 +1,229 @@
+"""A digest of all that decides which tags a stored event has: templates, fields, and the code that they run.
+
+The digest follows functions to the globals and attributes that they name, and includes the values that it finds there.
+It may change without need; the tags are then compared again. It must never stay equal when the tags change. So there is
+no digest if the code reaches something that cannot be described, such as a file or the environment.
+"""
+
+import dis
+import re
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from functools import cached_property, partial
+from hashlib import blake2b
+from types import BuiltinFunctionType, CodeType, FunctionType, MappingProxyType, MethodType, ModuleType
+from typing import Any, get_args, get_origin, get_type_hints
+
+from calliope.event import definition_of
+from calliope.events.tagging import templates_of
+
+PARTS_MAX = 200_000
+"""The maximum number of values in one digest."""
+
+_LIBRARIES = {"calliope", "msgspec", "pydantic", "pydantic_core", "attr", "annotated_types", "typing_extensions"}
+_STABLE = _LIBRARIES | sys.stdlib_module_names
+_OUTSIDE = {"os", "posix", "nt", "sys", "io", "_io", "pathlib", "socket", "sqlite3", "importlib", "locale", "urllib"}
+_SHOWN_BY_REPR = _LIBRARIES | {
+    "builtins",
+    "typing",
+    "dataclasses",
+    "decimal",
+    "datetime",
+    "uuid",
+    "zoneinfo",
+    "logging",
+}
+_IMPLICIT = {"__new__", "__getattr__", "__getattribute__", "__setattr__"}
+_HOOKS = {"__init__", "__post_init__", "__attrs_post_init__", "model_post_init"}
+_SETTERS = {"setattr", "force_setattr", "__setattr__", "__dict__", "vars"}
+_DECODING = ("__struct_encode_fields__", "__struct_defaults__", "__pydantic_core_schema__")
+_NOT_OF_DECODING = ("ref", "schema_ref", "metadata", "serialization")  # in a schema of pydantic
+
+
+class UndescribableError(Exception):
+    """The tags of a class may depend on something that a digest cannot include."""
+
+
+def recipe_digest(event_class: type) -> bytes:
+    """Return the digest for a class.
+
+    Raises:
+        UndescribableError: there is none.
+    """
+    definition, templates = definition_of(event_class), templates_of(event_class)
+    try:
+        recipe = _Recipe(event_class, [name for _, names in templates for name in names])
+        recipe.include([templates, definition.version, definition.upcasters])
+        for hook in _hooks_of(event_class):  # most of them only check other fields
+            alone = _Recipe(event_class, (), needs_values=False)
+            alone.include(hook)
+            if alone.names & (recipe.names | _SETTERS):
+                recipe.include(hook)
+    except Exception as error:  # also a circle of containers, or a hint that cannot be resolved
+        raise UndescribableError(str(error)) from error
+    return blake2b(repr(recipe.parts).encode(), digest_size=16).digest()
+
+
+class _Recipe:
+    """Describes values, and of each class, module and object among them the attributes that any of their code names.
+
+    Without `needs_values`, it only collects the `names` in the code.
+    """
+
+    def __init__(self, event_class: type, names: Iterable[str], *, needs_values: bool = True) -> None:
+        self._needs_values = needs_values
+        self.parts: list[str] = []
+        self.names = set(names)
+        self._event_class = event_class
+        self._seen: dict[int, object] = {}
+        self._owners: list[tuple[dict[str, Any], set[str]]] = []  # attributes, and the names of the described ones
+        self._add(event_class)
+
+    def include(self, value: object) -> None:
+        self._add(value)
+        count = -1
+        while count != len(self.parts):
+            count = len(self.parts)
+            for attributes, done in list(self._owners):
+                for name in sorted(self.names.intersection(attributes) - done):
+                    done.add(name)
+                    self._add([name, attributes[name]])
+
+    def _add(self, value: Any) -> None:
+        if len(self.parts) > PARTS_MAX:
+            raise UndescribableError(f"more than {PARTS_MAX} values")
+        if value is None or type(value) in (str, int, bool, float, bytes):
+            self.parts += [repr(value)] if self._needs_values else []
+        elif (contents := self._contents(value)) is not None:
+            self.parts.append(f"{type(value).__name__} of {len(contents)}")
+            for each in contents:
+                self._add(each)
+        else:
+            self.parts.append(getattr(value, "__qualname__", ""))
+            if id(value) not in self._seen:
+                self._seen[id(value)] = value
+                try:
+                    definition = self._definition(value)
+                except UndescribableError:
+                    if self._needs_values or isinstance(value, FunctionType):
+                        raise
+                else:
+                    self._add(definition)
+
+    def _contents(self, value: Any) -> list[Any] | None:
+        """Return the parts of a container or a wrapper, or None for other values."""
+        match value:
+            case Enum():
+                return [type(value), value.name]
+            case list() | tuple():
+                return [type(value), *value]
+            case set() | frozenset():
+                return sorted(value, key=repr)
+            case dict() | MappingProxyType():
+                return [getattr(value, "default_factory", None), *value.items()]
+            case property():
+                return [value.fget, value.fset]
+            case cached_property():
+                return [value.func]
+            case partial():
+                return [value.func, value.args, value.keywords]
+            case MethodType():
+                return [value.__func__, value.__self__]
+            case re.Pattern():
+                return [value.pattern, int(value.flags)]
+            case CodeType():
+                self.names.update(value.co_names, [each for each in value.co_consts if type(each) is str])
+                return [value.co_code, value.co_names, value.co_consts]
+        return [get_origin(value), *get_args(value)] if get_origin(value) is not None else None
+
+    def _definition(self, value: Any) -> object:
+        package = _package_of(value)
+        if package in _OUTSIDE:
+            raise UndescribableError(f"the module {package}")
+        if isinstance(value, (type, ModuleType)) and package in _STABLE:
+            return package
+        if isinstance(value, ModuleType):
+            self._owners.append((vars(value), set()))
+            return package
+        if isinstance(value, type):
+            return self._class(value)
+        if isinstance(value, FunctionType) and package not in _STABLE:
+            cells = [cell.cell_contents for cell in value.__closure__ or ()]
+            return [value.__code__, value.__defaults__, value.__kwdefaults__, cells, _globals_of(value.__code__, value)]
+        if callable(value) or package in _SHOWN_BY_REPR:
+            inner = [getattr(value, name, None) for name in _INNER] if package in _STABLE else None
+            if inner is not None and (any(inner) or isinstance(value, _FUNCTIONS) or package in _SHOWN_BY_REPR):
+                return [re.sub(r" at 0x\w+", "", repr(value)), inner]
+        if package in _STABLE or not hasattr(value, "__dict__"):
+            raise UndescribableError(f"an object of {type(value).__qualname__}")
+        return [type(value), vars(value)]
+
+    def _class(self, described: type) -> object:
+        own = [base for base in reversed(described.__mro__) if _package_of(base) not in _STABLE]
+        self._owners += [(dict(vars(base)), set()) for base in own]
+        self._owners.append((get_type_hints(described, include_extras=True), set()))
+        if is_dataclass(described):
+            self._owners.append(
+                ({each.name: [each.default, each.default_factory] for each in fields(described)}, set())
+            )
+        # Python calls special methods without naming them. An event is only built, and asked for attributes.
+        is_event = described is self._event_class
+        special = [
+            value
+            for base in own
+            for name, value in sorted(vars(base).items())
+            if (name in _IMPLICIT if is_event else name.endswith("_") and "annotate" not in name)
+            and _is_handwritten(value)
+        ]
+        members = [(each.name, each.value) for each in described] if issubclass(described, Enum) else None
+        return [described.__bases__, special, members, _without_ids([getattr(described, n, None) for n in _DECODING])]
+
+
+_FUNCTIONS = (FunctionType, BuiltinFunctionType)
+_INNER = ("__wrapped__", "__self__", "__supertype__", "__value__", "factory")
+"""Where the objects of Python and of libraries keep a value of the program."""
+
+
+def _package_of(value: Any) -> str:
+    if isinstance(value, FunctionType):  # `wraps` changes `__module__`
+        module = value.__globals__.get("__name__")
+    elif isinstance(value, ModuleType):
+        module = value.__name__
+    else:
+        module = (value if isinstance(value, (type, BuiltinFunctionType)) else type(value)).__module__
+    package = str(module or "builtins").partition(".")[0]
+    return "main" if package == "__main__" else package
+
+
+def _globals_of(code: CodeType, function: FunctionType) -> list[object]:
+    found: list[object] = [_globals_of(each, function) for each in code.co_consts if isinstance(each, CodeType)]
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "IMPORT_NAME":
+            raise UndescribableError(f"an import in {function.__qualname__}")
+        if instruction.opname == "LOAD_GLOBAL":
+            if instruction.argval in ("open", "eval", "globals", "__import__"):
+                raise UndescribableError(f"{instruction.argval}() in {function.__qualname__}")
+            with suppress(KeyError):  # a built-in
+                found.append(function.__globals__[instruction.argval])
+    return found
+
+
+def _is_handwritten(value: Any) -> bool:
+    """Return whether an attribute of a class is a method that `dataclass` has not made."""
+    function = getattr(value, "__wrapped__", value)
+    return isinstance(function, FunctionType) and "__create_fn__" not in function.__code__.co_qualname
+
+
+def _hooks_of(event_class: type) -> list[object]:
+    found = [vars(base).get(name) for base in event_class.__mro__ for name in sorted(_HOOKS)]
+    return list(filter(_is_handwritten, found))
+
+
+def _without_ids(schema: object) -> object:
+    if isinstance(schema, dict):
+        is_schema = isinstance(schema.get("type"), str)
+        return {key: _without_ids(each) for key, each in schema.items() if not (is_schema and key in _NOT_OF_DECODING)}
+    return list(map(_without_ids, schema)) if isinstance(schema, list) else schema

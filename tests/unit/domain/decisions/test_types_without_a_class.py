@@ -1,0 +1,163 @@
+"""Events with the tags of a query, and a type that the program does not know, are never overlooked in silence."""
+
+from dataclasses import dataclass
+from io import BytesIO
+
+import pytest
+
+from calliope import Condition, ConditionFailedError, Journal, Query, UnknownEventTypeError, UntypedEvent, event
+from calliope.copying import copy_journal
+from calliope.event_log import import_rows
+from calliope.event_log.msgpack_records import export_msgpack, read_msgpack
+from calliope.stores.protocol import AppendRequest
+from calliope.stores.record import NewEvent, StoredType, SubclassAttributes, encode_plain
+
+pytestmark = pytest.mark.anyio
+
+
+@event("unknown.booked", tags="seat:{seat}")
+@dataclass
+class Booked:
+    seat: int
+
+
+@dataclass
+class BookedByPhone(Booked):
+    pass
+
+
+@dataclass
+class SeatCleaned:
+    seat: int
+
+
+@dataclass
+class SeatHeld:
+    """Only its name is that of the unknown type."""
+
+    until: int
+
+
+@pytest.fixture(params=["memory", "sqlite"])
+async def journal(request, tmp_path):
+    url = "memory://" if request.param == "memory" else tmp_path / "j.db"
+    async with Journal.open(url, durability="relaxed", archive="memory://") as opened:
+        yield opened
+
+
+async def another_program_writes(journal: Journal, name: str, *bases: str, seat: int = 7) -> None:
+    attributes = SubclassAttributes(None, (f"seat:{seat}",), {}, {name: bases})
+    new = NewEvent(StoredType(name, 1), encode_plain({"seat": seat}), attributes)
+    await journal.store.append(AppendRequest("other", "plain", [new], 0))
+
+
+async def book(journal, monkeypatch, query: Query, when: str, *written: str) -> None:
+    """Read and write, while another program writes at some moment."""
+
+    async def overtaken(request):
+        monkeypatch.undo()
+        await another_program_writes(journal, *written)
+        return await journal.store.append_jointly(request)
+
+    if when == "before the read":
+        await another_program_writes(journal, *written)
+    unless = Condition(query) if when == "without a read" else (await journal.read(query)).changed
+    if when in ("after the read", "without a read"):
+        await another_program_writes(journal, *written)
+    if when == "under the lock":
+        monkeypatch.setattr(journal.store, "append_jointly", overtaken)
+    await journal.event_stream("hall", Booked).persist(Booked(7), unless=unless)
+
+
+at_any_time = pytest.mark.parametrize("when", ["before the read", "after the read", "under the lock", "without a read"])
+
+
+@at_any_time
+@pytest.mark.parametrize(("tags", "is_listed"), [("seat:7", False), ("seat:7", True), ((), False)])
+async def test_a_subclass_of_another_program_stops_the_write(journal, monkeypatch, when, tags, is_listed):
+    if is_listed:
+        await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=1)
+    with pytest.raises(UnknownEventTypeError, match=r"'BookedWithVoucher' .* subclass of 'unknown\.booked'"):
+        await book(journal, monkeypatch, Query(tags=tags, types=Booked), when, "BookedWithVoucher", "unknown.booked")
+    assert await journal.store.stream("hall") is None
+
+
+@at_any_time
+@pytest.mark.parametrize("tags", ["seat:7", ()])
+async def test_another_unknown_type_is_logged_once(journal, monkeypatch, caplog, when, tags):
+    query = Query(tags=tags, types=Booked)
+    await book(journal, monkeypatch, query, when, "SeatHeld", "SomeBase")
+    assert len(caplog.messages) == 1
+    assert (await journal.read(query)).events == [Booked(7)]
+    (message,) = caplog.messages
+    assert "unknown type 'SeatHeld'" in message
+
+
+@at_any_time
+async def test_the_option_makes_it_an_error(journal, monkeypatch, when):
+    with pytest.raises(UnknownEventTypeError, match=r"'SeatHeld' .*ignore_unknown"):
+        await book(journal, monkeypatch, Query(tags="seat:7", types=Booked, ignore_unknown=()), when, "SeatHeld")
+    assert await journal.store.stream("hall") is None
+
+
+@at_any_time
+@pytest.mark.parametrize("name", ["Viewed", "SeatCleaned"])
+async def test_ignored_types_and_those_with_a_class_pass_in_silence(journal, monkeypatch, caplog, when, name):
+    await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
+    await book(journal, monkeypatch, Query(tags="seat:7", types=Booked, ignore_unknown="Viewed"), when, name)
+    assert caplog.messages == []
+
+
+async def test_a_logged_type_still_stops_other_queries(journal):
+    await another_program_writes(journal, "BookedWithVoucher")  # from a release that stored no bases
+    await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
+    await journal.read(Query(tags="seat:7", types=SeatCleaned))
+    for query in (Query(tags="seat:7", types=Booked), Query(tags="seat:7", types=SeatCleaned, ignore_unknown=())):
+        with pytest.raises(UnknownEventTypeError):
+            await journal.read(query)
+
+
+async def test_a_known_rival_still_fails_the_condition(journal):
+    stream = journal.event_stream("hall", Booked)
+    await another_program_writes(journal, "SeatHeld")
+    await stream.persist(Booked(7))
+    with pytest.raises(ConditionFailedError, match="position 2 "):
+        await stream.persist(Booked(7), unless=Condition(Query(tags="seat:7", types=Booked)))
+
+
+async def test_a_program_without_classes_gets_no_warning(journal, caplog):
+    await another_program_writes(journal, "SeatHeld")
+    await journal.read(Query(tags="seat:7", types="SeatFreed"), event_type=UntypedEvent)
+    assert caplog.messages == []
+
+
+async def test_a_replicated_event_of_an_unknown_type_is_noticed(journal):
+    stream = journal.replicated_event_stream("shared", UntypedEvent, replica_id="berlin")
+    await stream.persist(UntypedEvent("BookedWithVoucher", {}), tags="seat:7")
+    with pytest.raises(UnknownEventTypeError):
+        await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown=()))
+
+
+async def test_the_bases_are_stored_unseen_and_stay_in_imports_copies_and_archives(journal, tmp_path):
+    async def stored(holder: Journal) -> list:
+        page = await holder.reader.read_stream("hall", after=0, limit=9)
+        shown = await holder.records(prefix="hall", event_type=Booked).run_collect()
+        assert [(each.tags, each.metadata) for each in shown] == [({"seat:7"}, {})] * 3
+        return [record.bases for record in page.records]
+
+    expected, file = [("unknown.booked",), (), ("unknown.booked",)], BytesIO()
+    await journal.event_stream("hall", Booked).persist([BookedByPhone(7), Booked(7), BookedByPhone(7)], event_id="1")
+    await export_msgpack(journal.records(event_type=UntypedEvent), file)
+    async with Journal.open("memory://") as imported, Journal.open(tmp_path / "copy.db") as copy:
+        await import_rows(imported, read_msgpack(BytesIO(file.getvalue())))
+        await copy_journal(journal, copy)
+        assert await stored(journal) == await stored(imported) == await stored(copy) == expected
+    assert (await journal.archive(stream_id="hall", whole_streams=True)).events == 3
+    found = await journal.reader.read_all(Query(types=Booked).selection, after=0, limit=9)
+    assert [record.bases for record in found.records] == expected
+
+
+@pytest.mark.parametrize("names", [True, [Booked]])
+def test_the_option_takes_only_names(names):
+    with pytest.raises(TypeError, match="ignore_unknown"):
+        Query(types=Booked, ignore_unknown=names)

@@ -1,11 +1,15 @@
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
+from importlib.util import find_spec
 
 import psycopg2
 import pytest
 
 from tests import postgres
+
+# An older project has no psycopg 3, and so no journal on PostgreSQL. All other files run there too.
+collect_ignore = [] if find_spec("psycopg") else ["test_commit_order.py", "test_psycopg.py", "test_relays.py"]
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """Relays with real servers, a pooler, and processes that are killed."""
 
 import asyncio
+import shutil
 import sys
 from contextlib import ExitStack
 from functools import partial
@@ -10,7 +11,7 @@ import psycopg
 import pytest
 
 from calliope import Journal
-from calliope.domain import Outbox
+from calliope.domain import Outbox, OutboxError
 from calliope.domain.reacting.leader_election import Turn
 from replication import Node
 from tests import nats, postgres
@@ -79,6 +80,30 @@ async def test_a_relay_that_stalls_in_its_append_to_nats_reports_a_repeated_row(
             await shop.relay(journal).catch_up()
             assert await numbers(journal, "order") == [1]
     assert (f"may have stored event {event_id!r} in stream 'order' again" in caplog.text) == is_deleted
+
+
+@pytest.mark.parametrize("store", ["postgres", "nats"])
+async def test_after_a_restore_only_rows_whose_streams_lost_events_are_parked(postgres_url, tmp_path, store):
+    shop = Shop(tmp_path / "shop.db")
+    with ExitStack() as stack:
+        if store == "nats":
+            place = nats.url_of_journal(stack.enter_context(nats.server()), nats.new_journal())
+        else:
+            place = postgres.url_of_schema(postgres_url, postgres.new_schema())
+        async with Journal.open(place) as journal:
+            for stream_id in ("cut", "deleted", "kept"):
+                shop.add(stream_id, 1)
+            backup = shutil.copy(shop.path, tmp_path / "backup.db")
+            shop.add("cut", 2)
+            await shop.relay(journal).catch_up()
+            await journal.delete_events(stream_id="cut")
+            await journal.delete_stream("deleted")
+            shutil.copy(backup, shop.path)
+            shop.add("new", 3)
+            with pytest.raises(OutboxError, match="may have stored this row before"):
+                await shop.relay(journal).catch_up()
+            assert [each.stream_id for each in await shop.relay(journal).parked()] == ["cut", "deleted"]
+            assert [await numbers(journal, each) for each in ("deleted", "kept", "new")] == [[], [1], [3]]
 
 
 async def test_a_relay_continues_after_its_connection_was_cut(postgres_url, table):

@@ -10,6 +10,9 @@ The last two are empty until the first removal, which sets the format to 3: earl
 damage. Each role gets the rights on these tables that correspond to its rights on `event`.
 """
 
+from contextlib import suppress
+
+from psycopg import errors
 from psycopg.sql import SQL
 
 from calliope.stores.postgres.client.rows import Connection
@@ -59,7 +62,9 @@ def add_tables_if_allowed(connection: Connection) -> None:
             connection.execute("SELECT FROM journal FOR UPDATE")
             add_tables(connection)
     if connection.execute(_TYPE_INDEX_CAN_BE_ADDED).fetchone() == (True,):
-        with connection.transaction():
+        # The journal works without the index, so a busy writer or an event trigger that forbids DDL is no error.
+        refusals = errors.LockNotAvailable, errors.QueryCanceled, errors.InsufficientPrivilege, errors.RaiseException
+        with suppress(*refusals), connection.transaction():
             connection.execute("SELECT FROM journal FOR UPDATE")
             if connection.execute(_TYPE_INDEX_CAN_BE_ADDED).fetchone() == (True,):
                 _create(connection, _TYPE_INDEX, _TYPE_INDEX_GRANTS)

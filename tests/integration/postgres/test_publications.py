@@ -126,6 +126,15 @@ async def test_opening_does_not_wait_for_a_dump(url: str, caplog: pytest.LogCapt
         await write(journal)
 
 
+async def test_an_older_journal_opens_where_all_changes_of_tables_are_forbidden(url: str) -> None:
+    await older_journal(url)
+    of(url, "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no DDL''; END'")
+    of(url, "DROP TABLE event_by_type; CREATE EVENT TRIGGER frozen ON ddl_command_start EXECUTE FUNCTION refuse()")
+    async with Journal.open(url) as journal:
+        await write(journal)
+    assert of(url, "SELECT to_regclass('event_by_type')") is None
+
+
 async def test_a_published_view_table_without_a_key_is_named(url: str, caplog: pytest.LogCaptureFixture) -> None:
     tables = ['CREATE TABLE IF NOT EXISTS "Loose" (n int)', "CREATE TABLE IF NOT EXISTS keyed (n int PRIMARY KEY)"]
     async with SqlView(url, *tables):

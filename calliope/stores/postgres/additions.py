@@ -1,7 +1,7 @@
 """Tables that a journal of format 2 may lack. Earlier releases ignore them, so adding them does not change the format.
 
     event_summary   what each block of events may contain: see `reading/summaries.py`
-    event_by_type   the index of types: see `reading/by_type.py`
+    event_by_type   the index of types: see `by_type.py`
     removed_range   the ranges of removed positions; neighbouring ranges are one row
     removed_start   for each stream that lost its first events, the number and the position of the last removed one;
                     while the stream is being deleted, also its version

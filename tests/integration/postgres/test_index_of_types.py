@@ -10,9 +10,9 @@ import pytest
 
 from calliope.errors import CorruptRecordError
 from calliope.stores.conditions import JointAppend
-from calliope.stores.postgres import PostgresStore
+from calliope.stores.postgres import PostgresStore, by_type
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.reading import by_type, search, statements, summaries
+from calliope.stores.postgres.reading import search, statements, summaries
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import StoredRecord
 from calliope.testing.everything import everything

@@ -9,9 +9,9 @@ from typing import Any, cast
 import msgspec
 
 from calliope.errors import CorruptRecordError, EventsRemovedError
+from calliope.stores.postgres.by_type import PostgresTypeIndex
 from calliope.stores.postgres.client.rows import Connection as Connection
 from calliope.stores.postgres.client.rows import fetched
-from calliope.stores.postgres.reading.by_type import PostgresTypeIndex
 from calliope.stores.postgres.reading.ranges import SearchRanges
 from calliope.stores.postgres.reading.search import PostgresSearch
 from calliope.stores.postgres.reading.statements import STREAM_NUMBER, rows_of_stream

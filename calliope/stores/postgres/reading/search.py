@@ -13,8 +13,8 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from calliope.errors import CorruptRecordError
+from calliope.stores.postgres.by_type import PostgresTypeIndex
 from calliope.stores.postgres.client.rows import Connection
-from calliope.stores.postgres.reading.by_type import PostgresTypeIndex
 from calliope.stores.postgres.reading.ranges import SearchRanges, has_tags_and_more
 from calliope.stores.postgres.reading.statements import TAG_STEPS_MAX, Found, rows_between, rows_listed, rows_of_tags
 from calliope.stores.postgres.removing.removed import check_not_removed, has_removals, removed_ranges

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from calliope.limits import POSITION_MAX
 from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS
+from calliope.stores.postgres.by_type import Listing
 from calliope.stores.postgres.client.rows import Connection, fetched
-from calliope.stores.postgres.reading.by_type import Listing
 from calliope.stores.record import Selection, StreamKind
 from calliope.stores.rows.event_rows import Row
 from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX

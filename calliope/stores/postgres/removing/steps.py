@@ -11,8 +11,8 @@ from typing import NamedTuple
 import msgspec
 
 from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS, allow_removals
+from calliope.stores.postgres.by_type import forget_empty_parts
 from calliope.stores.postgres.client.rows import Connection, fetched, insert_statement, inserted
-from calliope.stores.postgres.reading.by_type import forget_empty_parts
 from calliope.stores.record import decode_attributes
 from calliope.stores.rows.removal import FoundStream, Progress, Removal
 from calliope.stores.rows.removed_ranges import PositionRange

@@ -9,15 +9,14 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import anyio
-from sqlalchemy import make_url
-from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncEngine
 
 from calliope import Backoff, Journal
 from calliope.domain import Projection
 from calliope.domain.projections.erasure_reports import ErasureReport, erasure_report
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
-from tests.postgres import new_schema
+from tests.integration.domain.view_engines import engine_in_new_schema
 
 MEMBERS = "CREATE TABLE IF NOT EXISTS member (id TEXT PRIMARY KEY, email TEXT)"
 JOIN = "INSERT INTO member (id, email) VALUES (:member, :email) ON CONFLICT (id) DO UPDATE SET email = :email"
@@ -40,7 +39,7 @@ class Club:
     journal: Journal
     database: Path | AsyncEngine
 
-    def view(self, *definitions: str) -> SqlView:
+    def view(self, *definitions: Any) -> SqlView:
         return SqlView(self.database, *(definitions or [MEMBERS]))
 
     def members(self, view: Any, insert: str = JOIN, *, handled: list[str] | None = None, **settings: Any) -> Any:
@@ -78,14 +77,8 @@ async def opened_club(folder: Path, postgres_url: str | None) -> AsyncIterator[C
         if postgres_url is None:
             yield Club(folder, journal, folder / "view.db")
             return
-        schema, url = new_schema(), make_url(postgres_url).set(drivername="postgresql+psycopg")
-        engine = create_async_engine(url, connect_args={"options": f"-c search_path={schema}"})
-        try:
-            async with engine.begin() as connection:
-                await connection.exec_driver_sql(f"CREATE SCHEMA {schema}")
+        async with engine_in_new_schema(postgres_url) as engine:
             yield Club(folder, journal, engine)
-        finally:
-            await engine.dispose()
 
 
 def deleting(projection: Any) -> Any:

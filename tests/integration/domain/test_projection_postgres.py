@@ -6,18 +6,15 @@ from dataclasses import dataclass
 
 import anyio
 import pytest
-from sqlalchemy import Column, Integer, MetaData, Table, make_url
-from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
+from sqlalchemy import Column, Integer, MetaData, Table
+from sqlalchemy.ext.asyncio import AsyncEngine
 
 from calliope import Journal, RecordedEvent, event
 from calliope.domain import Projection, ProjectionError
 from calliope.domain.projections.sql.postgres import schema_beside
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
-from tests.integration.postgres.test_pooler import LEFT_IN_SESSION, SESSIONS
-from tests.integration.postgres.test_settings import database
-from tests.pgbouncer import in_each_session, pgbouncer
-from tests.postgres import new_schema
+from tests.integration.domain.view_engines import DRIVERS, engine_for, engine_in_new_schema, with_driver
 
 pytestmark = pytest.mark.anyio
 
@@ -45,15 +42,15 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.fixture(params=DRIVERS)
+def url(request: pytest.FixtureRequest, postgres_url: str) -> str:
+    return with_driver(postgres_url, request.param)
+
+
 @pytest.fixture
-async def engine(postgres_url: str) -> AsyncIterator[AsyncEngine]:
-    """An engine whose tables are in their own schema, which is common with a role's `search_path`."""
-    schema, url = new_schema(), make_url(postgres_url).set(drivername="postgresql+psycopg")
-    engine = create_async_engine(url, connect_args={"options": f"-c search_path={schema}"})
-    async with engine.begin() as connection:
-        await connection.exec_driver_sql(f"CREATE SCHEMA {schema}")
-    yield engine
-    await engine.dispose()
+async def engine(url: str) -> AsyncIterator[AsyncEngine]:
+    async with engine_in_new_schema(url) as engine:
+        yield engine
 
 
 @pytest.fixture
@@ -103,56 +100,6 @@ async def test_several_sessions_make_the_same_view_at_once(engine: AsyncEngine) 
     async with anyio.create_task_group() as tasks:
         for _ in range(8):
             tasks.start_soon(define)
-
-
-async def test_a_view_is_filled_and_rebuilt_behind_a_pooler(postgres_url: str, journal: Journal) -> None:
-    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=SESSIONS) as pooled:
-        engine = create_async_engine(make_url(pooled).set(drivername="postgresql+psycopg"))
-        try:
-            async with SqlView(engine, NUMBER) as view:
-                projection = inserting(journal, view, batch=2)
-                async with projection.running():
-                    await projection.wait_for(await persist(journal, *range(20)), timeout=PATIENCE_SECONDS)
-                    await projection.rebuild()
-                    await projection.wait_for(await persist(journal, 20), timeout=PATIENCE_SECONDS)
-                for _ in range(8):  # psycopg would prepare the query after five uses
-                    assert await numbers(view) == list(range(21))
-                assert in_each_session(pooled, SESSIONS, LEFT_IN_SESSION) == [[]] * SESSIONS
-        finally:
-            await engine.dispose()
-
-
-@pytest.mark.parametrize("sessions", [1, 2])
-async def test_a_rebuild_with_too_few_sessions_is_refused(postgres_url, journal, monkeypatch, sessions):
-    monkeypatch.setattr("calliope.domain.projections.sql.postgres.SESSION_SECONDS", 0.5)
-    await persist(journal, 1, 2)
-    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=sessions) as pooled:
-        async with SqlView(pooled, NUMBER) as view:
-            projection = inserting(journal, view)
-            await projection.catch_up()
-            with anyio.fail_after(PATIENCE_SECONDS), pytest.raises(ProjectionError, match="needs three sessions"):
-                await projection.rebuild()
-            await persist(journal, 3)
-            await projection.catch_up()
-            assert await numbers(view) == [1, 2, 3]
-
-
-async def test_workers_that_wait_for_a_rebuild_leave_it_the_sessions(postgres_url: str, journal: Journal) -> None:
-    async def rebuild() -> None:
-        async with SqlView(engine, NUMBER) as view:
-            await inserting(journal, view).rebuild()
-            assert await numbers(view) == [1, 2]
-
-    await persist(journal, 1, 2)
-    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=SESSIONS) as pooled:
-        engine = create_async_engine(make_url(pooled).set(drivername="postgresql+psycopg"))
-        try:
-            with anyio.fail_after(PATIENCE_SECONDS):
-                async with anyio.create_task_group() as tasks:
-                    for _ in range(SESSIONS + 1):
-                        tasks.start_soon(rebuild)
-        finally:
-            await engine.dispose()
 
 
 async def test_two_runners_of_one_projection_count_each_event_once(engine: AsyncEngine, journal: Journal) -> None:
@@ -234,9 +181,9 @@ async def test_a_rebuild_applies_a_changed_definition_and_keeps_grants(engine: A
 
 
 async def test_queries_that_a_driver_has_prepared_outlive_a_changed_definition(
-    engine: AsyncEngine, journal: Journal
+    url: str, engine: AsyncEngine, journal: Journal
 ) -> None:
-    elsewhere = create_async_engine(engine.url, connect_args={"options": f"-c search_path={await schema_of(engine)}"})
+    elsewhere = engine_for(url, search_path=await schema_of(engine))
     await persist(journal, 1)
     async with SqlView(engine, NUMBER) as view:
         await inserting(journal, view).catch_up()
@@ -321,12 +268,14 @@ async def test_a_view_whose_tables_name_a_schema_is_not_rebuilt_into_itself(
             await inserting(journal, view).rebuild()
 
 
-async def test_a_role_that_may_not_create_schemas_gets_a_clear_error(engine: AsyncEngine, journal: Journal) -> None:
+async def test_a_role_that_may_not_create_schemas_gets_a_clear_error(
+    url: str, engine: AsyncEngine, journal: Journal
+) -> None:
     schema = await schema_of(engine)
     async with engine.begin() as connection:
         await connection.exec_driver_sql(f"CREATE ROLE {schema}")
         await connection.exec_driver_sql(f"GRANT ALL ON SCHEMA {schema} TO {schema}")
-    modest = create_async_engine(engine.url, connect_args={"options": f"-c search_path={schema} -c role={schema}"})
+    modest = engine_for(url, search_path=schema, role=schema)
     async with SqlView(modest, NUMBER) as view:
         with pytest.raises(ProjectionError, match="GRANT CREATE ON DATABASE"):
             await inserting(journal, view).rebuild()

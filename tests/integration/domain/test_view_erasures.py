@@ -10,11 +10,12 @@ from calliope.domain import ParkedEvents, Projection, ProjectionParkedError
 from calliope.domain.projections.erasure_reports import ErasureReport
 from calliope.domain.projections.sql import purging
 from tests.integration.domain.clubs import JOIN, MEMBERS, Joined, deleting, emails, opened_club, until
+from tests.integration.domain.view_engines import DRIVERS, with_driver
 
 pytestmark = pytest.mark.anyio
 
 on_sqlite = pytest.mark.parametrize("server", ["sqlite"], indirect=True)
-on_postgres = pytest.mark.parametrize("server", ["postgres"], indirect=True)
+on_postgres = pytest.mark.parametrize("server", DRIVERS, indirect=True)
 
 
 @pytest.fixture
@@ -22,9 +23,9 @@ def anyio_backend():
     return "asyncio"
 
 
-@pytest.fixture(params=["sqlite", "postgres"])
+@pytest.fixture(params=["sqlite", *DRIVERS])
 def server(request):
-    return request.getfixturevalue("postgres_url") if request.param == "postgres" else None
+    return None if request.param == "sqlite" else with_driver(request.getfixturevalue("postgres_url"), request.param)
 
 
 @pytest.fixture
@@ -205,7 +206,7 @@ async def test_postgres_keeps_neither_dead_rows_nor_samples(club, has_handler, o
         await projection.catch_up()
         async with club.database.begin() as connection:
             await connection.exec_driver_sql("ANALYZE member")
-        samples = "SELECT FROM pg_stats WHERE schemaname = current_schema() AND histogram_bounds::text ~ 'ada@'"
+        samples = "SELECT 1 FROM pg_stats WHERE schemaname = current_schema() AND histogram_bounds::text ~ 'ada@'"
         file = "SELECT pg_relation_filenode('member'), vacuum_count FROM pg_stat_all_tables"
         file += " WHERE relid = 'member'::regclass"
         (before,) = await view.fetch(file)

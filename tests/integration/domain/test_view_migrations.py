@@ -1,11 +1,9 @@
 """With `alembic_filter`, Alembic's generated migration changes only the tables of the application."""
 
-from importlib.util import find_spec
-
 import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
-from sqlalchemy import create_engine, make_url
+from sqlalchemy import create_engine
 
 from calliope import Journal
 from calliope.domain import Projection
@@ -13,7 +11,7 @@ from calliope.domain.migrations import alembic_filter
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import MEMBERS, Joined
 from tests.integration.domain.shop_classes import CLASSES, Base
-from tests.integration.domain.view_engines import new_database
+from tests.integration.domain.view_engines import DRIVERS, new_database, with_driver
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -40,7 +38,7 @@ def generated(url, *, is_filtered=True):
 
 
 def blocking(url):
-    return make_url(url).set(drivername="postgresql+psycopg" if find_spec("psycopg") else "postgresql+psycopg2")
+    return with_driver(url, DRIVERS[-1])
 
 
 async def run(journal, view):

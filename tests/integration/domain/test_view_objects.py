@@ -15,11 +15,12 @@ from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import Joined, opened_club
 from tests.integration.domain.shop_classes import CLASSES, Account, Label, Line, Order, Status
+from tests.integration.domain.view_engines import DRIVERS, with_driver
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 on_sqlite = pytest.mark.parametrize("server", ["sqlite"], indirect=True)
-on_postgres = pytest.mark.parametrize("server", ["postgres"], indirect=True)
+on_postgres = pytest.mark.parametrize("server", DRIVERS, indirect=True)
 
 
 @dataclass
@@ -32,9 +33,9 @@ def anyio_backend():
     return "asyncio"
 
 
-@pytest.fixture(params=["sqlite", "postgres"])
+@pytest.fixture(params=["sqlite", *DRIVERS])
 def server(request):
-    return request.getfixturevalue("postgres_url") if request.param == "postgres" else None
+    return None if request.param == "sqlite" else with_driver(request.getfixturevalue("postgres_url"), request.param)
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from calliope.domain.projections.erasure_reports import ErasureReport
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import JOIN, MEMBERS, Club, Joined, deleting, emails, opened_club, until
+from tests.integration.domain.view_engines import DRIVERS, with_driver
 
 pytestmark = pytest.mark.anyio
 
@@ -34,9 +35,9 @@ def anyio_backend():
     return "asyncio"
 
 
-@pytest.fixture(params=["sqlite", "postgres"])
+@pytest.fixture(params=["sqlite", *DRIVERS])
 def server(request):
-    return request.getfixturevalue("postgres_url") if request.param == "postgres" else None
+    return None if request.param == "sqlite" else with_driver(request.getfixturevalue("postgres_url"), request.param)
 
 
 @pytest.fixture

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import anyio
 import pytest
-from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal
 from tests.integration.domain.clubs import Club, deleting, opened_club, until
+from tests.integration.domain.view_engines import engine_for
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak]
 
@@ -26,7 +26,7 @@ def anyio_backend():
 
 async def work(folder: str, url: str, schema: str, version: str, has_handler: str) -> None:
     path = Path(folder)
-    engine = create_async_engine(url, connect_args={"options": f"-c search_path={schema}"}) if url else None
+    engine = engine_for(url, search_path=schema) if url else None
     async with Journal.open(path / "club.db", keys=path / "keys.db") as journal:
         club = Club(path, journal, engine or path / "view.db")
         async with club.view(TABLE) as view:
@@ -44,7 +44,7 @@ async def test_the_view_ends_as_the_events_and_erasures_say(tmp_path, request, d
     async with opened_club(tmp_path, server) as club, club.view(TABLE) as view:
         place = ["", ""]
         if server:
-            place = [club.database.url.render_as_string(False), (await view.fetch("SELECT current_schema()"))[0][0]]
+            place = [server, (await view.fetch("SELECT current_schema()"))[0][0]]
 
         async def start(version):
             command = [sys.executable, "-m", __spec__.name, tmp_path, *place, str(version), "1" * has_handler]

@@ -4,27 +4,36 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from importlib.util import find_spec
 
-from sqlalchemy import make_url
+from sqlalchemy import NullPool, create_engine, make_url
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
+from calliope.domain.projections.sql.postgres_engines import postgres_engine
 from tests.postgres import new_schema
 
-DRIVERS = ["psycopg"] if find_spec("psycopg") else ["asyncpg"]
+DRIVERS = ["psycopg"] if find_spec("psycopg") else ["asyncpg", "psycopg2"]
 """An environment without psycopg 3 tests the other drivers."""
 
 
-def engine_for(url: str, driver: str = DRIVERS[0], **settings: str) -> AsyncEngine:
+def with_driver(url: str, driver: str) -> str:
+    """Return a URL that names a driver."""
+    return make_url(url).set(drivername=f"postgresql+{driver}").render_as_string(hide_password=False)
+
+
+def engine_for(url: str, **settings: str) -> AsyncEngine:
     """Return an engine whose sessions have some settings of the server."""
+    driver = make_url(url).drivername.partition("+")[2] or DRIVERS[0]
     options = " ".join(f"-c {name}={value}" for name, value in settings.items())
     arguments = {"server_settings": settings} if driver == "asyncpg" else {"options": options}
-    return create_async_engine(make_url(url).set(drivername=f"postgresql+{driver}"), connect_args=arguments)
+    if driver == "psycopg2":  # what a view makes of a synchronous engine
+        return postgres_engine(create_engine(with_driver(url, driver), connect_args=arguments, poolclass=NullPool))
+    return create_async_engine(with_driver(url, driver), connect_args=arguments)
 
 
 @asynccontextmanager
-async def engine_in_new_schema(url: str, driver: str = DRIVERS[0]) -> AsyncIterator[AsyncEngine]:
+async def engine_in_new_schema(url: str) -> AsyncIterator[AsyncEngine]:
     """Provide an engine whose tables are in their own schema, which is common with a role's `search_path`."""
     schema = new_schema()
-    engine = engine_for(url, driver, search_path=schema)
+    engine = engine_for(url, search_path=schema)
     try:
         async with engine.begin() as connection:
             await connection.exec_driver_sql(f"CREATE SCHEMA {schema}")

@@ -9,6 +9,7 @@ them. Readers in all processes see the old view until that transaction commits. 
 `sql/postgres_switch.py` in `projections/`.
 """
 
+import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
@@ -18,6 +19,7 @@ from typing import Any, Self, TypeVar, overload
 
 import anyio
 from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
+from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
@@ -56,6 +58,9 @@ T = TypeVar("T")
 
 _open_views: "dict[SqlView, tuple[int, str | None]]" = {}
 """For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
+
+_in_batch: dict[object, set[Table]] = {}
+"""For each task that handles a batch of a view of mapped classes: their tables."""
 
 
 class SqlView:
@@ -222,10 +227,13 @@ class SqlView:
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler if self._mapped_tables else None  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, self._claim(name).is_replaced_in(entry)
+            task = asyncio.current_task()
+            _in_batch[task] = self._mapped_tables
             try:
                 yield batch
                 await rows.flush()
             finally:
+                _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
             await keep_offset(connection, name, batch.reached, batch.lineage)
 
@@ -332,6 +340,12 @@ class SqlView:
         return Claim(name, self._tables, self._shape)
 
     async def _load(self, query: Callable[[Session], T]) -> T:
+        if not self._mapped_tables.isdisjoint(_in_batch.get(asyncio.current_task(), ())):
+            raise InvalidRequestError(
+                "a handler cannot query its view with `view.get` or `view.fetch`: they see neither the batch nor a"
+                " rebuild, and changes of their objects would not be stored; use `rows.get` or `rows.fetch`"
+            )
+
         def run(connection: Connection) -> T:
             with reading_session(connection) as session:
                 return query(session)

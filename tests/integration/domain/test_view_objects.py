@@ -156,6 +156,17 @@ async def of_a_read_only_relationship(rows, view, kept):
     (await rows.get(Order, "a")).shown.clear()
 
 
+async def of_a_replaced_list(rows, view, kept):
+    order = await rows.get(Order, "a")
+    lines, order.total = order.lines, 1
+    await rows.get(Order, "a")
+    lines.clear()
+
+
+async def from_the_view(rows, view, kept):
+    await view.fetch(select(Order))
+
+
 async def with_a_lazy_load(rows, view, kept):
     (await rows.fetch(select(Line)))[0].order.labels.clear()
 
@@ -170,6 +181,8 @@ async def with_a_lazy_load(rows, view, kept):
         (in_a_savepoint, "within a savepoint"),
         (of_another_table, "Account is not a class of this view"),
         (of_a_read_only_relationship, "viewonly"),
+        (of_a_replaced_list, "earlier value of Order.lines"),
+        (from_the_view, "cannot query its view"),
         (with_a_lazy_load, "not loaded"),
     ],
 )
@@ -281,6 +294,13 @@ async def test_an_enum_of_the_application_is_not_changed(club, caplog):
     async with club.view("CREATE TYPE size AS ENUM ('S')"), club.view(sizes("shirt", "S", "M")) as view:
         assert await view.fetch("SELECT CAST(enum_range(CAST(NULL AS size)) AS text)") == [("{S}",)]
     assert "lacks ['M']" in caplog.text
+
+
+@on_postgres
+async def test_an_enum_with_the_stored_comment_belongs_to_views(club):
+    stored = ("CREATE TYPE size AS ENUM ('S')", "COMMENT ON TYPE size IS 'Created for a view of Calliope'")
+    async with club.view(*stored), club.view(sizes("shirt", "S", "M")) as view:
+        assert await view.fetch("SELECT CAST(enum_range(CAST(NULL AS size)) AS text)") == [("{S,M}",)]
 
 
 def test_a_base_class_is_no_definition():

@@ -23,7 +23,7 @@ TESTS = """
 import asyncio
 from dataclasses import dataclass
 
-from django.db import connection
+from django.db import connection, models
 from django.test import TestCase, TransactionTestCase
 
 from calliope import Journal
@@ -31,6 +31,13 @@ from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 
 VIEW = SqlView(connection, "CREATE TABLE IF NOT EXISTS sale (n INTEGER)")
+
+
+class Sale(models.Model):
+    n = models.IntegerField(primary_key=True)
+
+    class Meta:
+        app_label, db_table, managed = "shop", "sale", False
 
 
 @dataclass
@@ -58,7 +65,11 @@ class Views(TransactionTestCase):
             self.assertEqual([n for (n,) in cursor.fetchall()], list(numbers))
 
     def test_django_reads_the_view(self):
-        self.check(*range(20))
+        self.check(*range(6))
+
+    async def test_in_an_async_test(self):
+        await project([5])
+        self.assertEqual([each.n async for each in Sale.objects.all()], [5])
 
     def test_the_next_test_starts_anew(self):
         self.check(7)

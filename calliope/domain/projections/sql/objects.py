@@ -8,7 +8,6 @@ Invariant: a change is stored with the batch, or it raises, or the batch fails.
 """
 
 from collections.abc import Awaitable, Callable, Collection
-from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -20,6 +19,7 @@ from sqlalchemy.orm.attributes import flag_modified
 from sqlalchemy.util import await_only
 
 from calliope.domain.projections.sql.guards import State, freeze, watch
+from calliope.domain.projections.sql.in_place import InPlace
 
 T = TypeVar("T")
 
@@ -57,7 +57,7 @@ class Objects:
         self._connection, self._tables, self._queue, self._flush = connection, tables, queue, flush
         self._session = Session(connection.sync_connection, autoflush=False, join_transaction_mode="rollback_only")
         self._held: dict[State, object] = {}  # SQLAlchemy would let go of an object that was changed only in place
-        self._copies: dict[tuple[State, str], Any] = {}
+        self._in_place = InPlace()
         self._is_working = False
         self._may_be_stale = False
         event.listen(self._session, "loaded_as_persistent", lambda _, loaded: self._hold(inspect(loaded)))
@@ -74,7 +74,7 @@ class Objects:
             changes = self._changes()
             for each in fresh:
                 self._accept(each)
-                self._copy(each)
+                self._in_place.note(each)
             changes.added.update({each: each.obj() for each in (state, *fresh)})
 
     async def load(self, query: Callable[[Session, bool], T]) -> T:
@@ -105,10 +105,7 @@ class Objects:
 
     def notice_changes_in_place(self) -> None:
         """Queue the changes within lists and dicts, as in a JSON column. SQLAlchemy does not see them."""
-        for (state, key), copy in list(self._copies.items()):
-            if key in state.dict and state.dict[key] != copy:
-                flag_modified(state.obj(), key)
-                self._copies[state, key] = deepcopy(state.dict[key])
+        self._in_place.flag_changes()
 
     def close(self) -> None:
         """Let all objects refuse changes from now on. The transaction of the batch stays as it is."""
@@ -123,19 +120,11 @@ class Objects:
         finally:
             self._is_working = False
             for state in self._held:
-                self._copy(state)
+                self._in_place.note(state)
 
     def _hold(self, state: State) -> None:
         self._held[state] = state.obj()
         watch(state, self._before_change)
-
-    def _copy(self, state: State) -> None:
-        for key in state.mapper.column_attrs.keys():  # noqa: SIM118 - not a dict
-            value = state.dict.get(key)
-            if isinstance(value, (list, dict, set, bytearray)) or _is_record(value):
-                self._copies[state, key] = deepcopy(value)
-            else:
-                self._copies.pop((state, key), None)
 
     def _accept(self, state: State) -> None:
         if state.has_identity and state not in self._held:
@@ -207,8 +196,3 @@ class Objects:
                     f"this attribute is not loaded, and a query for {name} cannot be awaited here; load it with"
                     ' `rows.get`, with `selectinload` in `rows.fetch`, or with `lazy="selectin"` in the class'
                 ) from None
-
-
-def _is_record(value: object) -> bool:
-    """Return whether a value is a dataclass or a pydantic model, which a column's own type may store."""
-    return hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__")

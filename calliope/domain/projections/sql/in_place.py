@@ -1,0 +1,70 @@
+"""`InPlace`: notices changes within the values of mapped objects, such as a list in a JSON column.
+
+SQLAlchemy sees only assignments. It also replaces lists when it loads an object again, while a handler may still hold
+the old ones.
+"""
+
+from collections.abc import Callable
+from copy import deepcopy
+from typing import Any, NamedTuple
+
+from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm.attributes import flag_modified
+
+from calliope.domain.projections.sql.guards import State
+
+
+class _Seen(NamedTuple):
+    value: Any
+    copy: Any
+    copier: Callable[[Any], Any]
+
+    @property
+    def has_changed(self) -> bool:
+        return bool(self.copier(self.value) != self.copy)
+
+
+class InPlace:
+    """Copies of the changeable values of some objects."""
+
+    def __init__(self) -> None:
+        self._seen: dict[tuple[State, str], _Seen] = {}
+        self._replaced: list[tuple[str, _Seen]] = []
+
+    def note(self, state: State) -> None:
+        """Remember the values that an object has now."""
+        collections = [each.key for each in state.mapper.relationships if each.uselist]
+        for key in (*state.mapper.column_attrs.keys(), *collections):
+            value, old = state.dict.get(key), self._seen.pop((state, key), None)
+            if old is not None and old.value is not value:
+                self._replaced.append((f"{state.class_.__name__}.{key}", old._replace(copy=old.copier(old.value))))
+            if _can_change(value):
+                copier = _members if key in collections else deepcopy
+                if not (seen := _Seen(value, copier(value), copier)).has_changed:  # it may compare by identity
+                    self._seen[state, key] = seen
+
+    def flag_changes(self) -> None:
+        """Tell SQLAlchemy which columns have changed.
+
+        Raises:
+            InvalidRequestError: a value has changed that its object no longer has.
+        """
+        for name, seen in self._replaced:
+            if seen.has_changed:
+                raise InvalidRequestError(
+                    f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
+                    " read the attribute again after each query"
+                )
+        for (state, key), seen in list(self._seen.items()):
+            if seen.copier is deepcopy and state.dict.get(key) is seen.value and seen.value != seen.copy:
+                flag_modified(state.obj(), key)
+                self._seen[state, key] = seen._replace(copy=deepcopy(seen.value))
+
+
+def _members(collection: Any) -> list[int]:
+    return [id(each) for each in (collection.values() if isinstance(collection, dict) else collection)]
+
+
+def _can_change(value: object) -> bool:
+    is_record = hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__")
+    return is_record or isinstance(value, (list, dict, set, bytearray))

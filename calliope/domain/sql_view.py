@@ -27,7 +27,7 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql import mapped
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
-from calliope.domain.projections.sql.definitions import define, shape_of, table_names
+from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.guards import reading_session
@@ -87,7 +87,7 @@ class SqlView:
     def __init__(
         self,
         database: str | os.PathLike[str] | AsyncEngine | Engine | DjangoConnection,
-        *definitions: type[Any] | FromClause | str,
+        *definitions: Definition | type[Any] | FromClause,
     ) -> None:
         self._given = definitions
         self._definitions = mapped.definitions_in(definitions)

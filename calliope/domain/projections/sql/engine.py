@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 import anyio
-from sqlalchemy import URL, Connection, CursorResult, event
+from sqlalchemy import URL, AsyncAdaptedQueuePool, Connection, CursorResult, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
 from calliope.domain.projections.sql.sqlite_driver import connect
@@ -37,7 +37,8 @@ def sqlite_engine(path: Path, *, begin: str | None, attached: Mapping[str, Path]
         attached: other files to attach, by their schema names.
     """
     url = URL.create("sqlite+aiosqlite", database=str(path))
-    engine = create_async_engine(url, async_creator=partial(connect, path, is_writer=begin == "IMMEDIATE"))
+    creator = partial(connect, path, is_writer=begin == "IMMEDIATE")
+    engine = create_async_engine(url, async_creator=creator, poolclass=AsyncAdaptedQueuePool)  # the default from 2.0.38
 
     @event.listens_for(engine.sync_engine, "connect")
     def set_up(connection: Any, record: Any) -> None:

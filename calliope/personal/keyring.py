@@ -25,7 +25,7 @@ from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import ON_EVENT_LOOP, ClosingKeyStore, Key, KeyStore, ListingKeyStore
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
-from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, path_of
+from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, missing_extra, path_of
 from calliope.stores.shown_url import without_password
 
 T = TypeVar("T")
@@ -377,6 +377,4 @@ def with_extra(module: str, extra: str) -> Any:
     try:
         return import_module(module)
     except ModuleNotFoundError as error:
-        raise ModuleNotFoundError(
-            f"{error.name} is not installed: pip install 'calliope-streams[{extra}]'", name=error.name
-        ) from error
+        raise missing_extra(error, extra) from error

@@ -62,4 +62,8 @@ async def main() -> None:
 
 
 asyncio.run(main())
+if driver == "psycopg2":
+    for options in ({"url": "postgresql:///shop"}, {"url": "memory://", "keys": "postgresql:///shop"}):
+        with pytest.raises(ImportError, match=r"psycopg is not installed.*Django changes to psycopg 3"):
+            asyncio.run(Journal.open(options.pop("url"), **options).__aenter__())
 assert connection.Database.__name__ == driver

@@ -5,7 +5,7 @@ from importlib import import_module
 
 import anyio
 import pytest
-from sqlalchemy import create_engine, text
+from sqlalchemy import create_engine, event, text
 from sqlalchemy.exc import DBAPIError
 
 from calliope import Journal
@@ -48,6 +48,16 @@ async def test_a_missing_or_unknown_driver_is_refused_by_name(monkeypatch):
                 use(engine)
             with pytest.raises(ImportError, match="none of psycopg, psycopg2 and asyncpg is installed"):
                 use("postgresql:///shop")
+
+
+async def test_a_view_begins_its_transactions_like_a_synchronous_engine(pair):
+    place = Place(pair)
+    place.sql("CREATE SCHEMA orders")
+    engine = create_engine(place.operators_url.replace("postgresql", "postgresql+psycopg2"))
+    view = SqlView(engine, SOLD)
+    event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("SET LOCAL search_path TO orders"))
+    async with view:
+        assert place.sql("TABLE orders.sold") == []
 
 
 async def error_of(url: str, *statements: str) -> Exception:

@@ -12,7 +12,7 @@ from functools import cache, partial
 from typing import Any
 
 from anyio import CapacityLimiter, to_thread
-from sqlalchemy import AsyncAdaptedQueuePool, Engine, create_engine
+from sqlalchemy import AsyncAdaptedQueuePool, Connection, Engine, create_engine, event
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 from sqlalchemy.util import await_only
 
@@ -49,7 +49,10 @@ def postgres_engine(database: Any) -> AsyncEngine:
         ValueError, ImportError: the URL is invalid, or the driver cannot be used.
     """
     if not isinstance(database, str):
-        return _threaded_engine(driver_of(database), partial(connect_like, database), **_options_of(database))
+        engine = _threaded_engine(driver_of(database), partial(connect_like, database), **_options_of(database))
+        if isinstance(database, Engine):  # its listeners may set a role or a search path in each transaction
+            event.listen(engine.sync_engine, "begin", partial(_begin_like, database))
+        return engine
     route = Route.to(database)
     if route.driver == "psycopg2":
         return _threaded_engine(route.driver, route.connect)
@@ -58,6 +61,10 @@ def postgres_engine(database: Any) -> AsyncEngine:
         unnamed = {"prepared_statement_cache_size": 0, "prepared_statement_name_func": str}
         arguments = {"async_creator_fn": route.connect_asyncpg, **unnamed}
     return create_async_engine(f"postgresql+{route.driver}://", connect_args=arguments, pool_pre_ping=True)
+
+
+def _begin_like(engine: Engine, connection: Connection) -> None:
+    engine.dispatch.begin(connection)
 
 
 def _options_of(database: object) -> dict[str, Any]:
@@ -76,7 +83,7 @@ def _threaded_engine(driver: str, connect: Callable[[], Any], **options: Any) ->
         connection = connect()
         connection.autocommit = False
         with connection.cursor() as cursor:
-            connection.cursor_factory = _for_asyncio(type(cursor))
+            connection.cursor_factory = _for_asyncio(cursor.__class__)
         return connection
 
     engine = create_engine(

@@ -6,12 +6,12 @@ explains how live queries learn of new events. `client/` talks to the server, an
 """
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from calliope.stores.postgres.store import IDLE_SECONDS, PostgresStore
+from typing import Any
 
 __all__ = ["IDLE_SECONDS", "PostgresStore"]
+
+IDLE_SECONDS: float
+PostgresStore: Any
 
 
 def __getattr__(name: str) -> Any:

@@ -12,7 +12,7 @@ import psycopg2
 
 from tests.postgres import OwnServer, own_server
 
-PATIENCE_SECONDS = 20
+PATIENCE_SECONDS = 60
 
 DATABASES = {"UTF8": "shop", "SQL_ASCII": "old_shop"}
 

@@ -12,6 +12,7 @@ import apsw
 import pytest
 
 from calliope.errors import CorruptRecordError
+from calliope.stores.conditions import JointAppend
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.search import blocks, by_type, seeking
@@ -114,6 +115,12 @@ async def test_each_commit_adds_one_step_and_reads_it_without_the_lock(path: Pat
         for _ in range(3):
             await store.append(append_of("a"))
     assert steps == [(0, False), (6, False), (11, False)]
+
+
+async def test_a_large_batch_is_indexed_by_its_own_commit(path: Path):
+    async with await opened(path) as store:
+        await store.append_jointly(JointAppend([append_of("a")] * 2 * PART))
+        assert await store._read(lambda reader: by_type.end_of_index(reader.connection)) == 400 // PART + 2
 
 
 async def test_rows_that_cannot_be_read_for_the_index_do_not_stop_writing(path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -83,7 +83,7 @@ class KnownTypes:
         raise ValueError(f"could be any of {places}" if classes else "is of an unknown type")
 
 
-_HAVE_FIELDS = {"__dataclass_fields__", "__attrs_attrs__", "__pydantic_fields__"}
+_HAVE_FIELDS = {"__dataclass_fields__", "__attrs_attrs__", "__pydantic_validator__"}
 _STRUCT = type(Struct)
 
 

@@ -54,7 +54,7 @@ class Defaults:
 @for_each_class
 def defaults_of(value_class: Any) -> Defaults | None:
     """Return the mutable defaults of a class, or None. A `ClassVar` or a name in capitals is shared on purpose."""
-    if hasattr(value_class, "__pydantic_fields__"):  # pydantic copies defaults, and has class attributes of its own
+    if hasattr(value_class, "__pydantic_validator__"):  # pydantic copies defaults, and has class attributes of its own
         return None
     found = {name: (base, value) for base in reversed(value_class.__mro__) for name, value in vars(base).items()}
     attributes = {name: value for name, (base, value) in found.items() if _is_default(base, name, value)}

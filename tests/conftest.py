@@ -2,6 +2,10 @@ import gc
 import signal
 import socket
 from collections.abc import Iterator
+from functools import partialmethod
+from importlib import import_module
+from importlib.metadata import version
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -26,6 +30,15 @@ def pytest_configure() -> None:
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if find_spec("click") and version("click").startswith("8.1."):
+        _separate_streams_of_click()
+
+
+def _separate_streams_of_click() -> None:
+    """Let the test runner of click 8.1 offer `stdout`, `stderr` and both as `output`, as later versions do."""
+    testing = import_module("click.testing")
+    testing.CliRunner.__init__ = partialmethod(testing.CliRunner.__init__, mix_stderr=False)
+    testing.Result.output = property(lambda result: result.stdout + result.stderr)
 
 
 def pytest_sessionstart() -> None:

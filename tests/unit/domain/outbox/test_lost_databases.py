@@ -14,6 +14,7 @@ import anyio
 import pytest
 from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.pool import AsyncAdaptedQueuePool
 
 from calliope import Journal, StorageError
 from calliope.domain import Outbox, OutboxError, Projection
@@ -105,7 +106,7 @@ async def test_a_view_in_a_deleted_file_opens_no_further_connection(tmp_path):
 
 async def test_a_batch_during_which_the_file_of_an_engine_is_replaced_does_not_count(tmp_path):
     path = database_with(tmp_path / "view.db", 1, "WAL")
-    engine = create_async_engine(f"sqlite+aiosqlite:///{path}")
+    engine = create_async_engine(f"sqlite+aiosqlite:///{path}", poolclass=AsyncAdaptedQueuePool)
     async with SqlView(engine, TABLE) as view:
         with pytest.raises(StorageError, match="does not count as stored"):
             await advance(view, 0, lambda: database_with(tmp_path / "new.db", 2).replace(path))
@@ -136,7 +137,7 @@ async def adding(library: str, path: Path) -> AsyncIterator[Callable[[], Awaitab
 
     async with AsyncExitStack() as stack:
         if library == "aiosqlite":
-            engine = create_async_engine(f"sqlite+aiosqlite:///{path}")
+            engine = create_async_engine(f"sqlite+aiosqlite:///{path}", poolclass=AsyncAdaptedQueuePool)
             stack.push_async_callback(engine.dispose)
             async with engine.connect() as first:
                 await first.exec_driver_sql("SELECT n FROM t")

@@ -17,15 +17,21 @@ NEWER := PYTHON=$(VENV)-python/bin/python VENV=$(VENV)-newer
 
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
+OLDER := constraints-older.txt
 # pip installs the exact versions of $(LOCK), build dependencies included (old and new pips read different variables).
 PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check
+
+# Left out: what needs psycopg 3 itself, for a journal, for keys or for the tests' PgBouncer.
+OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/unit/domain/outbox \
+	$(addprefix tests/integration/domain/test_,view_objects.py view_migrations.py views_in_tests.py cancelled_statements.py) \
+	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS)
 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
-	--extra dev --no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
+	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test test-all check docs soak soak-tools long newer newer-tools lowest bench lock clean
+.PHONY: demo test test-all check docs soak soak-tools long newer newer-tools lowest older bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -41,6 +47,13 @@ $(VENV)/.has-%: pyproject.toml $(LOCK) | $(VENV)/pyvenv.cfg
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	$(PYTHON) -m venv $(VENV)-lowest
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[unit-tests]'
+	@touch $@
+
+# Adding Calliope must change nothing that a project has installed.
+$(VENV)-older/.ready: pyproject.toml $(OLDER) tests/older_project.txt tests/older_project.py
+	$(PYTHON) -m venv --clear $(VENV)-older
+	$(VENV)-older/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(OLDER) --requirement tests/older_project.txt
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.older_project
 	@touch $@
 
 # Other stores need their clients, and event logs their readers.
@@ -79,6 +92,9 @@ long: $(VENV)/.has-dev  ## many examples, long simulations, kill and damage swee
 lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
 	$(VENV)-lowest/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" tests/unit tests/contract
 
+older: $(VENV)-older/.ready  ## the tests of views and outboxes in a project with SQLAlchemy 2.0, psycopg2 and no psycopg 3
+	$(VENV)-older/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" $(OLDER_TESTS) $(ARGS)
+
 check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packages
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -93,8 +109,9 @@ bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against p
 
 lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
-	$(COMPILE) --extra bench --extra docs --output-file $(LOCK)
-	$(COMPILE) --resolution lowest-direct --output-file $(LOWEST)
+	$(COMPILE) --extra dev --extra bench --extra docs --output-file $(LOCK)
+	$(COMPILE) --extra unit-tests --resolution lowest-direct --output-file $(LOWEST)
+	$(COMPILE) --extra sql --extra cli --extra testing tests/older_project.txt --output-file $(OLDER)
 
 clean:
 	rm -rf $(VENV) $(VENV)-* site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -46,22 +46,18 @@ class CommandExpiredError(CalliopeError):
 
 
 class EvolveError(CalliopeError):
-    """`evolve` or a conflict policy failed for events that are stored. Its own error is the `__cause__`.
+    """The events of a command are stored, but `evolve` or a conflict policy failed. Its own error is the `__cause__`.
 
     Attributes:
-        stream_id: the stream of the aggregate or process, or the stream for the events of a decision.
-        is_executed: whether this call has stored these events. If not, they were there before, and it stored nothing.
+        stream_id: the stream of the aggregate.
     """
 
-    def __init__(self, stream_id: str, error: Exception, *, is_executed: bool = False) -> None:
+    def __init__(self, stream_id: str, error: Exception) -> None:
         self.stream_id = stream_id
-        self.is_executed = is_executed
-        what = (
-            f"the command was executed and its events are stored in stream {stream_id!r}, but evolve failed for them"
-            if is_executed
-            else f"the state for stream {stream_id!r} cannot be computed: evolve failed for events that are stored"
+        super().__init__(
+            f"the command was executed and its events are stored in stream {stream_id!r}, but evolve failed:"
+            f" {error!r}; correct evolve so that it accepts every stored event"
         )
-        super().__init__(f"{what}: {error!r}; correct evolve so that it accepts every stored event")
 
 
 class PartitionsError(CalliopeError):
@@ -73,7 +69,7 @@ class UnsavedSnapshotWarning(UserWarning):
 
 
 class SharedStateWarning(UserWarning):
-    """A part of a state is shared with callers, or with other aggregates or processes. The message says what to do."""
+    """A part of a state is shared, or `decide` has changed its state. The message says what to do."""
 
 
 class OutboxError(CalliopeError):

@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from copy import copy, deepcopy
 from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
@@ -23,8 +24,10 @@ T = TypeVar("T")
 
 _SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID, object})
 _CONSTANTS = (Enum, Number, date, time, timedelta, tzinfo, range, PurePath, Pattern, Logger)
-_COLLECTIONS = (dict, MappingProxyType, tuple, list, frozenset, set, deque)
 _CODE = (type, FunctionType, BuiltinFunctionType)
+
+COLLECTIONS = (dict, MappingProxyType, tuple, list, frozenset, set, deque)
+"""The classes whose elements are parts of a value."""
 
 
 class _Kind(Enum):
@@ -87,14 +90,29 @@ def deep_copy(value: T, copies: dict[int, Any]) -> tuple[T, list[Any]]:
 
 
 def _has_copied(value: Any, copies: dict[int, Any]) -> bool:
-    count = len(copies)
+    count, known = len(copies), len(originals_in(copies))
     try:
         deepcopy(value, copies)
     except Exception:  # __deepcopy__ and __reduce__ may raise anything
-        while len(copies) > count:  # these may be half built
-            copies.popitem()
-        return False
-    return True
+        sentinels = None
+    else:  # `deepcopy` replaces an `object()` with a new one, which equals nothing
+        sentinels = {id(part): part for part in originals_in(copies)[known:] if type(part) is object}
+        if not sentinels:
+            return True
+    while len(copies) > count:  # these may be half built
+        copies.popitem()
+    copies.update(sentinels or {})
+    return sentinels is not None and _has_copied(value, copies)
+
+
+def originals_in(copies: dict[int, Any]) -> list[Any]:
+    """Return the objects that were copied with a `memo`. `deepcopy` keeps them there, so that their ids stay unique."""
+    return copies.get(id(copies), [])  # type: ignore[no-any-return]
+
+
+def is_constant(value: Any) -> bool:
+    """Return whether a value has no parts and never changes, such as a number, a member of an enum or a class."""
+    return _kind_of(type(value)) is _Kind.CONSTANT
 
 
 def is_mutable(value: Any) -> bool:
@@ -147,11 +165,21 @@ def members_of(value: Any) -> Collection[Any]:
             members.append(slot.__get__(value))
         except AttributeError:  # it is not set
             pass
-    if not isinstance(value, _COLLECTIONS):
+    if not issubclass(value_class, COLLECTIONS):  # `isinstance` would wake a lazy proxy
         return members
     if isinstance(value, (dict, MappingProxyType)):
         return [*members, *value, *value.values()]
     return [*members, *value]
+
+
+def attributes_of(value: Any) -> dict[str, Any]:
+    """Return the attributes of an object by name, as `members_of` finds them."""
+    slots, has_attributes = _layout_of(type(value))
+    attributes = dict(vars(value)) if has_attributes else {}
+    for slot in slots:
+        with suppress(AttributeError):  # it is not set
+            attributes[slot.__name__] = slot.__get__(value)
+    return attributes
 
 
 @for_each_class

@@ -76,7 +76,7 @@ class Aggregate(Protocol[State, Event]):
         """Apply events to the state that were just stored after the included ones. The state may keep them.
 
         Raises:
-            EvolveError: the aggregate is then no longer loaded.
+            Exception: the error of `evolve`. The aggregate is then no longer loaded.
         """
         ...
 

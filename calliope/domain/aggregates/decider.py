@@ -51,7 +51,7 @@ class Decider(Generic[State, Command, Event]):
 
     @cached_property
     def _evolution(self) -> Evolution[State, Event]:
-        return Evolution(self.initial, self.evolve)
+        return Evolution(self.initial, self.evolve, self.decide)
 
     def new_state(self) -> State:
         """Return the state before the first event, for one aggregate. Its mutable parts are not shared."""
@@ -63,7 +63,7 @@ class Decider(Generic[State, Command, Event]):
         Raises:
             Exception: the error that `decide` raises.
         """
-        return listed_events(self.decide(command, state))
+        return listed_events(self._evolution.decided(self.decide, command, state))
 
     def state_after(self, events: Iterable[Event], state: State) -> State:
         """Return the state after further events."""

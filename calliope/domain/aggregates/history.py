@@ -172,7 +172,7 @@ class History(Generic[State, Event]):
         folded = self._folded[count - 1] if count else self._beginning
         if not is_mutable(folded.state):
             return folded
-        state = evolution_of(self._decider).copy(self._beginning.state)
+        state = evolution_of(self._decider).fork(self._beginning.state)
         for earlier in self._folded[:count]:
             state = self._after_copies(earlier.events, state)
         return replace(folded, state=state)

@@ -8,7 +8,6 @@ from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.aggregate import Stored
 from calliope.domain.aggregates.decider import Decider, evolution_of
-from calliope.domain.errors import EvolveError
 from calliope.domain.states.lending import Lender, Loan
 from calliope.errors import AggregateClosedError, EventsRemovedError, ExpectedVersionError
 from calliope.events.codec import UntypedEvent
@@ -139,7 +138,7 @@ class PlainAggregate(Generic[State, Event]):
 
     def take(self, events: Sequence[Event], reply: PersistReply[Event]) -> None:
         """Apply events to the state that were just stored after the included ones."""
-        self._apply(events, reply.sequence_number, reply.position, is_executed=True)
+        self._apply(events, reply.sequence_number, reply.position)
 
     def request_for(self, events: Sequence[Event], metadata: Mapping[str, Any], event_id: str | None) -> AppendRequest:
         """Return the checked and encoded request for events, without an expected version."""
@@ -183,11 +182,11 @@ class PlainAggregate(Generic[State, Event]):
             new = records[max(self.version + 1 - records[0].sequence_number, 0) :]
             self._apply([record.data for record in new], records[-1].sequence_number, records[-1].position)
 
-    def _apply(self, events: Sequence[Event], version: int, position: int, *, is_executed: bool = False) -> None:
+    def _apply(self, events: Sequence[Event], version: int, position: int) -> None:
         try:
             self._lender.before_change(events)
             state = self._decider.state_after(events, self.state)
-        except Exception as error:
+        except Exception:
             self._clear()  # `evolve` may have changed the state in part
-            raise EvolveError(self.stream_id, error, is_executed=is_executed) from error
+            raise
         self.state, self.version, self.position = state, version, position

@@ -13,7 +13,6 @@ from calliope.domain.aggregates.decider import Decider, evolution_of
 from calliope.domain.aggregates.history import EXECUTION, History, changes_in
 from calliope.domain.aggregates.plain import PROBE
 from calliope.domain.aggregates.resuming import SharedSnapshots, all_records
-from calliope.domain.errors import EvolveError
 from calliope.domain.states.lending import Lender, Loan
 from calliope.errors import EventsRemovedError, ExpectedVersionError, ReplicaIdInUseError
 from calliope.events.codec import UntypedEvent
@@ -121,7 +120,7 @@ class ReplicatedAggregate(Generic[State, Event]):
     def take(self, events: Sequence[Event], reply: PersistReply[Event]) -> None:
         """Apply events to the state that were just stored. They have observed everything, so they come last."""
         changes = changes_in(reply.records)
-        with self._evolving(is_executed=True):
+        with self._evolving():
             self._lender.before_change([event for change in changes for event in change.events])
             self._history.add(changes)
         self._note(reply.records)
@@ -136,12 +135,12 @@ class ReplicatedAggregate(Generic[State, Event]):
         return Stored(tuple(await self._stream.query(after=first - 1, until=last).run_collect()), reply.position)
 
     @contextmanager
-    def _evolving(self, *, is_executed: bool = False) -> Iterator[None]:
+    def _evolving(self) -> Iterator[None]:
         try:
             yield
-        except Exception as error:
+        except Exception:
             self.is_loaded = False  # the history may have changed in part
-            raise EvolveError(self.stream_id, error, is_executed=is_executed) from error
+            raise
 
     def _note(self, records: Sequence[RecordedEvent[Event]]) -> None:
         self.state = self._history.state

@@ -24,11 +24,11 @@ from calliope.domain.aggregates.plain import PlainAggregate
 from calliope.domain.aggregates.replicated import ReplicatedAggregate
 from calliope.domain.aggregates.resuming import SharedSnapshots
 from calliope.domain.aggregates.together import BATCH_COMMANDS_MAX, Batch, Ticket
-from calliope.domain.errors import ConflictError, UnsavedSnapshotWarning
+from calliope.domain.errors import ConflictError, EvolveError, UnsavedSnapshotWarning
 from calliope.domain.identity import Identifier
 from calliope.domain.rejection import note_failure_in
 from calliope.domain.unshared import unshared_event
-from calliope.errors import ExpectedVersionError, shortened
+from calliope.errors import CalliopeError, ExpectedVersionError, shortened
 from calliope.events.codec import NO_TYPE, UntypedEvent, event_classes
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.arguments import check_seconds
@@ -164,12 +164,12 @@ class Repository(Generic[State, Command, Event]):
 
         Raises:
             Exception: the error that `decide` raises, such as a `Rejection`. It was decided on the newest state in the
-                journal, and nothing was stored.
+                journal, and nothing was stored. Or the error that `evolve` raises for the events of other commands.
             ExpectedVersionError: the aggregate has another version; nothing was stored.
             ConflictError: other writers were faster at every attempt; nothing was stored.
             AggregateClosedError: the stream was archived as a whole, or closed; nothing was stored.
             CommandExpiredError: the deadline has passed; nothing was stored.
-            EvolveError: `evolve` failed; the error says whether the events of this command are stored.
+            EvolveError: the events of this command are stored, by this call or an earlier one, but `evolve` failed.
             EventError, JournalError: the events cannot be read or persisted; see `EventStream.persist`.
             TypeError, ValueError: an argument is invalid; nothing was stored.
 
@@ -184,8 +184,12 @@ class Repository(Generic[State, Command, Event]):
             ticket = self._ticket(command, instruction) if self._cache.is_lent(instruction.stream_id) else None
             try:
                 async with self._cache.lent(instruction.stream_id) as aggregate:
-                    executed = None if ticket is None else await self._executed_together(aggregate, ticket)
-                    executed = executed or await self._executed(aggregate, command, instruction)
+                    try:
+                        executed = None if ticket is None else await self._executed_together(aggregate, ticket)
+                        executed = executed or await self._executed(aggregate, command, instruction)
+                    except Exception as error:
+                        await self._check_not_stored(aggregate, instruction, error)
+                        raise
                     if self._snapshot_every and aggregate.version - aggregate.snapshot_version >= self._snapshot_every:
                         await self._save_snapshot(aggregate)
             except Exception:
@@ -217,7 +221,7 @@ class Repository(Generic[State, Command, Event]):
             EventsRemovedError: the state needs events that were deleted, or that are in an archive that is not open.
             TypeError, ValueError: an argument is invalid, or `at` is given for replicated aggregates.
             EventError, JournalError: its events cannot be read.
-            EvolveError: `evolve` failed for its current state.
+            Exception: the error that `evolve` raises.
             AggregateClosedError: its stream was archived as a whole, or closed.
         """
         if position is not None or at is not None:
@@ -336,8 +340,19 @@ class Repository(Generic[State, Command, Event]):
         if instruction.event_id is not None and not instruction.wrote(reply.stored_metadata):
             earlier = tuple(record.data for record in reply.records)
             return await self._duplicate(aggregate, earlier, reply.position)
-        aggregate.take(kept, reply)
+        try:
+            aggregate.take(kept, reply)
+        except Exception as error:
+            raise EvolveError(aggregate.stream_id, error) from error
         return Executed(events, when_read(aggregate.lend()), aggregate.version, aggregate.position)
+
+    async def _check_not_stored(
+        self, aggregate: Aggregate[State, Event], instruction: Instruction, error: Exception
+    ) -> None:
+        """Raise an `EvolveError` if loading failed for a repeated command: `error` would look like a rejection."""
+        is_of_evolve = not aggregate.is_loaded and not isinstance(error, CalliopeError)
+        if is_of_evolve and instruction.event_id is not None and await aggregate.stored_as(instruction.event_id):
+            raise EvolveError(aggregate.stream_id, error) from error
 
     async def _without_events(
         self, aggregate: Aggregate[State, Event], instruction: Instruction, refusal: Exception | None

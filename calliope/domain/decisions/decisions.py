@@ -15,8 +15,8 @@ from calliope.domain.aggregates.decider import Decider
 from calliope.domain.aggregates.instruction import Instruction
 from calliope.domain.aggregates.plain import PlainAggregate
 from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
-from calliope.domain.errors import ConflictError, EvolveError
-from calliope.errors import ConditionFailedError, shortened
+from calliope.domain.errors import ConflictError
+from calliope.errors import CalliopeError, ConditionFailedError, shortened
 from calliope.events.codec import UntypedEvent, event_classes
 from calliope.journal import Journal
 from calliope.limits import checked_number
@@ -114,7 +114,6 @@ class Decisions(Generic[State, Command, Event]):
             Exception: the error that `decide` raises, such as a `Rejection`; nothing was stored.
             ConflictError: other writers were faster at every attempt; nothing was stored.
             CommandExpiredError: the deadline has passed; nothing was stored.
-            EvolveError: `evolve` failed for a stored event; this call stored nothing.
             EventError, JournalError: the events cannot be read or persisted; see `Journal.read`.
             TypeError, ValueError: an argument is invalid, or the store takes no conditions; nothing was stored.
 
@@ -141,7 +140,12 @@ class Decisions(Generic[State, Command, Event]):
         setbacks = self._journal.store.tail.setbacks
         known_setbacks = len(setbacks)
         while True:
-            state, seen = await self._caught_up(state, queries, position, stream.stream_id)
+            try:
+                state, seen = await self._caught_up(state, queries, position)
+            except Exception as error:  # an error of `evolve` must not look like the rejection of a stored command
+                if not isinstance(error, CalliopeError) and (earlier := await self._earlier(stream, instruction)):
+                    return earlier
+                raise
             position = seen.position
             if len(setbacks) != known_setbacks:  # the server has lost events, which may be in the state
                 state, position, known_setbacks = self._decider.new_state(), 0, len(setbacks)
@@ -169,16 +173,11 @@ class Decisions(Generic[State, Command, Event]):
                 return Decided(events, reply.position)
             return Decided(tuple(record.data for record in reply.records), reply.position, duplicate=True)
 
-    async def _caught_up(
-        self, state: State, queries: Sequence[Query], after: int, stream_id: str
-    ) -> tuple[State, Seen[Event]]:
+    async def _caught_up(self, state: State, queries: Sequence[Query], after: int) -> tuple[State, Seen[Event]]:
         """Apply the selected events after a position, a page at a time; return the state and the last page."""
         while True:
             seen = await self._journal.read(*queries, after=after, limit=PAGE_RECORDS, event_type=self._event_type)
-            try:
-                state, after = self._decider.state_after(seen.events, state), seen.position
-            except Exception as error:
-                raise EvolveError(stream_id, error) from error
+            state, after = self._decider.state_after(seen.events, state), seen.position
             if seen.complete:
                 return state, seen
 

@@ -28,7 +28,7 @@ from calliope.domain.processes.events import (
     CommandSkipped,
     ProcessEvent,
 )
-from calliope.domain.processes.instance import INSTANCE, ProcessInstance
+from calliope.domain.processes.instance import INSTANCE, REJECTED_IN, ProcessInstance
 from calliope.domain.processes.instances import ProcessInstances
 from calliope.domain.processes.parts import ProcessParts
 from calliope.domain.reacting.agenda import Agenda
@@ -159,25 +159,26 @@ class ProcessDeliveries:
         )
 
     async def _record(self, decided: CommandDecided, outcome: Outcome, instance: ProcessInstance[Any, Any]) -> None:
-        command_id, kind = decided.command_id, "answer"
+        command_id, kind, marks = decided.command_id, "answer", {}
         answer: ProcessEvent = CommandDelivered(command_id)
         if outcome.error is not None:
             kind, answer = f"parked {instance.sequence_number}", CommandParked(command_id, outcome.error)
         elif outcome.reasons is not None:
             answer = CommandRejected(command_id, decided.to, decided.command, outcome.reasons)
-            instance.rejected_in[command_id] = outcome.rejected_in or decided.to
+            if outcome.rejected_in not in (None, decided.to):
+                marks[REJECTED_IN] = outcome.rejected_in
         event_id = derived_id(instance.stream.stream_id, command_id, kind)
-        records = await self._appended(instance, answer, event_id)
+        records = await self._appended(instance, answer, event_id, **marks)
         if outcome.error is not None:
             await self._log.park(parked_command(records[0], outcome, self._parts.delivery.attempts))
 
     async def _appended(
-        self, instance: ProcessInstance[Any, Any], event: ProcessEvent, event_id: str
+        self, instance: ProcessInstance[Any, Any], event: ProcessEvent, event_id: str, **marks: str | None
     ) -> Sequence[RecordedEvent[ProcessEvent]]:
         """Append an event to the stream of a process, and apply it to the process."""
 
         async def append() -> Sequence[RecordedEvent[ProcessEvent]]:
-            reply = await instance.stream.persist(event, event_id=event_id, metadata=self._parts.metadata)
+            reply = await instance.stream.persist(event, event_id=event_id, metadata={**self._parts.metadata, **marks})
             await instance.absorb(reply.records)
             return reply.records
 

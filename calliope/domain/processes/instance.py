@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 
 import anyio
 
-from calliope.domain.errors import EvolveError, UnsavedSnapshotWarning
+from calliope.domain.errors import UnsavedSnapshotWarning
 from calliope.domain.processes import events as recorded
 from calliope.domain.processes.events import ProcessEvent
 from calliope.domain.processes.process import Process, evolution_of
@@ -27,6 +27,9 @@ SNAPSHOTS_KEPT = 2
 
 INSTANCE = "instance"
 """The metadata key for the running process manager that wrote a reaction or outcome, and that delivers the commands."""
+
+REJECTED_IN = "rejected_in"
+"""The metadata key for the full id of the stream that rejected a command, if that is not the command's `to`."""
 
 
 class ProcessInstance(Generic[State, Event]):
@@ -50,7 +53,6 @@ class ProcessInstance(Generic[State, Event]):
         parked: the reason why its next command is not delivered, or None.
         owner: the manager that wrote the last reaction or outcome, and that delivers the next commands.
         has_failed: whether a record could not be applied. The process must then be loaded again before it reacts.
-        rejected_in: the full stream id of each command whose rejection this manager has yet to receive, by command id.
         sequence_number: the last record of the stream that was applied.
         snapshot_number: the last record that the newest known snapshot includes.
     """
@@ -69,7 +71,6 @@ class ProcessInstance(Generic[State, Event]):
         "has_failed",
         "owner",
         "parked",
-        "rejected_in",
         "sequence_number",
         "snapshot_number",
         "state",
@@ -98,7 +99,6 @@ class ProcessInstance(Generic[State, Event]):
         self._hide = hide
         self._loading: anyio.Lock | None = None
         self.has_failed = False
-        self.rejected_in: dict[str, str] = {}
         self._clear()
 
     def _clear(self) -> None:
@@ -249,11 +249,7 @@ class ProcessInstance(Generic[State, Event]):
     def _(self, event: recorded.EventReceived, record: RecordedEvent[Any]) -> None:
         if event.position < record.position:  # else the journal is a copy with lower positions
             self.through = max(self.through, event.position)  # a parked event may be received late
-        received = self._events.value_of(event.event, record)
-        try:
-            self.state = self._evolution.state_after([received], self.state)
-        except Exception as error:
-            raise EvolveError(record.stream_id, error) from error
+        self.state = self._evolution.state_after([self._events.value_of(event.event, record)], self.state)
         if event.deadline_id is not None:
             self.deadlines.pop(event.deadline_id, None)
 

@@ -123,7 +123,7 @@ class Process(Generic[State, Event]):
 
     @cached_property
     def _evolution(self) -> Evolution[State, Event]:
-        return Evolution(self.initial, self.evolve)
+        return Evolution(self.initial, self.evolve, self.react)
 
     def after(self, state: State, event: Event, process_id: str | None = None) -> tuple[State, tuple[Effect, ...]]:
         """Return the state after an event, and the effects of the event. `process_id` is for `current_process_id`.

@@ -14,7 +14,7 @@ from calliope.domain.processes.events import (
     EventReceived,
     ProcessEvent,
 )
-from calliope.domain.processes.instance import ProcessInstance
+from calliope.domain.processes.instance import REJECTED_IN, ProcessInstance
 from calliope.domain.processes.parts import ProcessParts
 from calliope.domain.processes.process import Rejected, evolution_of
 from calliope.domain.reacting.delivering import derived_id, log_rejection
@@ -83,7 +83,7 @@ class Reactions(Generic[State, Event]):
     ) -> PreparedWrite[ProcessEvent]:
         stream_id = instance.stream.stream_id
         # The event changes the process when its record is applied, so an `evolve` that works in place gets a copy here.
-        state = evolution_of(self._parts.process).copy(instance.state)
+        state = evolution_of(self._parts.process).fork(instance.state)
         _, effects = self._parts.process.after(state, event, self._parts.streams.key_in(stream_id))
         deadline_id = cause.data.deadline_id if isinstance(cause.data, DeadlineReached) else None
         received = EventReceived(cause.id, cause.position, self._parts.events.carried(event), deadline_id)
@@ -110,7 +110,7 @@ class Reactions(Generic[State, Event]):
     ) -> Event | None:
         rejected = cause.data
         command = self._parts.commands.value_of(rejected.command, cause)
-        stream_id = instance.rejected_in.pop(rejected.command_id, rejected.to)
+        stream_id = cause.metadata.get(REJECTED_IN, rejected.to)
         on_rejected = None if instance.completed else self._parts.process.on_rejected
         event = None if on_rejected is None else on_rejected(Rejected(command, rejected.to, rejected.reasons))
         if event is None:

@@ -66,10 +66,9 @@ class Receptor(Generic[Event]):
 
     A rejected command is logged as a warning, and recorded in the stream `calliope:receptor:<name>`.
 
-    A command that fails at every attempt is
-    *parked*: it is recorded there with its error, and the receptor continues. The same happens with an event that
-    cannot be read, or for which `react` raises an error. `ParkedEvents` and `calliope parked` list, retry and skip what
-    is parked.
+    A command that fails at every attempt is *parked*: it is recorded there with its error, and the receptor continues.
+    The same happens with an event that cannot be read, or for which `react` raises an error. `ParkedEvents` and
+    `calliope parked` list, retry and skip what is parked.
 
     Args:
         journal: the journal with the events.

@@ -1,31 +1,63 @@
 """`Evolution`: creates, evolves and copies the states of one decider or process, so that no two share anything.
 
 `evolve` may change its state in place. That is harmless while the state belongs to one aggregate. But `evolve` can also
-put *common* objects into it. After each event, the state gets its own copies of those that are parts of the initial
-state, or collections among the defaults of a class. Other constants stay, because the program may compare them with
-`is`. Only the direct members of the state are checked: a search of the whole state would make every event as slow as
-a copy. If a common object that a state has held changes nevertheless, the next copy of a state warns.
+put *common* objects into it: the initial state, constants, and the defaults of classes. There are two kinds:
+
+* A *blank* is meant to be filled: the initial state, or an empty collection in it or among the defaults of a class.
+  After each event, the state gets copies of the blanks among its direct members. A search of the whole state would make
+  every event as slow as a copy.
+* Anything else is meant to be read, like a table of prices. It stays shared, because it may be large, and the program
+  may update it or compare it with `is`.
+
+If `evolve` changes a common object that its state holds, there is a warning.
 """
 
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from copy import copy
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.errors import SharedStateWarning
-from calliope.domain.states.constants import Common, defaults_of, is_collection, named_by
-from calliope.domain.unshared import deep_copy, is_mutable, members_of, mutable_parts, parts_in
+from calliope.domain.states.constants import (
+    CONTAINERS,
+    defaults_of,
+    is_data,
+    is_empty,
+    is_sentinel,
+    is_token,
+    named_by,
+    services_in,
+)
+from calliope.domain.states.watch import Imprint, Watch
+from calliope.domain.unshared import (
+    COLLECTIONS,
+    deep_copy,
+    is_constant,
+    is_mutable,
+    members_of,
+    mutable_parts,
+    originals_in,
+    parts_in,
+)
 
 State = TypeVar("State")
 Event = TypeVar("Event")
+Command = TypeVar("Command")
+Result = TypeVar("Result")
 
 MEMBERS_CHECKED_MAX = 32
 """A state that is a longer list, tuple, set or dict is a collection of data. Its members are not checked."""
 
-PARTS_NOTED_MAX = 10_000
+PARTS_MAX = 10_000
 """The number of parts of one common object that are recognised in a state, from the outside in."""
 
-_COLLECTIONS = (list, tuple, set, frozenset, dict)
+_CHANGED = (
+    "a {} that belongs to the initial state, a constant or the defaults of a class was changed in place, so one"
+    " aggregate or process may have the data of another. Create a new one for each state, for example with"
+    " default_factory, and let evolve replace a frozen object; a class attribute that is shared on purpose needs the"
+    " annotation ClassVar"
+)
 
 
 class Evolution(Generic[State, Event]):
@@ -34,132 +66,209 @@ class Evolution(Generic[State, Event]):
     Args:
         initial: the state before the first event.
         evolve: returns the state after an event.
+        reader: the function that only reads states: `decide` or `react`.
     """
 
-    def __init__(self, initial: State, evolve: Callable[[State, Event], State]) -> None:
-        self._given = initial, evolve
-        self._evolve = evolve
-        self._has_warned = False
-        self._common: dict[int, Common] = {}
-        self._watched: dict[int, Common] = {}
+    def __init__(self, initial: State, evolve: Callable[[State, Event], State], reader: Callable[..., Any]) -> None:
+        self._initial, self._evolve, self._reader = initial, evolve, reader
+        self._warned: set[str] = set()
+        self._evolve_watch, self._decide_watch = Watch(enters_private=True), Watch(enters_private=False)
         self._classes: set[type] = set()
-        self._note(initial, is_copied=True)
-        self._watched.update(self._common)
-        # A copy, because `evolve` may change the original through a global name.
-        has_defaults = any(defaults_of(type(part)) for part in parts_in(initial))
-        self._initial = self._copy(initial, {}) if has_defaults else self.copy(initial)
-        for value in named_by(evolve):
-            if isinstance(value, type):
+        # All by id:
+        self._watched: dict[int, Any] = {}  # the common objects
+        self._constants: dict[int, Any] = {}  # these and their parts
+        self._kept: dict[int, Any] = {}  # what every copy shares with its original
+        self._blanks: dict[int, Any] = {}
+        self._replaced: dict[int, Any] = {}  # the empty collections in whose place a state has got its own
+        self._note(initial, has_blanks=True)
+        for part in parts_in(initial):
+            self._note_defaults(type(part))
+        self._has_defaults = any(map(_lacks_defaults, parts_in(initial)))
+        for name, value in named_by(evolve, reader, type(initial)):
+            if issubclass(type(value), type):
                 self._note_defaults(value)
-            else:
-                self._note(value, is_copied=_are_equal(value, initial))
-        for part_id in mutable_parts(self._initial):  # these have no copies: with a warning, or on purpose
-            self._common.pop(part_id, None)
-            self._watched.pop(part_id, None)
+            elif is_data(value):
+                self._note(value, has_blanks=_are_equal(value, initial))
+            elif name.isupper() and is_token(value) and (value is not initial or is_sentinel(value)):
+                self._watched[id(value)] = self._constants[id(value)] = self._kept[id(value)] = value
+                self._blanks.pop(id(value), None)
+        self._services = self._noted_services()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Evolution, self._given  # the ids mean nothing to a copy
+        return Evolution, (self._initial, self._evolve, self._reader)  # the ids mean nothing to a copy
 
     def new_state(self) -> State:
         """Return the state before the first event."""
-        return self.copy(self._initial)
+        return self._copy(self._initial, {}) if self._has_defaults else self.copy(self._initial)
 
     def state_after(self, events: Iterable[Event], state: State) -> State:
-        """Return the state after further events. It may be the same object, and may contain parts of the events."""
-        evolve, common, plain_class = self._evolve, self._common, None
+        """Return the state after further events. It may be the same object, and may contain parts of the events.
+
+        Warns:
+            SharedStateWarning: once, if `evolve` has changed a common object in the state.
+        """
+        evolve, blanks, plain_class = self._evolve, self._blanks, None
+        imprints = self._evolve_watch.imprints_of(self._watched.values(), self._services) if self._watched else None
         for event in events:
             state = evolve(state, event)
             if type(state) is not plain_class:
-                if common or defaults_of(type(state)):
-                    state = self._without_common(state)
+                if blanks or defaults_of(type(state)):
+                    state = self._without_blanks(state)
                 else:
                     plain_class = type(state)
+        if imprints:
+            self._check_common(imprints, state)
         return state
+
+    def decided(self, decide: Callable[[Command, State], Result], command: Command, state: State) -> Result:
+        """Call `decide`.
+
+        Warns:
+            SharedStateWarning: once, if it changes the state.
+        """
+        self._check_replaced()
+        imprints = () if is_constant(state) else self._decide_watch.imprints_of([state], self._services)
+        try:
+            return decide(command, state)
+        finally:
+            for imprint in imprints:
+                if imprint.has_changed:
+                    self._warn(
+                        f"decide changed a {type(imprint.value).__name__} of its state for a {type(command).__name__},"
+                        " so the state in memory no longer results from the stored events. Let decide only read the"
+                        " state, and make the change in evolve; a cache in a state needs a name that begins with _",
+                        topic="decide",
+                    )
 
     def copy(self, state: State) -> State:
         """Return a state that its user may change: the same object if it is immutable, otherwise a copy.
 
         Warns:
-            SharedStateWarning: once, if a part cannot be copied, or a common object has changed.
+            SharedStateWarning: once, if a part cannot be copied.
         """
-        copied = self._copy(state, {}) if is_mutable(state) else state
-        for common in () if self._has_warned else tuple(self._watched.values()):
-            if common.has_changed:
-                self._warn(
-                    f"a {type(common.value).__name__} that belongs to the initial state, a constant or the defaults of"
-                    " a class was changed in place, so one aggregate or process may have the data of another. Create a"
-                    " new one for each state, for example with default_factory; a class attribute that is shared on"
-                    " purpose needs the annotation ClassVar"
-                )
-        return copied
+        return self._copy(state, {}) if is_mutable(state) else state
 
-    def _copy(self, state: State, kept: dict[int, Any]) -> State:
-        copies = dict(kept)
+    def fork(self, state: State) -> State:
+        """Return a copy for `evolve` to continue with. It keeps the constants, which `evolve` may compare with `is`."""
+        self._check_replaced()
+        return self._copy(state, self._constants) if is_mutable(state) else state
+
+    def are_apart(self, state: State, fork: State) -> bool:
+        """Return whether applying events to a fork leaves its original unchanged."""
+        if fork is state:
+            return not is_mutable(state)
+        shared = mutable_parts(state).keys() & mutable_parts(fork).keys()
+        return shared <= self._constants.keys()
+
+    def _copy(self, state: State, kept: Mapping[int, Any]) -> State:
+        copies = {**self._kept, **kept}
         copied, shared = deep_copy(state, copies)
         if shared:
-            self._warn(
-                f"a state of class {type(state).__name__} cannot be copied completely: its {type(shared[0]).__name__}"
-                " is shared with callers and other aggregates or processes, so a change to it reaches them all."
-                " Keep it outside the state, or give the class that holds it a __deepcopy__"
-            )
-        for original_id, part in copies.items():
-            if original_id != id(part):
+            self._warn_of_shared(state, shared[0])
+        for original in originals_in(copies):
+            if (part := copies.get(id(original), original)) is not original:
                 self._adopt_defaults(part)
-                if original_id in self._common:  # deeper in the state than `_without_common` looks
-                    self._watched[original_id] = self._common[original_id]
+                if hasattr(type(part), "__deepcopy__"):
+                    self._check_depth(original, part, kept)
         return copied
 
-    def _without_common(self, state: State) -> State:
-        """Return a state that `evolve` has just returned, with copies in place of its common members."""
-        if id(state) in self._common and self._needs_copy(state):
+    def _without_blanks(self, state: State) -> State:
+        """Return a state that `evolve` has just returned, with copies in place of the blanks among its members."""
+        if id(state) in self._blanks:
             return self._copy(state, {})
         self._adopt_defaults(state)
-        if isinstance(state, _COLLECTIONS) and len(state) > MEMBERS_CHECKED_MAX:
+        if isinstance(state, COLLECTIONS) and len(state) > MEMBERS_CHECKED_MAX:
             return state
         members = members_of(state)
-        if self._common.keys().isdisjoint(map(id, members)):
+        if self._blanks.keys().isdisjoint(map(id, members)):
             return state
-        kept = {id(member): member for member in members if not self._needs_copy(member)}
-        return state if all(id(member) in kept for member in members) else self._copy(state, kept)
-
-    def _needs_copy(self, value: Any) -> bool:
-        """Return whether a state needs a copy in place of a value. Watch the value if it is a common one."""
-        if (common := self._common.get(id(value))) is None:
-            return False
-        if id(value) not in self._watched:
-            self._watch(value)
-        return common.is_copied
+        self._replaced.update({id(each): each for each in members if id(each) in self._blanks and is_empty(each)})
+        return self._copy(state, {id(member): member for member in members if id(member) not in self._blanks})
 
     def _adopt_defaults(self, part: Any) -> None:
-        """Give an object its own copies of the collections of its class, and watch all its defaults."""
-        if (defaults := defaults_of(type(part))) is None:
+        """Give an object its own copies of the empty collections of its class."""
+        if (defaults := defaults_of(type(part))) is not None:
+            self._note_defaults(type(part))
+            for name in defaults.attributes:
+                if name not in vars(part) and is_empty(default := getattr(part, name)):
+                    self._replaced[id(default)] = default
+                    vars(part)[name] = copy(default)
+
+    def _note(self, value: Any, *, has_blanks: bool) -> None:
+        if is_constant(value) or id(value) in self._watched:
             return
-        self._note_defaults(type(part))
-        for value in defaults.values:
-            self._needs_copy(value)
-        for name in defaults.attributes:
-            if name not in vars(part):
-                vars(part)[name] = deep_copy(getattr(part, name), {})[0]
+        self._watched[id(value)] = value
+        for part in islice(parts_in(value), PARTS_MAX):
+            self._constants[id(part)] = part
+            if not is_mutable(part):
+                if not any(map(_lacks_defaults, parts_in(part))):
+                    self._kept[id(part)] = part
+            elif has_blanks and (part is value or _is_blank(part)):
+                self._blanks[id(part)] = part
+
+    def _noted_services(self) -> set[int]:
+        """Return the ids of the parts of the initial state that have no copies: on purpose, or with a warning."""
+        copied, resources = deep_copy(self._initial, {})
+        shared = mutable_parts(self._initial).keys() & mutable_parts(copied).keys()
+        for service in services_in(self._initial, resources):  # half a copy would be neither a copy nor the service
+            self._warn_of_shared(self._initial, service)
+            self._kept[id(service)] = service
+            shared.add(id(service))
+        for part_id in shared:  # `evolve` may change them, so a fork that shares them is not apart
+            self._constants.pop(part_id, None)
+        return set() if copied is self._initial else shared
 
     def _note_defaults(self, value_class: type) -> None:
         if value_class not in self._classes and (defaults := defaults_of(value_class)) is not None:
             self._classes.add(value_class)
             for value in defaults.values:
-                self._note(value, is_copied=is_collection(value))
+                self._note(value, has_blanks=is_empty(value))
 
-    def _note(self, value: Any, *, is_copied: bool) -> None:
-        for part in filter(is_mutable, islice(parts_in(value), PARTS_NOTED_MAX)) if is_mutable(value) else ():
-            self._common.setdefault(id(part), Common(part, is_copied=is_copied))
+    def _check_common(self, imprints: list[Imprint], state: State) -> None:
+        """Warn if a common object has changed that states hold. Any other one is a cache or log of the program."""
+        if changed := [imprint.value for imprint in imprints if imprint.has_changed]:
+            parts = list(parts_in((state, self._initial)))
+            defaults = [each.values for each in map(defaults_of, set(map(type, parts))) if each is not None]
+            held = set(map(id, [*parts, *parts_in(defaults)]))
+            self._evolve_watch.spend(len(held))
+            for value in changed:
+                if id(value) in held:
+                    self._warn(_CHANGED.format(type(value).__name__))
 
-    def _watch(self, value: Any) -> None:
-        for part in islice(parts_in(value), PARTS_NOTED_MAX):
-            if (common := self._common.get(id(part))) is not None:
-                self._watched[id(part)] = common
+    def _check_replaced(self) -> None:
+        """Warn if the program has filled a blank: the states with their own copies do not see that."""
+        for collection in filter(None, tuple(self._replaced.values())):
+            self._warn(_CHANGED.format(type(collection).__name__))
 
-    def _warn(self, message: str) -> None:
-        if not self._has_warned:
-            self._has_warned = True
+    def _check_depth(self, original: Any, copied: Any, kept: Mapping[int, Any]) -> None:
+        own = {id(member) for member in members_of(original) if issubclass(type(member), CONTAINERS)}
+        for member in members_of(copied):
+            if id(member) in own and id(member) not in kept:
+                self._warn(
+                    f"the __deepcopy__ of {type(original).__name__} does not copy its {type(member).__name__}, so"
+                    " callers and other aggregates or processes share it. Copy it there, or make it immutable"
+                )
+
+    def _warn_of_shared(self, state: State, part: Any) -> None:
+        self._warn(
+            f"a state of class {type(state).__name__} cannot be copied completely: its {type(part).__name__} is shared"
+            " with callers and other aggregates or processes, so a change to it reaches them all. Keep it outside the"
+            " state, or give the class that holds it a __deepcopy__"
+        )
+
+    def _warn(self, message: str, *, topic: str = "shared") -> None:
+        if topic not in self._warned:
+            self._warned.add(topic)
             warnings.warn(message, SharedStateWarning, stacklevel=4)
+
+
+def _is_blank(value: Any) -> bool:
+    return is_data(value) and not any(issubclass(type(part), CONTAINERS) and part for part in parts_in(value))
+
+
+def _lacks_defaults(part: Any) -> bool:
+    defaults = defaults_of(type(part))
+    return defaults is not None and any(name not in vars(part) for name in defaults.attributes)
 
 
 def _are_equal(first: Any, second: Any) -> bool:

@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 from weakref import ref
 
 from calliope.domain.states.evolution import Evolution
-from calliope.domain.unshared import is_mutable, mutable_parts, unshared_event
+from calliope.domain.unshared import is_mutable, unshared_event
 
 State = TypeVar("State")
 Event = TypeVar("Event")
@@ -45,17 +45,15 @@ class _Trail(Generic[State, Event]):
 
     def detach(self) -> bool:
         """Replace `start` with a copy; return whether applying events to that copy leaves the original unchanged."""
-        original, self.start = self.start, self.evolution.copy(self.start)
-        if self.start is original:
-            return not is_mutable(original)
-        return mutable_parts(original).keys().isdisjoint(mutable_parts(self.start))
+        original, self.start = self.start, self.evolution.fork(self.start)
+        return self.evolution.are_apart(original, self.start)
 
     def state_at(self, count: int) -> State:
         """Return the state after the first `count` events. It still belongs to the trail."""
         if not count:
             return self.start
         computed, self._computed = self._computed, None
-        done, state = computed if computed and computed[0] <= count else (0, self.evolution.copy(self.start))
+        done, state = computed if computed and computed[0] <= count else (0, self.evolution.fork(self.start))
         state = self.evolution.state_after(map(unshared_event, self.events[done:count]), state)
         self._computed = count, state
         return state

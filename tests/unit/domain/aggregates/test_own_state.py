@@ -158,10 +158,9 @@ async def test_another_constant_keeps_its_identity_and_a_change_to_it_causes_a_w
 
     carts = repository_of(Cart(), lambda cart, event: appending(cart, event) if event.item else closed, decide)
     assert (await carts.execute("ada", Added(0))).state == closed
-    done = await carts.execute("ada", Added(1))
-    assert seen == [False, True]
     with pytest.warns(SharedStateWarning, match="was changed in place"):
-        assert done.state == Cart([0, 1])
+        done = await carts.execute("ada", Added(1))
+    assert (seen, done.state) == ([False, True], Cart([0, 1]))
 
 
 async def test_evolve_that_changes_a_default_deep_in_the_state_causes_a_warning(repository_of):
@@ -173,9 +172,9 @@ async def test_evolve_that_changes_a_default_deep_in_the_state_causes_a_warning(
         cart.items[-1].notes.append(event.item)
         return cart
 
-    done = await repository_of(Cart(), evolve).execute("ada", Added(1))
     with pytest.warns(SharedStateWarning, match="was changed in place"):
-        assert len(done.state.items) == 1
+        done = await repository_of(Cart(), evolve).execute("ada", Added(1))
+    assert len(done.state.items) == 1
 
 
 async def test_a_changed_constant_deep_in_the_state_causes_a_warning(repository_of):
@@ -189,9 +188,9 @@ async def test_a_changed_constant_deep_in_the_state_causes_a_warning(repository_
         cart.items[-1]["notes"].append(event.item)
         return cart
 
-    done = await repository_of(Cart(), evolve).execute("ada", Added(1))
     with pytest.warns(SharedStateWarning, match="was changed in place"):
-        assert len(done.state.items) == 1
+        done = await repository_of(Cart(), evolve).execute("ada", Added(1))
+    assert len(done.state.items) == 1
 
 
 async def test_tables_of_a_class_do_not_disturb_snapshots_and_a_class_variable_stays_shared(repository_of):
@@ -316,7 +315,7 @@ async def test_results_that_are_not_read_cost_few_copies(journal, keeps_results,
 
 @pytest.mark.parametrize("error", [KeyError("coffee"), Rejection("no coffee")], ids=type)
 async def test_an_error_of_evolve_says_that_the_events_are_stored_and_leaves_no_partial_state(repository_of, error):
-    errors = [error, error]
+    errors = [error] * 4
 
     def evolve(items, event):
         items.append(event.item)
@@ -327,20 +326,25 @@ async def test_an_error_of_evolve_says_that_the_events_are_stored_and_leaves_no_
     lists = repository_of([], evolve)
     first = await lists.execute("a", Added(1))
     with pytest.raises(EvolveError, match="was executed and its events are stored in stream 'a'") as own:
-        await lists.execute("a", Added(2))
-    with pytest.raises(EvolveError, match="cannot be computed") as later:
-        await lists.execute("a", Added(3))
-    assert (own.value.is_executed, later.value.is_executed, own.value.__cause__) == (True, False, error)
+        await lists.execute("a", Added(2), command_id="two")
+    with pytest.raises(EvolveError, match="was executed") as again:
+        await lists.execute("a", Added(2), command_id="two")
+    with pytest.raises(type(error)) as other:
+        await lists.execute("a", Added(3), command_id="three")
+    with pytest.raises(type(error)) as loading:
+        await lists.load("a")
+    assert own.value.__cause__ is again.value.__cause__ is other.value is loading.value is error
     assert (first.state, (await lists.load("a")).state) == ([1], [1, 2])
 
 
-async def test_an_error_of_evolve_in_a_decision_is_no_rejection(journal):
+async def test_an_error_of_evolve_in_a_decision_does_not_reject_a_stored_command(journal):
     decider = Decider(0, lambda item, _: Added(item), lambda total, added: total + 6 // added.item)
     decisions = Decisions(journal, decider, Added, reads=lambda _: Query(types=Added), stream=lambda _: "a")
-    await decisions.execute(0)
-    with pytest.raises(EvolveError, match="evolve failed for events that are stored") as raised:
-        await decisions.execute(1)
-    assert (raised.value.is_executed, await journal.event_stream("a", Added).version()) == (False, 1)
+    await decisions.execute(0, command_id="zero")
+    assert (await decisions.execute(0, command_id="zero")).duplicate
+    with pytest.raises(ZeroDivisionError):
+        await decisions.execute(1, command_id="one")
+    assert await journal.event_stream("a", Added).version() == 1
 
 
 async def test_each_of_many_callers_learns_whether_its_events_are_stored(journal):
@@ -351,8 +355,8 @@ async def test_each_of_many_callers_learns_whether_its_events_are_stored(journal
         item = next(items)  # trio starts tasks in any order
         try:
             stored[item] = bool(await totals.execute("a", item))
-        except EvolveError as error:
-            stored[item] = error.is_executed
+        except (EvolveError, ZeroDivisionError) as error:
+            stored[item] = isinstance(error, EvolveError)
 
     async with anyio.create_task_group() as tasks:
         for items in [iter((1, 2, 3, 0, 6))] * 5:

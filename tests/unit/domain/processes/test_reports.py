@@ -1,7 +1,9 @@
 """Receptors and process managers report rejections and errors of `evolve`, and `react` learns its process."""
 
+import gzip
 import logging
 from dataclasses import dataclass
+from pathlib import Path
 
 import anyio
 import pytest
@@ -10,7 +12,6 @@ from calliope import Journal
 from calliope.domain import (
     Complete,
     Decider,
-    EvolveError,
     Process,
     ProcessManager,
     Receptor,
@@ -22,6 +23,8 @@ from calliope.domain import (
 from calliope.domain.testing import ProcessSubject, Scenario
 
 pytestmark = pytest.mark.anyio
+
+STORED = Path(__file__).parents[3] / "data" / "stored"
 
 
 @dataclass
@@ -81,6 +84,12 @@ async def test_a_rejection_is_logged_with_the_full_id_of_the_stream(journal: Jou
     assert message == f"{own}: Bill() to 'order-order-1' was rejected: ('there is no such order',)"
 
 
+async def test_a_restarted_manager_logs_a_rejection_with_the_full_id_of_the_stream(tmp_path, next_message):
+    (tmp_path / "a.db").write_bytes(gzip.decompress((STORED / "rejected-in-1.db.gz").read_bytes()))
+    async with Journal.open(tmp_path / "a.db") as journal, manager_of(journal, lambda *_: None).running():
+        assert "Bill() to 'order-1' was rejected" in await next_message()
+
+
 async def test_react_learns_the_id_of_its_process(journal: Journal, next_message):
     def react(state, event):
         return Send(Bill(), to=f"bill-{current_process_id()}")
@@ -116,9 +125,9 @@ async def test_a_process_never_reacts_with_a_state_that_lacks_a_stored_event(jou
     async with broken.running():
         for _ in range(2):
             position = (await orders.persist(Placed([1]))).position
-            while "evolve failed for events that are stored" not in (message := await next_message()):
+            while "ZeroDivisionError" not in (message := await next_message()):
                 pass
             assert str(position) in message
     assert states == []
-    with pytest.raises(EvolveError, match="calliope:process:billing:a"):
+    with pytest.raises(ZeroDivisionError):
         await broken.status("a")

@@ -1,5 +1,6 @@
 """`SqlTransaction`: lets a projection's handler change a SQL view."""
 
+import logging
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar
@@ -13,6 +14,20 @@ from calliope.domain.projections.sql import mapped
 from calliope.domain.projections.sql.objects import Changes, Objects
 
 T = TypeVar("T")
+
+_Writes = tuple[Executable, list[Mapping[str, Any]]]
+
+_LOST_OBJECTS = (
+    "changes of objects could not be stored, and the handler caught that error; the batch is rolled back."
+    " Use `rows.get` to find out whether an object exists"
+)
+_LOST_WRITES = "a write of an earlier event may have failed, and a handler caught that error; the batch is rolled back"
+_DROPPED = (
+    "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
+    " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class SqlTransaction:
@@ -33,9 +48,12 @@ class SqlTransaction:
     def __init__(self, connection: AsyncConnection, tables: Collection[Table] = ()) -> None:
         self._connection = connection
         self._tables = tables
-        self._queue: list[tuple[Executable, list[Mapping[str, Any]]] | Changes] = []
+        self._queue: list[_Writes | Changes] = []
         self._objects: Objects | None = None
+        self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._failure: BaseException | None = None
+        self._earlier_failure: BaseException | None = None
+        self._dropped_after: Executable | None = None
 
     def write(self, statement: str | Executable, /, **values: Any) -> None:
         """Queue a statement. It is sent, in order, before the batch is committed.
@@ -48,6 +66,7 @@ class SqlTransaction:
         executable = _text(statement) if isinstance(statement, str) else statement
         if self._objects is not None:
             self._objects.before_statement()
+            self._objects.expire_updated(executable, values)
         last = self._queue[-1] if self._queue else None
         if isinstance(last, tuple) and last[0] is executable:
             last[1].append(values)
@@ -57,13 +76,16 @@ class SqlTransaction:
     async def execute(self, statement: str | Executable, /, **values: Any) -> CursorResult[Any]:
         """Send all queued statements, then this one, and return its result."""
         executable = _text(statement) if isinstance(statement, str) else statement
-        return await (await self.connection()).execute(executable, values)
+        result = await (await self.connection()).execute(executable, values)
+        if self._objects is not None:
+            self._objects.expire_updated(executable, values)
+        return result
 
     async def connection(self) -> AsyncConnection:
         """Return SQLAlchemy's connection, for everything else. Do not end its transaction."""
         if self._objects is not None:
             self._objects.before_statement()
-        await self.flush()
+        await self._send(is_followed=True)
         return self._connection
 
     def add(self, new: object, /) -> None:
@@ -90,34 +112,56 @@ class SqlTransaction:
         await self.flush()
 
     async def flush(self) -> None:
-        """Send the queued statements and the changes of objects."""
+        """Send the queued statements and the changes of objects. If one fails, those after it are dropped."""
+        await self._send(is_followed=False)
+
+    async def _send(self, *, is_followed: bool) -> None:
+        """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
         if self._failure is not None:
-            raise InvalidRequestError(
-                "changes of objects could not be stored, and the handler caught that error; the batch is rolled back."
-                " Use `rows.get` to find out whether an object exists"
-            ) from self._failure
+            raise InvalidRequestError(_LOST_OBJECTS) from self._failure
+        if self._dropped_after is not None:  # only now it is certain that the handler has caught the error
+            _logger.warning(_DROPPED, str(self._dropped_after))
+            self._dropped_after = None
         if self._objects is not None:
             self._objects.notice_changes_in_place()
-        queue = self._queue.copy()
+        queue, earlier, self._earlier = self._queue.copy(), self._earlier, 0
         self._queue.clear()
-        try:
-            for step in queue:
-                if isinstance(step, Changes):
-                    await self._own_objects().store(step)
-                else:
-                    statement, rows = step
-                    await self._connection.execute(statement, rows[0] if len(rows) == 1 else rows)
-        except BaseException as error:
-            if any(isinstance(step, Changes) for step in queue):  # a session that fails rolls back the whole batch
-                self._failure = error
-            raise
+        for index, step in enumerate(queue):
+            try:
+                await self._run(step)
+            except BaseException as error:
+                if isinstance(step, Changes) or any(isinstance(each, Changes) for each in queue):
+                    self._failure = error  # a session that fails rolls back the whole batch
+                elif index < earlier:
+                    self._earlier_failure = error
+                elif not self._connection.in_nested_transaction() and (
+                    is_followed or queue[index + 1 :] or step[1][1:]
+                ):
+                    self._dropped_after = step[0]
+                raise
+
+    async def _run(self, step: _Writes | Changes) -> None:
+        if isinstance(step, Changes):
+            await self._own_objects().store(step)
+            return
+        statement, rows = step
+        await self._connection.execute(statement, rows[0] if len(rows) == 1 else rows)
+        if self._objects is not None:
+            self._objects.expire_updated(statement, rows[0])
 
     def _after_handler(self) -> Awaitable[None] | None:
+        self._earlier = len(self._queue)
         return None if self._objects is None else self._finish()
 
     async def _finish(self) -> None:
         await self.flush()
         self._release()
+
+    async def _end(self) -> None:
+        """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
+        if self._earlier_failure is not None:
+            raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
+        await self.flush()
 
     def _release(self) -> None:
         objects, self._objects = self._objects, None

@@ -30,6 +30,7 @@ from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
+from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
 from calliope.domain.projections.sql.guards import reading_session
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
 from calliope.domain.projections.sql.places import place_of
@@ -103,7 +104,7 @@ class SqlView:
         on_postgres = self._engine is not None and is_postgres(self._engine)
         self.can_rebuild = self._sqlite is not None or on_postgres
         self._tables, self._shape = table_names(self._definitions, keeps_case=on_postgres), shape_of(self._definitions)
-        self._is_defined = False
+        self._is_defined = self._is_beside = False
         self._writing: AsyncEngine | None = None
         self._reading: AsyncEngine | None = None
         self._open_file: OpenFile | None = None
@@ -118,7 +119,9 @@ class SqlView:
         else:
             self.path = self._sqlite.open()
             self._note_opening(self.path)
-            self._writing = sqlite_engine(self.path, begin="IMMEDIATE")
+            self._writing = sqlite_engine(
+                self.path, begin="IMMEDIATE", foreign_keys=needs_enforcing(self._mapped_tables)
+            )
             # In shared memory, a reader that waits within a transaction would keep a switch from ending.
             self._reading = sqlite_engine(self.path, begin=None if is_shared_memory(self.path) else "DEFERRED")
         try:
@@ -129,6 +132,8 @@ class SqlView:
                     await define_enums(connection, enums)
             async with transaction(self._usable(self._writing)) as connection:
                 self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
+                if connection.dialect.name == "sqlite" and not self._is_beside:
+                    await warn_of_ignored_actions(connection, self._tables)
             if self.path is not None and not is_shared_memory(self.path):
                 self._open_file = OpenFile(self.path)
                 self._open_file.forget_log()  # connections come and go, and each one checks the log that it uses
@@ -158,8 +163,8 @@ class SqlView:
     async def fetch(self, query: str | Executable, /, **values: Any) -> Sequence[Any]:
         """Return the rows of a query: SQL with `:names`, or a SQLAlchemy statement.
 
-        In a view of mapped classes, `select(Order)` returns objects, which refuse changes. Their own relationships are
-        loaded, unless the query has options.
+        In a view of mapped classes, `select(Order)` returns objects, which refuse assignments. Their own relationships
+        are loaded, unless the query has options.
         """
         if self._mapped_tables and not isinstance(query, str) and query.is_select:
             return await self._load(lambda session: mapped.fetch(session, query, values))
@@ -225,13 +230,13 @@ class SqlView:
                 raise OffsetMovedError(name, offset, entry.position)
             rows = SqlTransaction(connection, self._mapped_tables)
             batch = Transaction(rows, offset)
-            batch.after_handler = rows._after_handler if self._mapped_tables else None  # noqa: SLF001 - not for handlers
+            batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, self._claim(name).is_replaced_in(entry)
             task = asyncio.current_task()
             _in_batch[task] = self._mapped_tables
             try:
                 yield batch
-                await rows.flush()
+                await rows._end()  # noqa: SLF001 - not for handlers
             finally:
                 _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
@@ -256,7 +261,9 @@ class SqlView:
         remove_file(path)
         async with AsyncExitStack() as stack:
             stack.callback(remove_file, path)
-            yield await stack.enter_async_context(SqlView(path, *self._given))
+            view = SqlView(path, *self._given)
+            view._is_beside = True
+            yield await stack.enter_async_context(view)
 
     async def switch(self, name: str, rebuilt: Target[SqlTransaction]) -> bool:
         """Replace the tables and the offset with those of a rebuilt view, unless this view includes more."""
@@ -286,7 +293,7 @@ class SqlView:
             return await claim.switch(connection, old, new)
 
         if rebuilt.schema_beside is not None:
-            return await switch_schema(_opened(self._writing), rebuilt.schema_beside, prepare)
+            return await switch_schema(_opened(self._writing), name, rebuilt.schema_beside, prepare)
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
         self._usable(self._writing)

@@ -10,6 +10,7 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.schema import CreateIndex, CreateTable
 
+from calliope.domain.projections.sql.lost_tables import disown_views_of, missing_tables
 from calliope.domain.projections.sql.offsets import OFFSETS, other_entries, upgrade
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
 from calliope.domain.projections.sql.published import warn_of_missing_identities
@@ -48,7 +49,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
         await lock_definitions(connection)
     await connection.execute(CreateTable(OFFSETS, if_not_exists=True))
     await upgrade(connection)
-    entries = list((await other_entries(connection, "")).values()) if may_differ else []
+    known = list((await other_entries(connection, "")).values())
+    entries = known if may_differ else []
     shape, tables = shape_of(definitions), table_names(definitions, keeps_case=is_postgres(connection))
     if any(f"-{shape}" in entry.shapes for entry in entries):
         return False
@@ -56,6 +58,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     if any(tables & (entry.owned or frozenset()) and shape not in entry.shapes for entry in entries):
         fitting = [each for each in definitions if not (isinstance(each, str) and _CHANGES_BEHAVIOUR.match(each))]
     is_complete = len(fitting) == len(definitions)
+    filled = {table for entry in known if entry.position for table in entry.owned or ()}
+    missing = await missing_tables(connection, tables & filled)
     for statement in [statement for definition in fitting for statement in _statements(definition)]:
         try:
             async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
@@ -64,6 +68,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
             if not may_differ or not (sqlstate_of(error) in _OF_ANOTHER_VERSION or "no such column" in str(error.orig)):
                 raise
             is_complete = False
+    if missing:
+        await disown_views_of(connection, missing - await missing_tables(connection, missing))
     if is_postgres(connection):
         await warn_of_missing_identities(connection, tables)
     return is_complete

@@ -24,7 +24,9 @@ _CHECKED = "calliope_checked_for_pooler"
 _FILE = "calliope_open_file"
 
 
-def sqlite_engine(path: Path, *, begin: str | None, attached: Mapping[str, Path] = MappingProxyType({})) -> AsyncEngine:
+def sqlite_engine(
+    path: Path, *, begin: str | None, attached: Mapping[str, Path] = MappingProxyType({}), foreign_keys: bool = False
+) -> AsyncEngine:
     """Return an engine for a file in WAL mode: readers see the last commit and block no other connection.
 
     Commits are not synced to disk, so a power failure may lose the last ones. It always loses view and offset together,
@@ -35,6 +37,7 @@ def sqlite_engine(path: Path, *, begin: str | None, attached: Mapping[str, Path]
         begin: how transactions start. For a writer use `IMMEDIATE`: a transaction that starts as a reader and then
             writes can be rejected, however long it waits. With None, each statement commits by itself.
         attached: other files to attach, by their schema names.
+        foreign_keys: whether to enforce foreign keys.
     """
     url = URL.create("sqlite+aiosqlite", database=str(path))
     creator = partial(connect, path, is_writer=begin == "IMMEDIATE")
@@ -47,6 +50,8 @@ def sqlite_engine(path: Path, *, begin: str | None, attached: Mapping[str, Path]
         cursor.execute(f"PRAGMA busy_timeout={BUSY_SECONDS * 1000}")
         connection.run_async(_switch_to_log)
         cursor.execute("PRAGMA synchronous=NORMAL")
+        if foreign_keys:
+            cursor.execute("PRAGMA foreign_keys=ON")
         for name, other in attached.items():
             cursor.execute(f"ATTACH DATABASE ? AS {name}", (str(other),))
         cursor.close()

@@ -21,7 +21,7 @@ class _Seen(NamedTuple):
 
     @property
     def has_changed(self) -> bool:
-        return bool(self.copier(self.value) != self.copy)
+        return _differs(self.copier(self.value), self.copy)
 
 
 class InPlace:
@@ -38,7 +38,7 @@ class InPlace:
             value, old = state.dict.get(key), self._seen.pop((state, key), None)
             if old is not None and old.value is not value:
                 self._replaced.append((f"{state.class_.__name__}.{key}", old._replace(copy=old.copier(old.value))))
-            if _can_change(value):
+            if can_change(value):
                 copier = _members if key in collections else deepcopy
                 if not (seen := _Seen(value, copier(value), copier)).has_changed:  # it may compare by identity
                     self._seen[state, key] = seen
@@ -56,7 +56,7 @@ class InPlace:
                     " read the attribute again after each query"
                 )
         for (state, key), seen in list(self._seen.items()):
-            if seen.copier is deepcopy and state.dict.get(key) is seen.value and seen.value != seen.copy:
+            if seen.copier is deepcopy and state.dict.get(key) is seen.value and _differs(seen.value, seen.copy):
                 flag_modified(state.obj(), key)
                 self._seen[state, key] = seen._replace(copy=deepcopy(seen.value))
 
@@ -65,6 +65,16 @@ def _members(collection: Any) -> list[int]:
     return [id(each) for each in (collection.values() if isinstance(collection, dict) else collection)]
 
 
-def _can_change(value: object) -> bool:
+def _differs(value: Any, copy: Any) -> bool:
+    """Compare as a stored text would: there `true` is not `1`."""
+    if isinstance(value, dict) and isinstance(copy, dict):
+        return value.keys() != copy.keys() or any(_differs(each, copy[key]) for key, each in value.items())
+    if isinstance(value, list) and isinstance(copy, list):
+        return len(value) != len(copy) or any(map(_differs, value, copy))
+    return type(value) is not type(copy) or bool(value != copy)
+
+
+def can_change(value: object) -> bool:
+    """Return whether a value of a column can change in place."""
     is_record = hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__")
     return is_record or isinstance(value, (list, dict, set, bytearray))

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from sqlalchemy import Executable, Select, Table, inspect
-from sqlalchemy.orm import Mapper, Session, selectinload
+from sqlalchemy.orm import Mapper, RelationshipProperty, Session, selectin_polymorphic, selectinload
 from sqlalchemy.orm.interfaces import ORMOption
 from sqlalchemy.schema import sort_tables_and_constraints
 
@@ -44,7 +44,13 @@ def definitions_in(given: Sequence[object]) -> tuple[Definition, ...]:
 
 def get(session: Session, kind: type[Any], key: Any, *, refresh: bool = False) -> Any:
     """Return the object with a primary key, with its relationships; None if there is none."""
-    return session.get(kind, key, options=_relationships_of(kind), populate_existing=refresh)
+    found = session.get(kind, key, options=_relationships_of(kind), populate_existing=refresh)
+    if found is not None:  # a session runs no query for an object that it has, even if parts of it are not loaded
+        mapper = inspect(found).mapper
+        columns = [each for each in mapper.column_attrs if not each.deferred]
+        for attribute in (*columns, *_lazy_relationships(mapper)):
+            getattr(found, attribute.key)
+    return found
 
 
 def fetch(session: Session, query: Executable, values: Mapping[str, Any], *, refresh: bool = False) -> Sequence[Any]:
@@ -61,8 +67,29 @@ def fetch(session: Session, query: Executable, values: Mapping[str, Any], *, ref
 
 def _relationships_of(entity: Any) -> list[ORMOption]:
     """Return options that load what SQLAlchemy would load at its first use. That use could not be awaited."""
-    relationships = inspect(entity).mapper.relationships
-    return [selectinload(getattr(entity, each.key)) for each in relationships if each.lazy in ("select", True)]
+    mapper = inspect(entity).mapper
+    options: list[ORMOption] = []
+    for each in _lazy_relationships(mapper):
+        option = selectinload(getattr(entity, each.key))
+        below = _subclasses_of(each.entity)
+        options.append(option.selectin_polymorphic(below) if below else option)
+    if subclasses := _subclasses_of(inspect(entity)):
+        options.append(selectin_polymorphic(entity, subclasses))
+    for subclass in subclasses:
+        own = [each for each in _lazy_relationships(inspect(subclass)) if each.parent.class_ is subclass]
+        options += [selectinload(getattr(subclass, each.key)) for each in own]
+    return options
+
+
+def _lazy_relationships(mapper: Mapper[Any]) -> list[RelationshipProperty[Any]]:
+    return [each for each in mapper.relationships if each.lazy in ("select", True)]
+
+
+def _subclasses_of(entity: object) -> list[type[Any]]:
+    """Return the subclasses whose objects a query for a class can return without their own columns."""
+    if not isinstance(entity, Mapper) or entity.polymorphic_on is None or entity.with_polymorphic:
+        return []
+    return [each.class_ for each in entity.self_and_descendants if each is not entity and not each.concrete]
 
 
 def _is_entity(selected: object) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from sqlalchemy import Table, event, inspect
+from sqlalchemy import Executable, Table, Update, event, inspect
 from sqlalchemy.exc import InvalidRequestError, MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.orm import ColumnProperty, MapperProperty, ORMExecuteState, RelationshipProperty, Session
@@ -20,6 +20,7 @@ from sqlalchemy.util import await_only
 
 from calliope.domain.projections.sql.guards import State, freeze, watch
 from calliope.domain.projections.sql.in_place import InPlace
+from calliope.domain.projections.sql.read_only import seal
 
 T = TypeVar("T")
 
@@ -103,6 +104,18 @@ class Objects:
         self._may_be_stale = True
         self.notice_changes_in_place()
 
+    def expire_updated(self, statement: Executable, names: Collection[str]) -> None:
+        """Unload the columns that an `update` sets, as a session does. Otherwise `+= 1` would undo that statement."""
+        if not isinstance(statement, Update):
+            return
+        keys = {*names, *(getattr(each, "key", each) for each in statement._values or ())}  # noqa: SLF001 - no accessor
+        columns = {each for each in statement.table.columns if each.key in keys and not each.primary_key}
+        for state, held in self._held.items():
+            updated = [each.key for each in state.mapper.column_attrs if not columns.isdisjoint(each.columns)]
+            if state.persistent and (unchanged := state.unmodified_intersection(updated)):
+                self._session.expire(held, unchanged)
+                self._in_place.note(state)
+
     def notice_changes_in_place(self) -> None:
         """Queue the changes within lists and dicts, as in a JSON column. SQLAlchemy does not see them."""
         self._in_place.flag_changes()
@@ -112,6 +125,7 @@ class Objects:
         self._session.close()
         for state in self._held:
             freeze(state)
+            seal(state)
 
     async def _work(self, work: Callable[[], T]) -> T:
         self._is_working = True
@@ -193,6 +207,7 @@ class Objects:
             except MissingGreenlet:
                 name = query.bind_mapper.class_.__name__ if query.bind_mapper else "an object"
                 raise InvalidRequestError(
-                    f"this attribute is not loaded, and a query for {name} cannot be awaited here; load it with"
-                    ' `rows.get`, with `selectinload` in `rows.fetch`, or with `lazy="selectin"` in the class'
+                    f"this attribute is not loaded, or an update has changed it, and a query for {name} cannot be"
+                    " awaited here; load it with `rows.get`, with `selectinload` in `rows.fetch`, or with"
+                    ' `lazy="selectin"` in the class'
                 ) from None

@@ -19,6 +19,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.projections.sql.claims import Exchange, Prepare
 from calliope.domain.projections.sql.engine import quoted, run_sql, transaction
+from calliope.domain.projections.sql.foreign_keys import check_unreferenced
 from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres import allow_any_time
 from calliope.domain.projections.sql.postgres_shape import are_alike, tables_of
@@ -98,11 +99,12 @@ _GRANTS = text(
 )
 
 
-async def switch_schema(engine: AsyncEngine, schema: str, prepare: Prepare) -> bool:
+async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Prepare) -> bool:
     """Replace the tables of a view with those in another schema; return False if `prepare` refuses that.
 
     Args:
         engine: the engine of the current view, with its search path.
+        name: the projection.
         schema: the other schema. No other session may write there.
         prepare: runs first in each attempt, and locks the projection's row.
 
@@ -116,7 +118,7 @@ async def switch_schema(engine: AsyncEngine, schema: str, prepare: Prepare) -> b
                 exchange = await prepare(connection)
                 if exchange is None:
                     return False
-                await _exchange(connection, schema, exchange)
+                await _exchange(connection, name, schema, exchange)
                 return True
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
@@ -127,7 +129,7 @@ async def switch_schema(engine: AsyncEngine, schema: str, prepare: Prepare) -> b
         await anyio.sleep(PAUSE_SECONDS)
 
 
-async def _exchange(connection: AsyncConnection, schema: str, exchange: Exchange) -> None:
+async def _exchange(connection: AsyncConnection, name: str, schema: str, exchange: Exchange) -> None:
     if exchange.dropped or exchange.is_erasure:
         await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     if exchange.dropped:  # a SQL view that the new version replaces may still use them
@@ -139,6 +141,7 @@ async def _exchange(connection: AsyncConnection, schema: str, exchange: Exchange
     except CycleError:
         alike = False
     if alike:
+        await check_unreferenced(connection, name, [old for _, old in tables if old])
         await _exchange_rows(
             connection, schema, [(new, old) for new, old in tables if old], truncate=exchange.is_erasure
         )

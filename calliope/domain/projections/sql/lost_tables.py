@@ -1,0 +1,40 @@
+"""Notices that a table of a view was dropped, as by a migration. The offset would claim events that it lacks."""
+
+import logging
+from collections.abc import Collection
+
+from sqlalchemy import Connection, inspect
+from sqlalchemy.ext.asyncio import AsyncConnection
+
+from calliope.domain.projections.lineage import STALE, Lineage
+from calliope.domain.projections.sql.offsets import entry_of, keep_offset, other_entries
+
+_logger = logging.getLogger(__name__)
+
+
+async def missing_tables(connection: AsyncConnection, tables: Collection[str]) -> set[str]:
+    """Return those of the tables that do not exist. A name is "name" or "schema.name"."""
+
+    def missing(synchronous: Connection) -> set[str]:
+        inspector = inspect(synchronous)
+        parts = {table: table.rpartition(".") for table in tables}
+        return {table for table, (schema, _, name) in parts.items() if not inspector.has_table(name, schema or None)}
+
+    return await connection.run_sync(missing)
+
+
+async def disown_views_of(connection: AsyncConnection, created: Collection[str]) -> None:
+    """Mark each view as one that must be rebuilt if it had filled a table that this transaction has created."""
+    for name, seen in (await other_entries(connection, "")).items():
+        if (seen.owned or frozenset()).isdisjoint(created):
+            continue
+        entry = await entry_of(connection, name, locked=True)  # a switch may have changed it meanwhile
+        if entry.position and (lost := sorted((entry.owned or frozenset()).intersection(created))):
+            stale = Lineage(STALE, version=Lineage.parse(entry.lineage or "").version)
+            await keep_offset(connection, name, 0, str(stale))
+            _logger.warning(
+                "the tables %s of projection %r were dropped, so its view needs a rebuild. If a migration of Alembic"
+                " has dropped them, use alembic_filter",
+                lost,
+                name,
+            )

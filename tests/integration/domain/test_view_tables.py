@@ -1,0 +1,193 @@
+"""A view loses no rows through foreign keys, dropped tables or errors that a handler catches."""
+
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass
+
+import pytest
+from sqlalchemy import JSON, ForeignKey, PickleType, select, text, update
+from sqlalchemy.exc import IntegrityError, InvalidRequestError
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
+
+from calliope.domain import ProjectionError, ProjectionParkedError
+from tests.integration.domain import test_view_objects
+from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run, stepping
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
+
+NUMBERS = "CREATE TABLE IF NOT EXISTS number (n INTEGER PRIMARY KEY)"
+ADD = "INSERT INTO number VALUES (:n)"
+NOTES = "CREATE TABLE IF NOT EXISTS note (n INTEGER REFERENCES number ON DELETE CASCADE)"
+
+
+@dataclass
+class Address:
+    city: str
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Team(Base):
+    __tablename__ = "team"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    points: Mapped[int] = mapped_column(default=0)
+    facts = mapped_column(JSON, default=lambda: {"tags": [1]})
+    address = mapped_column(PickleType)
+    people: Mapped[list["Person"]] = relationship()
+
+
+class Person(Base):
+    __tablename__ = "person"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    team_id: Mapped[int] = mapped_column(ForeignKey("team.id", ondelete="CASCADE"))
+    kind: Mapped[str]
+    __mapper_args__ = {"polymorphic_on": "kind", "polymorphic_identity": "person"}  # noqa: RUF012
+
+
+class Coach(Person):
+    __tablename__ = "coach"
+    id: Mapped[int] = mapped_column(ForeignKey("person.id", ondelete="CASCADE"), primary_key=True)
+    years: Mapped[int]
+    squad: Mapped[Team] = relationship(viewonly=True)
+    __mapper_args__ = {"polymorphic_identity": "coach"}  # noqa: RUF012
+
+
+def found(rows):
+    rows.add(Team(id=1, address=Address("Bonn"), people=[Coach(id=1, years=3)]))
+
+
+def adding(*numbers):
+    def add(rows):
+        for n in numbers:
+            rows.write(ADD, n=n)
+
+    return add
+
+
+async def numbers(view):
+    return [row.n for row in await view.fetch("SELECT n FROM number ORDER BY n")]
+
+
+async def test_the_database_cascades_a_deletion_between_classes(club, caplog):
+    async with club.view(Team, Person) as view:
+        projection = await stepping(club, view, found, lambda rows: rows.write("DELETE FROM team"))
+        for work in (projection.catch_up, projection.rebuild):
+            await work()
+            assert await view.fetch("SELECT id FROM person UNION SELECT id FROM coach") == []
+    assert "ignores" not in caplog.text
+
+
+@on_sqlite
+@pytest.mark.parametrize("definitions", [(NUMBERS, NOTES), (Person,)], ids=["sql", "open"])
+async def test_a_cascade_that_sqlite_ignores_is_reported_once(club, caplog, definitions):
+    async with club.view(*definitions) as view:
+        await (await stepping(club, view, adding())).rebuild()
+    assert caplog.text.count("SQLite ignores ON DELETE") == 1
+
+
+@on_postgres
+async def test_a_rebuild_deletes_no_rows_of_the_application(club):
+    async with club.view(NUMBERS) as view:
+        projection = await stepping(club, view, adding(1))
+        await projection.catch_up()
+        async with club.database.begin() as connection:
+            await connection.execute(text(NOTES))
+            await connection.execute(text("INSERT INTO note VALUES (1)"))
+        with pytest.raises(ProjectionError, match="rows of note, through its foreign key 'note_n_fkey'"):
+            await projection.rebuild()
+        async with club.database.begin() as connection:
+            await connection.execute(text("ALTER TABLE note DROP CONSTRAINT note_n_fkey"))
+        await projection.rebuild()
+        assert await view.fetch("SELECT n FROM note") == [(1,)]
+
+
+async def test_a_view_whose_table_was_dropped_is_rebuilt(club, caplog):
+    for is_dropped in (False, False, True):
+        if is_dropped:
+            async with club.view("DROP TABLE number"):
+                pass
+        async with club.view(NUMBERS) as view:
+            await run(club, view, adding(1), adding(2), version=2)
+            assert await numbers(view) == [1, 2]
+        assert ("were dropped" in caplog.text) == is_dropped
+
+
+async def test_objects_have_the_columns_and_relationships_of_their_subclass(club):
+    async def age(rows):
+        (await rows.get(Person, 1)).years += 1
+
+    async def age_in_team(rows):
+        (await rows.get(Team, 1)).people[0].years += 1
+        assert (await rows.get(Person, 1)).squad.id == 1
+
+    async with club.view(Team, Person) as view:
+        await run(club, view, found, age, age_in_team)
+        (coach,) = await view.fetch(select(Person))
+        assert (coach.years, coach.squad.id, (await view.get(Team, 1)).people[0].years) == (5, 1, 5)
+
+
+@on_sqlite
+@pytest.mark.parametrize("loads_again", [True, False])
+async def test_an_object_does_not_undo_an_update(club, loads_again):
+    async def score(rows):
+        team = await rows.get(Team, 1)
+        rows.write(update(Team).values(points=Team.points + 10))
+        team.facts["tags"][0] = True
+        if loads_again:
+            await rows.get(Team, 1)
+        team.points += 1
+
+    async with club.view(Team, Person) as view:
+        if loads_again:
+            await run(club, view, found, score)
+            assert await view.fetch("SELECT points, facts FROM team") == [(11, '{"tags": [true]}')]
+        else:
+            with pytest.raises(ProjectionParkedError, match="an update has changed it"):
+                await run(club, view, found, score)
+
+
+@on_sqlite
+async def test_values_of_a_kept_object_refuse_changes_and_those_of_a_fetched_one_are_copies(club):
+    kept = []
+
+    async def keep(rows):
+        kept.append(await rows.get(Team, 1))
+
+    async with club.view(Team, Person) as view:
+        await run(club, view, found, keep)
+        (team,) = kept
+        for change in (team.facts.clear, team.facts["tags"].pop, lambda: setattr(team.address, "city", "Ulm")):
+            with pytest.raises(InvalidRequestError, match="would not be stored"):
+                change()
+        deepcopy(team.facts)["tags"].clear()
+        (await view.get(Team, 1)).facts["tags"].clear()
+        assert team.facts == (await view.get(Team, 1)).facts == {"tags": [1]}
+
+
+def catching(*numbers):
+    async def add(rows):
+        adding(*numbers)(rows)
+        with suppress(IntegrityError):
+            await rows.flush()
+
+    return add
+
+
+async def test_an_error_of_an_earlier_event_parks_that_event_although_a_handler_catches_it(club):
+    async with club.view(NUMBERS) as view:
+        with pytest.raises(ProjectionParkedError, match="position 2"):
+            await run(club, view, adding(1), adding(1), adding(2), catching(3))
+        assert await numbers(view) == [1]
+
+
+@on_sqlite
+@pytest.mark.parametrize(("own", "is_reported"), [((1,), False), ((1, 9), True)])
+async def test_a_handler_may_catch_the_error_of_its_own_write(club, caplog, own, is_reported):
+    async with club.view(NUMBERS) as view:
+        await run(club, view, adding(1), adding(2), catching(*own), catching(3), adding(4))
+        assert await numbers(view) == [1, 2, 3, 4]
+    assert ("were not run" in caplog.text) == is_reported

@@ -1,7 +1,8 @@
 """`Storing`: stores the rows of an outbox in the journal, in their order, unless the journal has or had them.
 
 Neighbouring rows go in one request, which the journal stores as a whole and in order. Separate requests would not do:
-one could fail while a later one succeeds. So a store without such requests gets one row after the other.
+one could fail while a later one succeeds. NATS takes such a request only if each row has another stream. Any other
+store without such requests gets one row after the other.
 
 A relay can stand still after its checks (`losses.py`), while another one stores a row and its event is removed. Every
 removal is first recorded in the ledger, so each append expects the ledger's version from before the rows were read. If
@@ -12,7 +13,7 @@ version of the row's stream would not do: a deleted stream has version 0 again, 
 """
 
 from collections.abc import Sequence
-from typing import Self
+from typing import Protocol, Self, runtime_checkable
 
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.losses import found_and_doubtful
@@ -32,6 +33,15 @@ from calliope.stores.record import NewEvent
 
 _REFUSALS = (OutboxError, ValueError)
 
+_IN_ORDER_ROWS_MIN = 8
+"""Fewer rows are faster one after the other: an atomic batch costs NATS a disk sync."""
+
+
+@runtime_checkable
+class _AppendsInOrder(Protocol):
+    async def append_in_order(self, requests: Sequence[AppendRequest]) -> bool:
+        """See `NatsStore.append_in_order`."""
+
 
 class Storing:
     """Stores the rows of one batch. Create it with `before_reading`.
@@ -48,7 +58,8 @@ class Storing:
         self._removals = removals  # the version of the ledger; 0: nothing was ever removed, so no stream is closed
         self._number = batches + 1
         self._conditional = journal.store if isinstance(journal.store, ConditionalStore) else None
-        self._rows_at_once = 1 if self._conditional is None else BATCH_ROWS_MAX
+        self._in_order = journal.store if isinstance(journal.store, _AppendsInOrder) else None
+        self._rows_at_once = BATCH_ROWS_MAX
         self._checked: dict[int, list[NewEvent] | Exception] = {}  # by the ids of rows, for this version of the ledger
 
     @classmethod
@@ -69,7 +80,7 @@ class Storing:
             JournalError: the journal cannot be used.
         """
         while True:
-            count, parts = await self._first_parts(rows[: self._rows_at_once])
+            count, parts = await self._first_parts(self._for_one_request(rows))
             try:
                 await self._append(parts)
             except ExpectedVersionError as changed:
@@ -81,8 +92,7 @@ class Storing:
                     raise
                 self._rows_at_once = count // 2  # the journal refuses one of them, or has some of them already
             else:
-                if self._conditional is not None:
-                    self._rows_at_once = min(2 * self._rows_at_once, BATCH_ROWS_MAX)
+                self._rows_at_once = min(2 * self._rows_at_once, BATCH_ROWS_MAX)
                 return count
 
     async def may_have_repeated(self) -> bool:
@@ -90,6 +100,18 @@ class Storing:
         if self._conditional is not None or await version_of(self._journal.store, LEDGER_ID) == self._removals:
             return False
         return (await self._table.state()).batches != self._number
+
+    def _for_one_request(self, rows: Sequence[Row]) -> Sequence[Row]:
+        """Return the first rows, as many as the store can take in order."""
+        rows = rows[: self._rows_at_once]
+        if self._conditional is not None:
+            return rows
+        stream_ids = set[str]()
+        for row in rows:
+            if self._in_order is None or row.stream_id in stream_ids:
+                break
+            stream_ids.add(row.stream_id)
+        return rows[: len(stream_ids) if len(stream_ids) >= _IN_ORDER_ROWS_MIN else 1]
 
     async def _first_parts(self, rows: Sequence[Row]) -> tuple[int, list[AppendRequest]]:
         """Return how many rows pass the checks before one fails, and their requests. Raise if the first one fails."""
@@ -133,11 +155,13 @@ class Storing:
             return
         await self._turn.check()
         try:
-            if self._conditional is None:
+            if self._conditional is not None:
+                await self._conditional.append_jointly(JointAppend(parts, versions={LEDGER_ID: self._removals}))
+            elif self._in_order is None or len(parts) == 1:
                 (request,) = parts
                 await self._journal.store.append(request)
-            else:
-                await self._conditional.append_jointly(JointAppend(parts, versions={LEDGER_ID: self._removals}))
+            elif not await self._in_order.append_in_order(parts):
+                raise OutboxError("the journal did not take these rows at once")  # so the caller tries fewer
         except StreamKindError as error:
             raise OutboxError(
                 "the stream is replicated. An outbox feeds only plain streams, because it cannot know which events the"

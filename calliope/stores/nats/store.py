@@ -170,6 +170,14 @@ class NatsStore(NatsReplica):
         append = self._writer.append
         return cast(Coroutine[Any, Any, list[StoredRecord]], self._crossing.call(lambda call: append(request, call)))
 
+    async def append_in_order(self, requests: Sequence[AppendRequest]) -> bool:
+        """Try to write requests at once and in their order; return whether the journal has all of them.
+
+        Each request needs an event id and a plain stream of its own, and must expect no version. After False the
+        journal may have them or not, so append them one after the other.
+        """
+        return await self._run(lambda: self._writer.append_in_order(requests))
+
     async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
         """Return the records of the request with an event id in a plain stream, or None."""
         return await self._run(lambda: self._claims.find(stream_id, event_id), reading=True)

@@ -16,10 +16,11 @@ arrived.
 
 import asyncio
 import secrets
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import chain, count, islice
 
-from calliope.errors import CalliopeError, JournalBusyError
+from calliope.errors import CalliopeError, JournalBusyError, StorageError
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims, StaleEndError
 from calliope.stores.nats.client.errors import NoAnswerError, translated
@@ -28,6 +29,7 @@ from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.mark import BEHIND_SECONDS
 from calliope.stores.nats.message import Composition
 from calliope.stores.nats.publishing import Publisher, Single
+from calliope.stores.nats.replica.notes import together
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord, StreamKind
@@ -118,6 +120,52 @@ class NatsWriter:
             lane = self._lanes[request.stream_id] = _StreamLane(self, request.stream_id)
         lane.put(Pending(request, call))
 
+    async def append_in_order(self, requests: Sequence[AppendRequest]) -> bool:
+        """Write requests as one atomic batch; see `NatsStore.append_in_order`.
+
+        This bypasses the lanes. They notice its messages as they notice those of another process.
+        """
+        ends = await together(self.end_of(each.stream_id) for each in requests)
+        if any(end.kind != "plain" for end in ends):
+            return False
+        lacking: list[tuple[str, Composition, int]] = []
+        try:
+            written = await together(
+                self.claims.claim(each.stream_id, str(each.event_id), end.sequence)
+                for each, end in zip(requests, ends, strict=True)
+            )
+            for request, end, records in zip(requests, ends, written, strict=True):
+                if records is None:
+                    composition = Composition(request.stream_id, end.version, self.new_writing())
+                    composition.add(request)
+                    lacking.append((self.subjects.streams.of(request.stream_id), composition, end.sequence))
+            if not lacking:
+                return True
+            if not all(composition.is_one_message for _, composition, _ in lacking):
+                return False
+            messages = [(subject, each.messages()[0], expected) for subject, each, expected in lacking]
+            last = await self.publisher.publish_together(messages, None)
+        except (StaleEndError, StorageError):  # a server may refuse a batch, and still accept each of its messages
+            return False
+        if last is None:
+            return False
+        for sequence, (_, composition, _) in enumerate(lacking, last - len(lacking) + 1):
+            self.arrivals.stored(*composition.stored(sequence)[0])
+        await self.arrivals.published(last)
+        return True
+
+    async def end_of(self, stream_id: str) -> End:
+        """Ask the server where a stream ends."""
+        raw = await self.log.last(self.subjects.streams.of(stream_id))
+        if raw is not None:
+            return End(raw.sequence, raw.checked().body.last)
+        if self.log.has_removals:  # up to date, because the leader has just reported that there is no message
+            noted = await self.log.starts.of(stream_id)
+            if noted.start.deleting:  # the new stream must not inherit snapshots from an interrupted deletion
+                await self.log.starts.finish_deletion(noted)
+        replicated = await self.log.last(self.subjects.of_stream(stream_id, "replicated"))
+        return End(0, 0) if replicated is None else End(0, replicated.checked().body.last, "replicated")
+
     def new_writing(self) -> bytes:
         """Return bytes that identify a message among all messages."""
         return self._prefix + next(self._writings).to_bytes(WRITING_BYTES - WRITER_BYTES, "big")
@@ -130,18 +178,18 @@ class NatsWriter:
 
     def _write_ready(self) -> None:
         lanes, self._ready = self._ready, []
-        together: list[Single] = []
+        fast: list[Single] = []
         for lane in lanes:
             try:
-                message = lane.message() if self.publisher.has_room(len(together) + 1) else None
+                message = lane.message() if self.publisher.has_room(len(fast) + 1) else None
             except Exception:  # `write` raises it again, where it affects only this stream
                 message = None
             if message is None:
                 self.thread.spawn(lane.write())
             else:
-                together.append(message)
-        if together:
-            self.thread.spawn(self.publisher.publish_once(together))
+                fast.append(message)
+        if fast:
+            self.thread.spawn(self.publisher.publish_once(fast))
 
     def _forget_oldest(self) -> None:
         oldest = list(islice(self._lanes.items(), STREAMS_REMEMBERED_MAX // 2))
@@ -238,7 +286,7 @@ class _StreamLane:
     async def _round(self, left: list[Pending], pauses: Pauses) -> list[Pending]:
         """Write as many requests as fit into one message; return the others."""
         if self._end is None:
-            self._end = await self._looked_up()
+            self._end, self._confirmed = await self._writer.end_of(self._stream_id), True
         composition, chosen, others = self._composed(left, self._end)
         if not chosen:
             if not self._confirmed:
@@ -357,18 +405,6 @@ class _StreamLane:
         if await self._writer.log.removed.include(end.sequence):
             return True
         return not self._writer.log.is_replicated or pauses.passed > BEHIND_SECONDS
-
-    async def _looked_up(self) -> End:
-        raw = await self._writer.log.last(self._subject)
-        self._confirmed = True
-        if raw is not None:
-            return End(raw.sequence, raw.checked().body.last)
-        if self._writer.log.has_removals:  # up to date, because the leader has just reported that there is no message
-            noted = await self._writer.log.starts.of(self._stream_id)
-            if noted.start.deleting:  # the new stream must not inherit snapshots from an interrupted deletion
-                await self._writer.log.starts.finish_deletion(noted)
-        replicated = await self._writer.log.last(self._writer.subjects.of_stream(self._stream_id, "replicated"))
-        return End(0, 0) if replicated is None else End(0, replicated.checked().body.last, "replicated")
 
     def _take(self, composition: Composition, chosen: list[Pending], sequence: int) -> None:
         arrivals = self._writer.arrivals

@@ -9,7 +9,11 @@ import pytest
 from tests import postgres
 
 # An older project has no psycopg 3, and so no journal on PostgreSQL. All other files run there too.
-collect_ignore = [] if find_spec("psycopg") else ["test_commit_order.py", "test_psycopg.py", "test_relays.py"]
+collect_ignore = (
+    []
+    if find_spec("psycopg")
+    else ["test_commit_order.py", "test_nats_batches.py", "test_psycopg.py", "test_relays.py"]
+)
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Outbox
+from calliope.domain.outbox import storing
 from calliope.domain.outbox import table as tables
 from calliope.domain.outbox.database import Database
 from calliope.domain.reacting.leader_election import Turn
@@ -148,8 +149,9 @@ async def test_the_journal_has_the_order_of_the_commits(store, database, request
         fate.set(Fate(0))
         monkeypatch.setattr(tables, "BATCH_ROWS_MAX", 7)
         monkeypatch.setattr(Turn, "come", has_turn)
-        append = "append" if store == "nats" else "append_jointly"
-        for owner, name in [(Database, "execute"), (journal.store, append)]:
+        monkeypatch.setattr(storing, "_IN_ORDER_ROWS_MIN", 2)
+        appends = ["append", "append_in_order"] if store == "nats" else ["append_jointly"]
+        for owner, name in [(Database, "execute"), *[(journal.store, each) for each in appends]]:
             monkeypatch.setattr(owner, name, with_steps(getattr(owner, name)))
 
         for _ in range(STEPS):

@@ -18,7 +18,7 @@ from typing import Protocol, Self, runtime_checkable
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.losses import found_and_doubtful
 from calliope.domain.outbox.rows import Row, unpacked
-from calliope.domain.outbox.table import BATCH_ROWS_MAX, Table
+from calliope.domain.outbox.table import BATCH_ROWS_MAX, IN_DOUBT, Table
 from calliope.domain.reacting.leader_election import Turn, TurnLostError
 from calliope.errors import ExpectedVersionError, StreamKindError
 from calliope.journal import Journal
@@ -140,7 +140,7 @@ class Storing:
         journal, events = self._journal, unpacked(row.events)
         if is_doubtful:
             raise OutboxError(
-                "a relay may have stored this row before, and events were archived or deleted since. Save and"
+                f"{IN_DOUBT}, and events were archived or deleted since. Save and"
                 " discard the row if its stream has lost events in that way; otherwise retry it"
             )
         is_empty = self._removals and await journal.store.stream(row.stream_id) is None

@@ -19,6 +19,9 @@ BATCH_BYTES_MAX = 16 * 1024 * 1024
 PARKED_MAX = 1_000
 """How many parked rows are listed at once."""
 
+IN_DOUBT = "a relay may have stored this row before"
+"""How the reason begins if a row is in doubt (`losses.py`). It is stored, so it must not change."""
+
 
 @dataclass(frozen=True)
 class ParkedRow:
@@ -127,9 +130,13 @@ class Table:
         return [ParkedRow(*row) for row in await self._execute(query, PARKED_MAX)]
 
     async def retry(self, row: ParkedRow) -> None:
-        """Treat the rows of a parked row's stream as new ones."""
+        """Let a parked row move again. If it was in doubt, treat the rows of its stream as new ones.
+
+        Otherwise the caller has not said that the journal never had them, and after a restore it may have.
+        """
+        changes = "error = NULL, tried_after = NULL" if row.error.startswith(IN_DOUBT) else "error = NULL"
         parked = f"SELECT stream_id FROM {self.name} WHERE stream_id = ? AND event_id = ? AND error IS NOT NULL"
-        statement = f"UPDATE {self.name} SET error = NULL, tried_after = NULL WHERE stream_id IN ({parked})"
+        statement = f"UPDATE {self.name} SET {changes} WHERE stream_id IN ({parked})"
         await self._execute(statement, row.stream_id, row.event_id)
 
     async def discard(self, row: ParkedRow) -> None:

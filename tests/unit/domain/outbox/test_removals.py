@@ -102,3 +102,29 @@ async def test_the_stored_notes_tell_a_deleted_stream_from_a_new_one(tmp_path):
         with pytest.raises(OutboxError, match="stream 'order-1' waits"):
             await shop.relay(journal).catch_up()
         assert (await numbers(journal, "order-1"), await numbers(journal, "order-2")) == ([], [2])
+
+
+async def test_retrying_a_row_that_was_parked_for_another_reason_brings_back_no_deleted_event(
+    shop, journal, folder_in_memory
+):
+    await persist(journal, "order", "last")
+    await journal.delete_stream("order", close=True)
+    shop.add("order", 1, 2)
+    relay = shop.relay(journal)
+    with pytest.raises(OutboxError, match="the stream is closed"):
+        await relay.catch_up()
+    backup = shutil.copy(shop.path, folder_in_memory / "backup.db")
+    await journal.reopen_stream("order")
+    await relay.retry((await relay.parked())[0])
+    await relay.catch_up()
+    await journal.delete_stream("order")
+    shutil.copy(backup, shop.path)
+    shop.add("other", 3)
+    with pytest.raises(OutboxError, match="the stream is closed"):  # the relay notices the restore
+        await relay.catch_up()
+
+    await relay.retry((await relay.parked())[0])
+
+    with pytest.raises(OutboxError, match="may have stored this row"):
+        await relay.catch_up()
+    assert await numbers(journal, "order") == []

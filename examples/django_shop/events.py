@@ -14,4 +14,4 @@ class OrderPlaced:
     product: str
 
 
-outbox = Outbox(OrderPlaced)
+outbox = Outbox(OrderPlaced, strict_order=True)

@@ -22,8 +22,7 @@ def connection_of(session: Any, table: str, *, creates: bool) -> Any:
     # As before a query: the session's changes take their row locks first. A flush cannot begin in a flush's listener.
     if session.autoflush and not session._flushing:  # noqa: SLF001 - no public name tells it
         session.flush()
-    # SQLAlchemy 2.0 hides them.
-    binds = list(dict.fromkeys(getattr(session, "_Session__binds", getattr(session, "binds", {})).values()))
+    binds = _binds(session)
     if not binds:
         return session.connection()
     default = None
@@ -39,6 +38,17 @@ def connection_of(session: Any, table: str, *, creates: bool) -> Any:
             ' written. Pass the connection of your own rows: `session.connection(bind_arguments={"mapper": Order})`'
         )
     return session.connection(bind_arguments={"bind": binds[0]})
+
+
+def may_have_several_databases(session: Any) -> bool:
+    """Return whether a session has several binds, or chooses them itself, as that of Flask-SQLAlchemy does."""
+    binds = {session.bind, *_binds(session)} - {None}
+    return len(binds) > 1 or type(session).get_bind is not import_module("sqlalchemy.orm").Session.get_bind
+
+
+def _binds(session: Any) -> list[Any]:
+    # SQLAlchemy 2.0 hides them.
+    return list(dict.fromkeys(getattr(session, "_Session__binds", getattr(session, "binds", {})).values()))
 
 
 def _having(session: Any, binds: list[Any], table: str) -> list[Any]:

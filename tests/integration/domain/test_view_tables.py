@@ -5,9 +5,9 @@ from copy import deepcopy
 from dataclasses import dataclass
 
 import pytest
-from sqlalchemy import JSON, ForeignKey, PickleType, select, text, update
+from sqlalchemy import JSON, Column, ForeignKey, Integer, MetaData, PickleType, Table, select, text, update
 from sqlalchemy.exc import IntegrityError, InvalidRequestError
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
+from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 
 from calliope.domain import ProjectionError, ProjectionParkedError
 from tests.integration.domain import test_view_objects
@@ -37,6 +37,7 @@ class Team(Base):
     points: Mapped[int] = mapped_column(default=0)
     facts = mapped_column(JSON, default=lambda: {"tags": [1]})
     address = mapped_column(PickleType)
+    home: Mapped[Address] = composite(mapped_column("city", default="Ulm"))
     people: Mapped[list["Person"]] = relationship()
 
 
@@ -160,12 +161,47 @@ async def test_values_of_a_kept_object_refuse_changes_and_those_of_a_fetched_one
     async with club.view(Team, Person) as view:
         await run(club, view, found, keep)
         (team,) = kept
-        for change in (team.facts.clear, team.facts["tags"].pop, lambda: setattr(team.address, "city", "Ulm")):
+        for change in (team.facts.clear, team.facts["tags"].pop, lambda: team.address, lambda: team.home):
             with pytest.raises(InvalidRequestError, match="would not be stored"):
                 change()
         deepcopy(team.facts)["tags"].clear()
         (await view.get(Team, 1)).facts["tags"].clear()
         assert team.facts == (await view.get(Team, 1)).facts == {"tags": [1]}
+
+
+@on_sqlite
+async def test_a_change_within_a_composite_is_stored(club):
+    async def move(rows):
+        (await rows.get(Team, 1)).home.city += " Nord"
+        await rows.flush()
+        (await rows.get(Team, 1)).home.city += "ost"
+
+    async with club.view(Team, Person) as view:
+        await run(club, view, found, move)
+        assert await view.fetch("SELECT city FROM team") == [("Ulm Nordost",)]
+
+
+async def test_a_foreign_key_that_closes_a_circle_has_its_action(club):
+    metadata = MetaData()
+    late = ForeignKey("b.id", use_alter=True, ondelete="SET NULL")
+
+    class Circle(DeclarativeBase):
+        pass
+
+    class First(Circle):
+        __table__ = Table("a", metadata, Column("id", Integer, primary_key=True), Column("b", late))
+
+    class Second(Circle):
+        __table__ = Table("b", metadata, Column("id", Integer, primary_key=True), Column("a", ForeignKey("a.id")))
+
+    def fill(rows):
+        for statement in ("INSERT INTO b VALUES (1, NULL)", "INSERT INTO a VALUES (1, 1)", "DELETE FROM b"):
+            rows.write(statement)
+
+    for version in (1, 2):
+        async with club.view(First, Second) as view:
+            await run(club, view, fill, version=version)
+            assert await view.fetch("SELECT id, b FROM a") == [(1, None)]
 
 
 def catching(*numbers):

@@ -10,6 +10,8 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.schema import CreateIndex, CreateTable
 
+from calliope.domain.projections.sql.engine import run_sql
+from calliope.domain.projections.sql.foreign_keys import late_actions
 from calliope.domain.projections.sql.lost_tables import disown_views_of, missing_tables
 from calliope.domain.projections.sql.offsets import OFFSETS, other_entries, upgrade
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
@@ -59,7 +61,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
         fitting = [each for each in definitions if not (isinstance(each, str) and _CHANGES_BEHAVIOUR.match(each))]
     is_complete = len(fitting) == len(definitions)
     filled = {table for entry in known if entry.position for table in entry.owned or ()}
-    missing = await missing_tables(connection, tables & filled)
+    late = late_actions(connection, [each for each in fitting if isinstance(each, Table)])
+    missing = await missing_tables(connection, (tables & filled) | {table for table, _ in late})
     for statement in [statement for definition in fitting for statement in _statements(definition)]:
         try:
             async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
@@ -68,6 +71,9 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
             if not may_differ or not (sqlstate_of(error) in _OF_ANOTHER_VERSION or "no such column" in str(error.orig)):
                 raise
             is_complete = False
+    for table, addition in late:
+        if table in missing:
+            await run_sql(connection, addition)
     if missing:
         await disown_views_of(connection, missing - await missing_tables(connection, missing))
     if is_postgres(connection):

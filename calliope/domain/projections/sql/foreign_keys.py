@@ -34,6 +34,21 @@ def needs_enforcing(tables: Collection[Table]) -> bool:
     return is_closed and any(key.ondelete or key.onupdate for key in keys)
 
 
+def late_actions(connection: AsyncConnection, tables: Collection[Table]) -> list[tuple[str, str]]:
+    """Return the table and the SQL for each foreign key that has an action, and that CREATE TABLE leaves out.
+
+    Those are the keys with `use_alter`. SQLAlchemy's `AddConstraint` would change the application's constraint.
+    """
+    dialect = connection.dialect
+    compiler = dialect.ddl_compiler(dialect, None)  # type: ignore[arg-type]
+    return [
+        (table.fullname, f"ALTER TABLE {dialect.identifier_preparer.format_table(table)} ADD {compiler.process(key)}")
+        for table in tables
+        for key in table.foreign_key_constraints
+        if dialect.supports_alter and key.use_alter and (key.ondelete or key.onupdate)
+    ]
+
+
 async def warn_of_ignored_actions(connection: AsyncConnection, tables: Collection[str]) -> None:
     """Log a warning if SQLite ignores the action of a foreign key in one of these tables."""
     if ignored := sorted(name for name in (await connection.execute(_IGNORED)).scalars() if name in tables):

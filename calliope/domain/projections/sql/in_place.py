@@ -13,6 +13,8 @@ from sqlalchemy.orm.attributes import flag_modified
 
 from calliope.domain.projections.sql.guards import State
 
+_SIGNS_OF_RECORDS = ("__dataclass_fields__", "__pydantic_fields_set__", "__composite_values__")
+
 
 class _Seen(NamedTuple):
     value: Any
@@ -34,7 +36,10 @@ class InPlace:
     def note(self, state: State) -> None:
         """Remember the values that an object has now."""
         collections = [each.key for each in state.mapper.relationships if each.uselist]
-        for key in (*state.mapper.column_attrs.keys(), *collections):
+        for composite in state.mapper.composites:
+            if all(each.key in state.dict for each in composite.props):
+                getattr(state.obj(), composite.key)  # SQLAlchemy creates the value only at its first use
+        for key in (*state.mapper.column_attrs.keys(), *state.mapper.composites.keys(), *collections):
             value, old = state.dict.get(key), self._seen.pop((state, key), None)
             if old is not None and old.value is not value:
                 self._replaced.append((f"{state.class_.__name__}.{key}", old._replace(copy=old.copier(old.value))))
@@ -57,7 +62,10 @@ class InPlace:
                 )
         for (state, key), seen in list(self._seen.items()):
             if seen.copier is deepcopy and state.dict.get(key) is seen.value and _differs(seen.value, seen.copy):
-                flag_modified(state.obj(), key)
+                if key in state.mapper.composites:
+                    setattr(state.obj(), key, seen.value)  # that sets its columns
+                else:
+                    flag_modified(state.obj(), key)
                 self._seen[state, key] = seen._replace(copy=deepcopy(seen.value))
 
 
@@ -76,5 +84,5 @@ def _differs(value: Any, copy: Any) -> bool:
 
 def can_change(value: object) -> bool:
     """Return whether a value of a column can change in place."""
-    is_record = hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__")
+    is_record = any(hasattr(value, sign) for sign in _SIGNS_OF_RECORDS)
     return is_record or isinstance(value, (list, dict, set, bytearray))

@@ -3,22 +3,24 @@
 import logging
 from collections.abc import Collection
 
-from sqlalchemy import Connection, inspect
+from sqlalchemy import Connection, func, inspect, select
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.lineage import STALE, Lineage
 from calliope.domain.projections.sql.offsets import entry_of, keep_offset, other_entries
+from calliope.domain.projections.sql.postgres import is_postgres
 
 _logger = logging.getLogger(__name__)
 
 
 async def missing_tables(connection: AsyncConnection, tables: Collection[str]) -> set[str]:
-    """Return those of the tables that do not exist. A name is "name" or "schema.name"."""
+    """Return those of the tables that CREATE TABLE would create. A name is "name" or "schema.name"."""
+    usual = await connection.scalar(select(func.current_schema())) if tables and is_postgres(connection) else None
 
     def missing(synchronous: Connection) -> set[str]:
         inspector = inspect(synchronous)
         parts = {table: table.rpartition(".") for table in tables}
-        return {table for table, (schema, _, name) in parts.items() if not inspector.has_table(name, schema or None)}
+        return {table for table, (schema, _, name) in parts.items() if not inspector.has_table(name, schema or usual)}
 
     return await connection.run_sync(missing)
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from sqlalchemy import Executable, Select, Table, inspect
-from sqlalchemy.orm import Mapper, RelationshipProperty, Session, selectin_polymorphic, selectinload
+from sqlalchemy.orm import Mapper, RelationshipProperty, Session, object_mapper, selectin_polymorphic, selectinload
 from sqlalchemy.orm.interfaces import ORMOption
 from sqlalchemy.schema import sort_tables_and_constraints
 
@@ -46,10 +46,7 @@ def get(session: Session, kind: type[Any], key: Any, *, refresh: bool = False) -
     """Return the object with a primary key, with its relationships; None if there is none."""
     found = session.get(kind, key, options=_relationships_of(kind), populate_existing=refresh)
     if found is not None:  # a session runs no query for an object that it has, even if parts of it are not loaded
-        mapper = inspect(found).mapper
-        columns = [each for each in mapper.column_attrs if not each.deferred]
-        for attribute in (*columns, *_lazy_relationships(mapper)):
-            getattr(found, attribute.key)
+        _complete(found)
     return found
 
 
@@ -57,12 +54,27 @@ def fetch(session: Session, query: Executable, values: Mapping[str, Any], *, ref
     """Return the objects of a query that selects one class, and otherwise its rows."""
     selected = [each["expr"] for each in query.column_descriptions] if isinstance(query, Select) else []
     classes = [each for each in selected if _is_entity(each)]
-    if not query._with_options:  # noqa: SLF001 - SQLAlchemy refuses two options for one relationship
+    is_plain = not query._with_options  # noqa: SLF001 - SQLAlchemy refuses two options for one relationship
+    if is_plain:
         query = query.options(*[option for each in classes for option in _relationships_of(each)])
     result = session.execute(query, values, execution_options={"populate_existing": refresh})
     if getattr(result, "_unique_filter_state", None):  # a joined collection repeats its parent, and nothing else tells
         result = result.unique()
-    return result.scalars().all() if len(selected) == len(classes) == 1 else result.all()
+    if not len(selected) == len(classes) == 1:
+        return result.all()
+    found, queried = result.scalars().all(), inspect(classes[0]).mapper.class_
+    for each in found if is_plain else ():
+        if each is not None and type(each) is not queried:  # `selectin_polymorphic` misses some subclasses
+            _complete(each)
+    return found
+
+
+def _complete(found: object) -> None:
+    """Load the columns and relationships that an object lacks, except those that its class wants to be left out."""
+    mapper = object_mapper(found)
+    columns = [each for each in mapper.column_attrs if not each.deferred]
+    for attribute in (*columns, *_lazy_relationships(mapper)):
+        getattr(found, attribute.key)
 
 
 def _relationships_of(entity: Any) -> list[ORMOption]:

@@ -108,7 +108,9 @@ class Objects:
         """Unload the columns that an `update` sets, as a session does. Otherwise `+= 1` would undo that statement."""
         if not isinstance(statement, Update):
             return
-        keys = {*names, *(getattr(each, "key", each) for each in statement._values or ())}  # noqa: SLF001 - no accessor
+        ordered = dict(getattr(statement, "_ordered_values", None) or ())  # only SQLAlchemy 2.0 keeps them apart
+        given = statement._values or ordered  # noqa: SLF001 - there is no accessor
+        keys = {*names, *(getattr(each, "key", each) for each in given)}
         columns = {each for each in statement.table.columns if each.key in keys and not each.primary_key}
         for state, held in self._held.items():
             updated = [each.key for each in state.mapper.column_attrs if not columns.isdisjoint(each.columns)]

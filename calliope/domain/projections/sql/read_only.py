@@ -1,5 +1,6 @@
 """Keeps the values of an object from changing in place after its handler has returned. Nothing would store that."""
 
+from dataclasses import fields
 from functools import partial
 from typing import Any, NoReturn
 
@@ -37,13 +38,14 @@ class _UnguardedError(Exception):
 
 def seal(state: State) -> None:
     """Replace the lists and dicts in an object's columns with read-only copies. Withhold other changeable values."""
-    for key in state.mapper.column_attrs.keys():  # noqa: SIM118 - it is no dict, and iterates over its values
-        if can_change(value := state.dict.get(key)):
+    for attribute in (*state.mapper.column_attrs, *state.mapper.composites):
+        if can_change(value := state.dict.get(attribute.key)):
             try:
-                state.dict[key] = _read_only(value)
+                state.dict[attribute.key] = _read_only(value)
             except _UnguardedError:
-                del state.dict[key]
-                state.callables = {**(state.callables or {}), key: partial(_withhold, key)}
+                for each in (attribute, *getattr(attribute, "props", ())):  # a composite is made again from its columns
+                    state.dict.pop(each.key, None)
+                    state.callables = {**(state.callables or {}), each.key: partial(_withhold, attribute.key)}
 
 
 def _read_only(value: object) -> object:
@@ -51,9 +53,14 @@ def _read_only(value: object) -> object:
         return _List(map(_read_only, value))
     if isinstance(value, dict):
         return _Dict({key: _read_only(each) for key, each in value.items()})
-    if can_change(value):
+    if can_change(value) and not _is_frozen(value):
         raise _UnguardedError
     return value
+
+
+def _is_frozen(value: Any) -> bool:
+    is_frozen = getattr(getattr(value, "__dataclass_params__", None), "frozen", False)
+    return is_frozen and not any(can_change(getattr(value, each.name)) for each in fields(value))
 
 
 def _withhold(key: str, state: State, *_: object) -> NoReturn:

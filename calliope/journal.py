@@ -238,7 +238,9 @@ class Journal:
                 archive = Archive(target.store, store)
             if archive is None:
                 raise ValueError(_NO_ARCHIVE)
-            return await Remover(store, self.reader, now, to=archive, on_progress=on_progress).remove(choice)
+            recipes_of = if_open(self._joint).matcher.untagged.recipes_of
+            remover = Remover(store, self.reader, now, to=archive, on_progress=on_progress, recipes_of=recipes_of)
+            return await remover.remove(choice)
 
     async def delete_events(
         self,
@@ -259,7 +261,8 @@ class Journal:
         choice = Choice.of(
             stream_id, prefix, tags, older_than, now, whole_streams=whole_streams, needs_snapshot=needs_snapshot
         )
-        return await Remover(self._store, self.reader, now).remove(choice)
+        recipes_of = if_open(self._joint).matcher.untagged.recipes_of
+        return await Remover(self._store, self.reader, now, recipes_of=recipes_of).remove(choice)
 
     async def delete_stream(self, stream_id: str, *, close: bool = False) -> bool:
         """Delete a plain stream and its snapshots permanently, also in the archive given to `open`.

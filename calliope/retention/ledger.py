@@ -9,7 +9,7 @@ Invariant: the ledger includes an event before the store removes it. So it may r
 """
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from zlib import crc32
 
@@ -30,6 +30,7 @@ GAPS_MAX = 500
 
 _TYPE = StoredType("calliope.removed", 1)
 _TAG_SLOTS = 256
+_KIND_BITS = 61
 _ID_CHARACTERS = 32
 
 
@@ -49,6 +50,9 @@ class Gap:
         highest_id: the beginning of the highest.
         kind: the kind of their streams.
         tag_kinds: the kinds of tags that each of them had; see `kind_of_tag`. Earlier releases note none.
+        any_tag_kinds: a bit for each kind of tag that any of them had.
+        tag_recipe: the digest of the code by which each of them had all its declared tags; empty if there is none.
+        bases: the stored names of their base classes.
     """
 
     type: str
@@ -62,6 +66,9 @@ class Gap:
     highest_id: str = "\U0010ffff" * _ID_CHARACTERS
     kind: StreamKind = "plain"
     tag_kinds: tuple[int, ...] = ()
+    any_tag_kinds: int = -1
+    tag_recipe: str = ""
+    bases: tuple[str, ...] = ()
 
     @classmethod
     def reported_by(cls, error: EventsRemovedError) -> "Gap":
@@ -83,7 +90,18 @@ class Gap:
             lowest_id=min(self.lowest_id, other.lowest_id),
             highest_id=max(self.highest_id, other.highest_id),
             tag_kinds=tuple([kind for kind in self.tag_kinds if kind in other.tag_kinds]),
+            any_tag_kinds=self.any_tag_kinds | other.any_tag_kinds,
+            tag_recipe=self.tag_recipe if self.tag_recipe == other.tag_recipe else "",
+            bases=tuple(sorted({*self.bases, *other.bases})),
         )
+
+    def all_had_kinds_of(self, tag_starts: Iterable[str]) -> bool:
+        """Return whether each of these events had tags of the same kinds as these."""
+        return set(self.tag_kinds).issuperset(map(kind_of_tag, tag_starts))
+
+    def may_have_kinds_of(self, tags: Iterable[str]) -> bool:
+        """Return whether any of these events may have had tags of the same kinds as these."""
+        return not _kind_bits(tags) & ~self.any_tag_kinds
 
     def may_concern(self, selection: Selection) -> bool:
         """Return whether these events may have the type, kind, prefix and time of a selection."""
@@ -144,12 +162,14 @@ class Ledger:
         """Return the ledger with further gaps."""
         joined = {_key(gap): gap for gap in self.gaps}
         for new in gaps:
-            gap = new if _key(new) in joined or len(joined) < GAPS_MAX else replace(new, type="")
+            gap = new if _key(new) in joined or len(joined) < GAPS_MAX else replace(new, type="", bases=())
             joined[_key(gap)] = joined.get(_key(gap), gap).joined(gap)
         return replace(self, gaps=tuple(joined.values()))
 
-    def with_removed(self, records: Sequence[StoredRecord], archive_id: str, *, is_traceless: bool) -> "Ledger":
-        """Return the ledger that includes these records, whose streams have one kind."""
+    def with_removed(
+        self, records: Sequence[StoredRecord], archive_id: str, *, is_traceless: bool, recipes: Mapping[str, str] = {}
+    ) -> "Ledger":
+        """Return the ledger that includes these records, whose streams have one kind. `recipes` are by type name."""
         tags, by_type = dict(self.tags), dict[str, list[StoredRecord]]()
         for record in records:
             by_type.setdefault(record.type.name, []).append(record)
@@ -161,8 +181,8 @@ class Ledger:
             place = last.position, last.stream_id, last.sequence_number
             ids = {record.stream_id[:_ID_CHARACTERS] for record in typed}
             latest = max(record.timestamp for record in typed)
-            kinds = _common_tag_kinds(typed)
-            gaps.append(Gap(name, archive_id, is_traceless, *place, latest, min(ids), max(ids), last.kind, kinds))
+            gap = Gap(name, archive_id, is_traceless, *place, latest, min(ids), max(ids), last.kind)
+            gaps.append(_with_tags_and_bases(gap, typed, recipes.get(name, "")))
         return replace(self, tags=tags).with_gaps(gaps)
 
     def last_position_in(self, archive_id: str) -> int:
@@ -191,9 +211,20 @@ def kind_of_tag(start: str) -> int:
     return crc32(word[1].encode()) if word else 0
 
 
-def _common_tag_kinds(records: Sequence[StoredRecord]) -> tuple[int, ...]:
+def _kind_bits(tags: Iterable[str]) -> int:
+    return sum({1 << kind_of_tag(tag) % _KIND_BITS for tag in tags})
+
+
+def _with_tags_and_bases(gap: Gap, records: Sequence[StoredRecord], recipe: str) -> Gap:
     tag_sets = {record.attributes.tags for record in records}
-    return tuple(sorted(set.intersection(*[{0, *map(kind_of_tag, tags)} if tags else set() for tags in tag_sets])))
+    common = set.intersection(*[{0, *map(kind_of_tag, tags)} if tags else set() for tags in tag_sets])
+    return replace(
+        gap,
+        tag_kinds=tuple(sorted(common)),
+        any_tag_kinds=_kind_bits(set[str]().union(*tag_sets)),
+        tag_recipe=recipe,
+        bases=tuple(sorted({base for record in records for base in record.bases})),
+    )
 
 
 async def ledger_of(store: EventStore) -> Ledger | None:

@@ -4,12 +4,11 @@ An event is first stored in the archive, then included in the ledger, then remov
 order, so it misses no event that moves meanwhile.
 """
 
-from collections.abc import Collection
 from dataclasses import replace
 
 from calliope.errors import EventsRemovedError
 from calliope.retention.archive import Archive
-from calliope.retention.ledger import Gap, kind_of_tag, ledger_of
+from calliope.retention.ledger import Gap, Ledger, ledger_of
 from calliope.retention.removal_count import RemovalCount
 from calliope.retention.replicated.mover import LogMover
 from calliope.retention.stream_ends import last_removed
@@ -38,20 +37,24 @@ class WholeReader(ReadOnlyStore):
         self.log_mover: LogMover | None = None
         self.removals = RemovalCount(store)
         self.removed_types = frozenset[str]()
-        self._gaps: tuple[Gap, ...] = ()
+        self._ledger = Ledger(store.journal_id)
 
     @property
     def archive_id(self) -> str:
         """The id of the archive; empty without one."""
         return "" if self.archive is None else self.archive.id
 
-    def check_removed_had(self, type_name: str, tag_starts: Collection[str], after: int) -> None:
-        """Raise `EventsRemovedError` if an unreadable event after a position may lack a tag with such a start."""
-        for gap in self._gaps:
-            is_readable = self.archive is not None and gap.archive_id == self.archive.id
-            is_missed = gap.type == type_name and gap.position > after and not is_readable
-            if is_missed and not set(gap.tag_kinds).issuperset(map(kind_of_tag, tag_starts)):
-                raise EventsRemovedError(gap.stream_id, gap.sequence_number, gap.position)
+    def removed(self, selection: Selection, after: int) -> list[Gap]:
+        """Return the gaps of named types that `read_all` has passed, and that may concern a selection."""
+        gaps = self._ledger.gaps_of(selection, after)
+        return [gap for gap in gaps if gap.type and gap.may_have_kinds_of(selection.tags)]
+
+    def missed(self, selection: Selection, after: int) -> list[Gap]:
+        """Return those of `removed` that are not in its archive."""
+        return self._unreadable(self.removed(selection, after))
+
+    def _unreadable(self, gaps: list[Gap]) -> list[Gap]:
+        return [gap for gap in gaps if self.archive is None or gap.archive_id != self.archive.id]
 
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """See `EventStore`."""
@@ -100,10 +103,10 @@ class WholeReader(ReadOnlyStore):
             if reported is None or selection.skip_removed:
                 return 0
             raise reported
-        if sum(gap.position for gap in ledger.gaps) >= sum(gap.position for gap in self._gaps):  # reads overtake
-            self._gaps, self.removed_types = ledger.gaps, frozenset(gap.type for gap in ledger.gaps if gap.type)
+        if sum(gap.position for gap in ledger.gaps) >= sum(gap.position for gap in self._ledger.gaps):  # reads overtake
+            self._ledger, self.removed_types = ledger, frozenset(gap.type for gap in ledger.gaps if gap.type)
         gaps = [gap for gap in ledger.gaps_of(selection, after) if reported is not None or gap.is_traceless]
-        missing = [gap for gap in gaps if self.archive is None or gap.archive_id != self.archive.id]
+        missing = self._unreadable(gaps)
         if missing and not selection.skip_removed:
             last = max(missing, key=lambda gap: gap.position)
             raise EventsRemovedError(last.stream_id, last.sequence_number, last.position)

@@ -39,8 +39,8 @@ class Matcher:
     def __init__(self, reader: WholeJournal, codecs: Codecs) -> None:
         self._reader = reader
         self._codecs = codecs
-        self.untagged = Untagged(reader, codecs)
         self.unknown = UnknownTypes(reader, codecs.known)
+        self.untagged = Untagged(reader, codecs, self.unknown.bases)
 
     async def read(self, queries: Sequence[Query], after: int, limit: int | None, event_type: Any) -> Seen[Any]:
         """Return the matching events; see `Journal.read`."""
@@ -64,11 +64,17 @@ class Matcher:
                 found.update({record.position: record for record in page.records})
                 head = min(head, page.head)
                 reached, through = page.through, _within(found, limit, min(through, head))
-            last = min(await self.untagged.last(self.untagged.names_in(selection), after, through), through)
-            self.untagged.check_removed(selection, after)
+            if query.classes and self.untagged.names_in(selection):
+                await self.unknown.find_bases(through)
+            names = self.untagged.names_in(selection, query.ignore_unknown)
+            last = min(await self.untagged.last(names, after, through), through)
+            await self.untagged.check_removed(selection, names, after)
             if last > after:
-                async with aclosing(self.untagged.matching(selection, after, last)) as records:
+                async with aclosing(self.untagged.matching(selection, names, after, last)) as records:
                     async for record in records:
+                        if selection.types and record.type.name not in selection.types:
+                            self.unknown.check_subclass(query, record)
+                            continue
                         found[record.position] = record
                         if record.position >= (through := _within(found, limit, through)):
                             break

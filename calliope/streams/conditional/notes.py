@@ -6,18 +6,23 @@ bytes, so the snapshot has no personal data.
     key     a digest of the type's name, of `recipe_digest`, and of the archive that was read
     anchor  a digest of the journal's id, its last restore, and the record at the position
 
+A key without a position says that a warning was logged; see `Notes.is_first`.
+
 Invariant: the position counts only if key and anchor are the same now. A note that is lost only costs time.
 """
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from hashlib import blake2b
 
 import anyio
 import msgspec
 
 from calliope.errors import CalliopeError
+from calliope.event import definition_of
 from calliope.events.tag_recipe import UndescribableError, recipe_digest
+from calliope.events.tagging import templates_of
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import Selection, StoredType, encode_plain
 from calliope.stores.restoring import last_restore
@@ -58,19 +63,26 @@ class Notes:
         # An untagged position that is too high makes queries slower, never wrong.
         return {name: (at if anchors[at] == anchor else 0, last) for name, (at, last, anchor) in found.items()}
 
+    async def is_first(self, *about: str) -> bool:
+        """Return whether no process has noted a warning about this. `note_warning` notes one."""
+        return _digest(*about) not in await self._stored()
+
+    async def note_warning(self, *about: str) -> None:
+        """Note that a warning was logged."""
+        with _if_possible():
+            await self._add({_digest(*about): (0, 0, b"")})
+
     async def save(self, through: int, last_untagged: Mapping[bytes, int], setbacks: int) -> None:
         """Note that some types were compared through a position, unless the journal has had more setbacks since."""
-        try:
-            with anyio.move_on_after(SAVE_SECONDS_MAX):
-                anchor, notes = await self._anchor(through), await self._stored()
-                if anchor is None or setbacks != len(self._reader.tail.setbacks):
-                    return
-                kept = [(key, note) for key, note in notes.items() if key not in last_untagged]
-                kept += [(key, (through, last, anchor)) for key, last in last_untagged.items()]
-                payload = encode_plain(dict(kept[-NOTES_MAX:]))
-                await self._reader.wrapped.save_snapshot(StoredSnapshot(NOTES_ID, 0, _TYPE, 0, payload))
-        except CalliopeError as error:  # the journal is read-only, full or away
-            _logger.debug("the next start compares more tags, because no note was saved: %s", error)
+        with _if_possible():
+            anchor = await self._anchor(through)
+            if anchor is not None and setbacks == len(self._reader.tail.setbacks):
+                await self._add({key: (through, last, anchor) for key, last in last_untagged.items()})
+
+    async def _add(self, new: Mapping[bytes, tuple[int, int, bytes]]) -> None:
+        kept = [(key, note) for key, note in (await self._stored()).items() if key not in new]
+        payload = encode_plain(dict([*kept, *new.items()][-NOTES_MAX:]))
+        await self._reader.wrapped.save_snapshot(StoredSnapshot(NOTES_ID, 0, _TYPE, 0, payload))
 
     async def _stored(self) -> dict[bytes, tuple[int, int, bytes]]:
         found = await self._reader.load_snapshot(NOTES_ID, through=0)
@@ -82,6 +94,26 @@ class Notes:
         if not page.records:
             return None
         return _digest(self._reader.journal_id, (await last_restore(self._reader)).name, page.records[0])
+
+
+def recipe_of(classes: Iterable[type]) -> str:
+    """Return a digest of the code that gives classes their tags; if that cannot be described, of their templates."""
+    parts = set[bytes]()
+    for each in classes:
+        try:
+            parts.add(recipe_digest(each))
+        except UndescribableError:
+            parts.add(_digest(templates_of(each), definition_of(each).version))
+    return _digest(*sorted(parts))[:8].hex()
+
+
+@contextmanager
+def _if_possible() -> Iterator[None]:
+    try:
+        with anyio.move_on_after(SAVE_SECONDS_MAX):
+            yield
+    except CalliopeError as error:  # the journal is read-only, full or away
+        _logger.debug("the next start repeats some work, because no note was saved: %s", error)
 
 
 def _digest(*parts: object) -> bytes:

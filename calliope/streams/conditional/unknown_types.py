@@ -7,19 +7,20 @@ A type can be new while a write waits for the journal's lock. The store then ref
 """
 
 import logging
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 import anyio
 
-from calliope.errors import UnknownEventTypeError
+from calliope.errors import EventsRemovedError, UnknownEventTypeError
 from calliope.events.codec import stored_names
 from calliope.events.known_types import AllClasses, KnownTypes
 from calliope.limits import POSITION_MAX, RESERVED_TYPES
 from calliope.stores.conditions import Listed
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore
-from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.streams.backwards import page_backwards
 from calliope.streams.conditional.query import Query
 from calliope.streams.conditional.untagged import PAGE_RECORDS
@@ -53,11 +54,15 @@ class UnknownTypes:
 
     Attributes:
         listed: the type names of the journal; its position is -1 before the first listing.
+        bases: the stored names of the base classes of those that are subclasses, as far as `find_bases` has looked.
     """
 
     def __init__(self, reader: WholeJournal, known: KnownTypes) -> None:
         self.listed = Listed(frozenset(), -1)
+        self.bases: dict[str, tuple[str, ...]] = {}
         self._reader = reader
+        self._unexamined = set[str]()
+        self._removed_reported = set[str]()
         self._known = known
         self._setbacks = 0
         self._listing = anyio.Lock()
@@ -92,6 +97,27 @@ class UnknownTypes:
                 setbacks, names = self._setbacks, await _type_names(self._reader, max(self.listed.through, 0))
                 self._add(names, position if setbacks == self._setbacks else -1)
 
+    def has_bases_through(self, position: int) -> bool:
+        """Return whether `find_bases` would have nothing to do."""
+        return not self._unexamined and self.is_listed_through(position)
+
+    async def find_bases(self, position: int) -> None:
+        """Let `bases` include the unknown types up to a position. Their events may lack the tags of a query."""
+        await self.list_through(position)
+        self._add(self._reader.removed_types, -1)
+        if self._unexamined:
+            async with self._listing:
+                for name in sorted(self._unexamined):
+                    removed = self._reader.removed(Selection(types=frozenset([name])), 0)
+                    bases = await _bases_of_newest(self._reader.wrapped, name)
+                    if bases := bases or tuple([base for gap in removed for base in gap.bases]):
+                        self.bases[name] = bases
+                    self._unexamined.remove(name)
+
+    def check_subclass(self, query: Query, record: StoredRecord) -> None:
+        """Raise `UnknownEventTypeError` if a record is of a subclass of a class of the query."""
+        _check_bases(query, self.bases.get(record.type.name, ()), record.stream_id, record.position, record.type)
+
     async def check(self, query: Query, after: int, through: int) -> None:
         """Report the unknown types that have the tags of a query between two positions, each once.
 
@@ -103,6 +129,8 @@ class UnknownTypes:
             return
         await self.list_through(through)
         self._add(self._reader.removed_types, -1)  # a copy of a journal does not list the types in its archive
+        if self._reader.removed_types and not selection.skip_removed:
+            self._check_removed(query, after)
         classes: AllClasses | None = None
         while after < through and (suspects := self.suspects(query, selection.types)):
             skips = selection.skip_removed or query.ignore_unknown is None
@@ -115,12 +143,27 @@ class UnknownTypes:
             elif page.complete:
                 return
 
+    def _check_removed(self, query: Query, after: int) -> None:
+        """Report the unknown types whose removed events may have had the tags of a query, and cannot be read."""
+        selection = query.selection
+        suspects = self.suspects(query, selection.types)
+        for gap in self._reader.missed(replace(selection, types=suspects), after) if suspects else ():
+            if _names_of(query).intersection(gap.bases):
+                raise EventsRemovedError(gap.stream_id, gap.sequence_number, gap.position)
+            if query.ignore_unknown is None and gap.type not in self._removed_reported:
+                self._removed_reported.add(gap.type)
+                if self._unknown[gap.type] is None and not AllClasses().has(gap.type):
+                    _logger.warning(
+                        "%s may overlook removed events of the unknown type %r. %s", query, gap.type, _REMEDY
+                    )
+
     def _add(self, names: set[str] | frozenset[str], through: int) -> None:
         types = self.listed.types
         if new := names - types:
             types |= new
             unknown = [name for name in new if not name.startswith(RESERVED_TYPES) and not self._known.knows(name)]
             self._unknown |= dict.fromkeys(unknown)
+            self._unexamined.update(unknown)
             self._suspects.clear()
         self.listed = Listed(types, max(through, self.listed.through))
 
@@ -143,11 +186,9 @@ class UnknownTypes:
             self._suspects.clear()
             return
         # Imported and replicated events, and those of earlier releases, lack their bases. The newest may have them.
-        bases = record.bases or await self._bases_of_newest(name)
+        bases = record.bases or await _bases_of_newest(self._reader, name)
         met, found = _Met(frozenset(bases), classes.can_read(record)), (record.stream_id, record.position, *record.type)
-        if shared := met.bases & _names_of(query):
-            reason = f"is a subclass of {min(shared)!r} that this program lacks, so {query} would overlook it"
-            raise UnknownEventTypeError(*found, f"{reason}; nothing was written; deploy or import its class")
+        _check_bases(query, bases, record.stream_id, record.position, record.type)
         if not met.has_class and query.ignore_unknown is not None:
             raise UnknownEventTypeError(
                 *found, f"is unknown, so {query} would overlook it; nothing was written. {_REMEDY}"
@@ -160,14 +201,23 @@ class UnknownTypes:
         self._unknown[name] = met
         self._suspects.clear()
 
-    async def _bases_of_newest(self, name: str) -> tuple[str, ...]:
-        until, selection = POSITION_MAX, Selection(types=frozenset([name]), skip_removed=True)
-        while until:
-            page = await page_backwards(self._reader, selection, until=until, limit=1)
-            if records := selection.among(page.records):
-                return records[0].bases
-            until = page.searched
-        return ()
+
+async def _bases_of_newest(store: EventStore, name: str) -> tuple[str, ...]:
+    until, selection = POSITION_MAX, Selection(types=frozenset([name]), skip_removed=True)
+    while until:
+        page = await page_backwards(store, selection, until=until, limit=1)
+        if records := selection.among(page.records):
+            return records[0].bases
+        until = page.searched
+    return ()
+
+
+def _check_bases(query: Query, bases: Sequence[str], stream_id: str, position: int, stored: StoredType) -> None:
+    if shared := _names_of(query).intersection(bases):
+        reason = f"is a subclass of {min(shared)!r} that this program lacks, so {query} would overlook it"
+        raise UnknownEventTypeError(
+            stream_id, position, *stored, f"{reason}; nothing was written; deploy or import its class"
+        )
 
 
 _REMEDY = (

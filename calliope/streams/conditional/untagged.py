@@ -5,14 +5,18 @@ the stored tags of all its events with the declared ones. Later queries compare 
 in the tail; after a restart, `Notes` say where to continue. Up to the last event that lacks a tag, a query then reads
 by type and derives the tags.
 
-Removed events cannot be compared. The ledger of removals says which kinds of tags they had: see `check_removed`.
+Removed events cannot be compared. The ledger of removals says which kinds of tags they had, and by which code the
+removing program has compared them: see `check_removed`.
+
+An event of a subclass that the program lacks is compared as if it were of its nearest base class with tags.
 
 More such events can arrive while a write waits for the journal's lock. The store compares those: see `completed`.
 """
 
 import logging
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
@@ -25,10 +29,10 @@ from calliope.events.codec import Family
 from calliope.events.tagging import declared_tags, templates_of
 from calliope.personal.marks import marks_of
 from calliope.personal.payloads import as_forgotten, is_sealed
-from calliope.stores.record import Attributes, Selection, StoredRecord, decode_plain, encode_plain
+from calliope.stores.record import Attributes, Selection, StoredRecord, StoredType, decode_plain, encode_plain
 from calliope.stores.run import RecordRun
 from calliope.streams.codecs import Codecs
-from calliope.streams.conditional.notes import Notes
+from calliope.streams.conditional.notes import Notes, recipe_of
 from calliope.streams.conditional.whole_journal import WholeJournal
 from calliope.streams.reading import RecordDecoder, event_decoder
 
@@ -40,6 +44,16 @@ PAGE_RECORDS = 2_048
 NOTE_POSITIONS = 1_000
 """The note of a type is renewed after so many positions."""
 
+_NOT_COMPARED = (
+    "events of type %r up to position %d were removed, and may have had other tags than their class declares now: the"
+    " class has changed, or a program lacks it. Decisions know them only by their old tags. If the tags are"
+    " the same, nothing is wrong. Otherwise open the journal with its archive; if they were deleted, persist new events"
+    " for what still holds, such as sold seats. This is logged once"
+)
+_UNLIKE_ITS_BASE = (
+    "this program lacks the class of type %r, and cannot derive its tags from its base class %r (%s); queries notice"
+    " these events only by their stored tags; deploy or import the class"
+)
 _logger = logging.getLogger(__name__)
 
 
@@ -59,6 +73,8 @@ class _Compared:
         last_untagged: the position of the last one that lacks a tag, or 0.
         noted: the position in its note.
         keys: the key of its note, or None if it cannot have one. A type is missing here until its note was looked for.
+        recipes: the result of `recipe_of` for its classes, once it was needed.
+        reported: the types whose removed events were reported.
     """
 
     def __init__(self, setbacks: int) -> None:
@@ -73,6 +89,8 @@ class _Compared:
         self.last_untagged = defaultdict[str, int](int)
         self.noted = defaultdict[str, int](int)
         self.keys: dict[str, bytes | None] = {}
+        self.recipes: dict[str, str] = {}
+        self.reported = set[str]()
 
 
 async def decoded(decoder: RecordDecoder[T], records: Sequence[StoredRecord]) -> list[T]:
@@ -88,10 +106,13 @@ class Untagged:
     Args:
         reader: reads the journal and its archive.
         codecs: the codecs of the journal.
+        bases: the base classes of the types without a class, by stored names; more may be added later.
     """
 
-    def __init__(self, reader: WholeJournal, codecs: Codecs) -> None:
+    def __init__(self, reader: WholeJournal, codecs: Codecs, bases: Mapping[str, Sequence[str]]) -> None:
         self._reader = reader
+        self._bases = bases
+        self._unlike_their_base = set[str]()
         self._known = codecs.known
         self._decoder = event_decoder(codecs.known)
         self._without_keys = codecs.known_without_keys
@@ -99,16 +120,17 @@ class Untagged:
         self._scanning = anyio.Lock()
         self._compared: _Compared | None = None
 
-    def names_in(self, selection: Selection) -> frozenset[str]:
-        """Return the types that a selection looks for by tag, and that declare tags."""
+    def names_in(self, selection: Selection, ignored: Collection[str] | None = None) -> frozenset[str]:
+        """Return the types that a selection looks for by tag and that declare tags, with their unknown subclasses."""
         if not selection.tags:
             return frozenset()
-        known, setbacks = self._compared, len(self._reader.tail.setbacks)
-        if known is None or known.valid_for != (len(tagged_classes), setbacks) or known.family.has_grown():
-            known = self._compared = _Compared(setbacks)
-        if selection.types and selection.types <= known.names:  # the usual case needs no new set
-            return selection.types
-        return known.names & selection.types if selection.types else known.names
+        known, names = self._current(), selection.types
+        if not names or not names <= known.names:  # the usual case needs no new set
+            names = known.names & names if names else known.names
+        if self._bases and selection.types:
+            wanted = self._bases.keys() - (ignored or ())
+            return names.union([name for name in wanted if self._stand_in(known, name) in names])
+        return names
 
     async def last(self, names: frozenset[str], after: int, through: int) -> int:
         """Return the last position of an event that lacks a tag, or 0. It reads between two positions.
@@ -133,39 +155,112 @@ class Untagged:
                     await self._compare_on(known, names, through)
         return max(map(known.last_untagged.__getitem__, names))
 
-    def check_removed(self, selection: Selection, after: int) -> None:
+    async def check_removed(self, selection: Selection, names: frozenset[str], after: int) -> None:
         """Raise `EventsRemovedError` if a removed event lacked a kind of tag that a selection needs from its class.
 
-        The answer depends only on the ledger and the classes, so a restart does not change it.
+        The answer depends only on the ledger and the classes, so a restart does not change it. Removed events that
+        had the right kinds of tags, but were not compared by the present code, are reported once.
         """
         if selection.skip_removed or not self._reader.removed_types:
             return
-        for name in self.names_in(selection) & self._reader.removed_types:
-            classes = self._compared.classes[name].values() if self._compared else ()
+        names, known = names & self._reader.removed_types, self._current()
+        for gap in self._reader.missed(Selection(types=names), after) if names else ():
+            classes = self._classes(known, gap.type)
             starts = {template.partition("{")[0] for each in classes for template, _ in templates_of(each)}
             needed = [start for start in starts if any(tag.startswith(start) for tag in selection.tags)]
-            self._reader.check_removed_had(name, needed, after)
+            if not gap.all_had_kinds_of(needed):
+                raise EventsRemovedError(gap.stream_id, gap.sequence_number, gap.position)
+            recipe = self._recipe(known, gap.type)
+            if needed and gap.tag_recipe != recipe and gap.type not in known.reported:
+                if await self._notes.is_first(gap.type, recipe) and gap.type not in known.reported:
+                    known.reported.add(gap.type)
+                    _logger.warning(_NOT_COMPARED, gap.type, gap.position)
+                    await self._notes.note_warning(gap.type, recipe)
+                known.reported.add(gap.type)
 
-    async def matching(self, selection: Selection, after: int, through: int) -> AsyncGenerator[StoredRecord, None]:
-        """Yield the records between two positions that match a selection if their declared tags count too."""
-        of_types = Selection(types=self.names_in(selection), skip_removed=selection.skip_removed)
+    async def recipes_of(self, records: Sequence[StoredRecord]) -> dict[str, str]:
+        """Return the digest of the tags' code for each type whose records all have their declared tags."""
+        known, by_type, recipes = self._current(), defaultdict[str, list[StoredRecord]](list), {}
+        for record in records:
+            if record.type.name in known.names:
+                by_type[record.type.name].append(record)
+        for name, typed in by_type.items():
+            with suppress(Exception):  # neither an unreadable event nor a failing property may stop a removal
+                pairs = zip(typed, await self._declared(typed), strict=True)
+                if all(tags.issubset(record.attributes.tags) for record, tags in pairs):
+                    recipes[name] = self._recipe(known, name)
+        return recipes
+
+    async def matching(
+        self, selection: Selection, names: frozenset[str], after: int, through: int
+    ) -> AsyncGenerator[StoredRecord, None]:
+        """Yield the records of some types between two positions whose stored or declared tags match a selection."""
+        of_types = Selection(types=names, skip_removed=selection.skip_removed)
         while after < through:
-            records, after = await self._page(of_types, after, through)
-            for record, event in zip(records, await decoded(self._decoder, records), strict=True):
-                if selection.tags <= declared_tags(event).union(record.attributes.tags):
+            records, after = await self._stored_page(of_types, after, through)  # the tail keeps deleted records
+            for record, tags in zip(records, await self._declared(records), strict=True):
+                if selection.tags <= tags.union(record.attributes.tags):
                     yield record
 
     def completed(self, record: StoredRecord) -> StoredRecord:
         """See `Unchecked.completed`."""
-        event = self._without_personal_data(record) if is_sealed(record.payload) else self._without_keys.decode(record)
-        try:
-            tags = declared_tags(event)
-        except Exception as error:  # a property of the class must not fail the other requests of the commit
-            reason = f"has no tags that its class can derive: {error}"
-            raise EventDecodingError(record.stream_id, record.position, *record.type, reason) from error
+        tags = self._declared_by_base(record) if self._bases else None
+        if tags is None:
+            tags = self._declared_without_keys(record)
         if tags.issubset(record.attributes.tags):
             return record
         return structs.replace(record, attributes=Attributes(tags=tuple(tags.union(record.attributes.tags))))
+
+    def _current(self) -> _Compared:
+        known, setbacks = self._compared, len(self._reader.tail.setbacks)
+        if known is None or known.valid_for != (len(tagged_classes), setbacks) or known.family.has_grown():
+            known = self._compared = _Compared(setbacks)
+        return known
+
+    def _stand_in(self, known: _Compared, name: str) -> str | None:
+        """Return the nearest base with tags of a type without a class; None for other types."""
+        bases = () if name in known.names else self._bases.get(name, ())
+        return next((base for base in bases if base in known.names), None)
+
+    def _classes(self, known: _Compared, name: str) -> list[type]:
+        return list(known.classes.get(self._stand_in(known, name) or name, {}).values())
+
+    def _recipe(self, known: _Compared, name: str) -> str:
+        if name not in known.recipes:
+            known.recipes[name] = recipe_of(self._classes(known, name))
+        return known.recipes[name]
+
+    async def _declared(self, records: Sequence[StoredRecord]) -> list[set[str]]:
+        """Return the declared tags of each record."""
+        by_base = list(map(self._declared_by_base, records)) if self._bases else [None] * len(records)
+        own = [record for record, tags in zip(records, by_base, strict=True) if tags is None]
+        events = iter(await decoded(self._decoder, own))
+        return [declared_tags(next(events)) if tags is None else tags for tags in by_base]
+
+    def _declared_by_base(self, record: StoredRecord) -> set[str] | None:
+        """Return the tags that a base class gives a record without a class; None for other records."""
+        known, name = self._compared, record.type.name
+        if known is None or (base := self._stand_in(known, name)) is None:
+            return None
+        classes = self._classes(known, name)
+        as_base = StoredType(base, definition_of(classes[0]).version)
+        try:
+            return declared_tags(
+                self._without_keys.decode(structs.replace(record, type=as_base, payload=as_forgotten(record.payload)))
+            )
+        except Exception as error:  # the subclass may have other fields
+            if name not in self._unlike_their_base:
+                self._unlike_their_base.add(name)
+                _logger.warning(_UNLIKE_ITS_BASE, name, base, error)
+            return set()
+
+    def _declared_without_keys(self, record: StoredRecord) -> set[str]:
+        event = self._without_personal_data(record) if is_sealed(record.payload) else self._without_keys.decode(record)
+        try:
+            return declared_tags(event)
+        except Exception as error:  # a property of the class must not fail the other requests of the commit
+            reason = f"has no tags that its class can derive: {error}"
+            raise EventDecodingError(record.stream_id, record.position, *record.type, reason) from error
 
     def _without_personal_data(self, record: StoredRecord) -> object:
         """Return the event of a record, with the replacements of its personal values, if that gives the same tags.
@@ -197,7 +292,7 @@ class Untagged:
 
     def _key_of(self, known: _Compared, name: str) -> bytes | None:
         try:
-            return self._notes.key_of(name, {*known.classes.get(name, {}).values(), *self._known.classes_of(name)})
+            return self._notes.key_of(name, {*self._classes(known, name), *self._known.classes_of(name)})
         except ValueError:  # two classes have one name; decoding reports that
             return None
 
@@ -225,8 +320,8 @@ class Untagged:
                 records, after = await self._page(of_types, after, through)
             except EventsRemovedError:
                 records, after = await self._page(replace(of_types, skip_removed=True), after, through)
-            for record, event in zip(records, await decoded(self._decoder, records), strict=True):
-                if not declared_tags(event).issubset(record.attributes.tags):
+            for record, tags in zip(records, await self._declared(records), strict=True):
+                if not tags.issubset(record.attributes.tags):
                     found[record.type.name] = record.position
         return found
 
@@ -234,11 +329,13 @@ class Untagged:
         """Return the next records between two positions, and the position to continue after."""
         tail = self._reader.tail
         if tail.covers(after) and through <= tail.position:
-            records, reached = tail.after(after, selection), through
-        else:
-            page = await self._reader.read_all(selection, after=after, limit=PAGE_RECORDS)
-            records, reached = page.records, through if page.complete else page.through
-        return [record for record in records if record.position <= through], reached
+            return [record for record in tail.after(after, selection) if record.position <= through], through
+        return await self._stored_page(selection, after, through)
+
+    async def _stored_page(self, selection: Selection, after: int, through: int) -> tuple[list[StoredRecord], int]:
+        page = await self._reader.read_all(selection, after=after, limit=PAGE_RECORDS)
+        records = [record for record in page.records if record.position <= through]
+        return records, through if page.complete else page.through
 
 
 def _advance(known: _Compared, name: str, through: int, last_untagged: int) -> None:

@@ -1,9 +1,48 @@
 """`WholeJournal`: what queries need from the reader of a journal and its archive."""
 
-from collections.abc import Collection
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from calliope.stores.protocol import EventStore
+from calliope.stores.record import Selection
+
+
+class RemovedEvents(Protocol):
+    """The removed events of one type; see `calliope.retention.ledger.Gap`."""
+
+    @property
+    def type(self) -> str:
+        """Their stored type name."""
+        ...
+
+    @property
+    def bases(self) -> tuple[str, ...]:
+        """The stored names of their base classes."""
+        ...
+
+    @property
+    def tag_recipe(self) -> str:
+        """The digest of the code by which each had its declared tags, or empty."""
+        ...
+
+    @property
+    def position(self) -> int:
+        """The position of the last one."""
+        ...
+
+    @property
+    def stream_id(self) -> str:
+        """Its stream."""
+        ...
+
+    @property
+    def sequence_number(self) -> int:
+        """Its number."""
+        ...
+
+    def all_had_kinds_of(self, tag_starts: Iterable[str]) -> bool:
+        """Return whether each had tags of the same kinds as these."""
+        ...
 
 
 class WholeJournal(EventStore, Protocol):
@@ -24,6 +63,10 @@ class WholeJournal(EventStore, Protocol):
         """The type names of archived and deleted events."""
         ...
 
-    def check_removed_had(self, type_name: str, tag_starts: Collection[str], after: int) -> None:
-        """Raise `EventsRemovedError` if an unreadable event after a position may lack a tag with such a start."""
+    def removed(self, selection: Selection, after: int) -> Sequence[RemovedEvents]:
+        """Return the archived and deleted events after a position that a selection may include."""
+        ...
+
+    def missed(self, selection: Selection, after: int) -> Sequence[RemovedEvents]:
+        """Return those of `removed` that it cannot read."""
         ...

@@ -1,4 +1,4 @@
-"""Write a journal with the bases of a subclass, a note of compared tags, and the kinds of tags of deleted events.
+"""Write a journal with the bases of a subclass, a note of compared tags, and a description of deleted events.
 
 python -m tests.data.stored.write_decisions PATH
 """
@@ -24,6 +24,7 @@ async def write(path: str) -> None:
     async with Journal.open(path) as journal:
         old, hall = journal.event_stream("old", Booked), journal.event_stream("hall", Booked)
         await old.persist(Booked(1))
+        await old.persist(BookedAtTheDoor(1))
         await old.persist(Booked(2))
         await journal.delete_events(stream_id="old")
         await hall.persist([Booked(3)] * 1_000)

@@ -119,3 +119,46 @@ async def test_a_removal_has_the_same_effect_before_and_after_a_restart(opened, 
         assert [await outcome(journal, "old"), await outcome(journal, "new")] == expected
     async with opened() as journal:
         assert [await outcome(journal, "old"), await outcome(journal, "new")] == expected
+
+
+async def warnings_of_two_starts(opened, caplog, query: Query) -> list[str]:
+    caplog.clear()
+    for _ in range(2):
+        async with opened() as journal:
+            assert [(await journal.read(query)).events for _ in range(2)] == [[], []]
+    return caplog.messages
+
+
+@pytest.mark.parametrize(("tag", "count"), [("concert:old", 0), ("concert:no-17", 1)])
+async def test_removed_events_with_another_form_of_the_tag_are_reported_once(opened, caplog, tag, count):
+    async with opened() as journal:
+        await write(journal, {"concert": "old"}, tag, count=2)
+        await write(journal, {"concert": "last"}, "concert:last", count=1)
+        await journal.delete_events(stream_id="old")
+    messages = await warnings_of_two_starts(opened, caplog, Query(tags="concert:new", types=Sold))
+    assert ["up to position 2 were removed" in message for message in messages] == [True] * count
+
+
+async def test_each_change_of_the_tags_after_a_removal_is_reported(opened, caplog, monkeypatch):
+    async with opened() as journal:
+        await write(journal, {"code": "a"}, "hall:north", name="restarts.seated", count=2)
+        await write(journal, {"concert": "last"}, "concert:last", count=1)
+        await journal.delete_events(stream_id="old")
+    for hall, count in (("north", 0), ("south", 1), ("east", 1)):
+        monkeypatch.setitem(HALLS, "a", hall)
+        assert await warnings_of_two_starts(opened, caplog, Query(tags="hall:x", types=Seated, skip_removed=True)) == []
+        assert len(await warnings_of_two_starts(opened, caplog, Query(tags="hall:x", types=Seated))) == count
+
+
+async def test_an_unreadable_event_can_be_removed(opened):
+    async with opened() as journal:
+        await write(journal, {"code": "unknown"}, name="restarts.seated", count=2)
+        assert (await journal.delete_events(stream_id="old")).events == 1
+
+
+async def test_deleted_events_without_tags_are_gone_before_a_restart_too(opened):
+    async with opened() as journal:
+        await write(journal, {"concert": "old"}, count=2)
+        assert await sold(journal, "old") == 2
+        await journal.delete_events(stream_id="old")
+        assert await sold(journal, "old", skip_removed=True) == 1

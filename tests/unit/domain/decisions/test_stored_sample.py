@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from calliope import EventsRemovedError, Journal, Query, UnknownEventTypeError
+from calliope.retention.ledger import ledger_of
 from calliope.stores.record import decode_plain
 from calliope.streams.conditional.notes import NOTES_ID, Notes
 from tests.data.stored import write_decisions
@@ -25,3 +26,13 @@ async def test_the_sample_has_its_bases_its_note_and_its_kinds_of_tags(tmp_path)
             await journal.read(Query(tags="seat:1", types=Booked))
         seen = await journal.read(Query(tags="seat:8", types=Booked))
         await journal.event_stream("hall", Booked).persist(Booked(8), unless=seen.changed)
+
+
+@pytest.mark.anyio
+async def test_the_second_sample_describes_its_removed_events(tmp_path):
+    path, sample = tmp_path / "j.db", Path(write_decisions.__file__).with_name("decisions-2.db.gz")
+    path.write_bytes(gzip.decompress(sample.read_bytes()))
+    async with Journal.open(path) as journal:
+        booked, at_the_door = (await ledger_of(journal.store)).gaps
+        assert (len(booked.tag_recipe), at_the_door.bases) == (16, ("sample.booked",))
+        assert [booked.may_have_kinds_of([tag]) for tag in ("seat:8", "hall:8")] == [True, False]

@@ -2,10 +2,21 @@
 
 from dataclasses import dataclass
 from io import BytesIO
+from itertools import count as count_from
+from zlib import crc32
 
 import pytest
 
-from calliope import Condition, ConditionFailedError, Journal, Query, UnknownEventTypeError, UntypedEvent, event
+from calliope import (
+    Condition,
+    ConditionFailedError,
+    EventsRemovedError,
+    Journal,
+    Query,
+    UnknownEventTypeError,
+    UntypedEvent,
+    event,
+)
 from calliope.copying import copy_journal
 from calliope.event_log import import_rows
 from calliope.event_log.msgpack_records import export_msgpack, read_msgpack
@@ -45,25 +56,27 @@ async def journal(request, tmp_path):
         yield opened
 
 
-async def another_program_writes(journal: Journal, name: str, *bases: str, seat: int = 7) -> None:
-    attributes = SubclassAttributes(None, (f"seat:{seat}",), {}, {name: bases})
-    new = NewEvent(StoredType(name, 1), encode_plain({"seat": seat}), attributes)
+async def another_program_writes(
+    journal: Journal, name: str, *bases: str, seat: int = 7, tag: str = "seat:{}", field: str = "seat"
+) -> None:
+    attributes = SubclassAttributes(None, (tag.format(seat),), {}, {name: bases})
+    new = NewEvent(StoredType(name, 1), encode_plain({field: seat}), attributes)
     await journal.store.append(AppendRequest("other", "plain", [new], 0))
 
 
-async def book(journal, monkeypatch, query: Query, when: str, *written: str) -> None:
+async def book(journal, monkeypatch, query: Query, when: str, *written: str, **form: str) -> None:
     """Read and write, while another program writes at some moment."""
 
     async def overtaken(request):
         monkeypatch.undo()
-        await another_program_writes(journal, *written)
+        await another_program_writes(journal, *written, **form)
         return await journal.store.append_jointly(request)
 
     if when == "before the read":
-        await another_program_writes(journal, *written)
+        await another_program_writes(journal, *written, **form)
     unless = Condition(query) if when == "without a read" else (await journal.read(query)).changed
     if when in ("after the read", "without a read"):
-        await another_program_writes(journal, *written)
+        await another_program_writes(journal, *written, **form)
     if when == "under the lock":
         monkeypatch.setattr(journal.store, "append_jointly", overtaken)
     await journal.event_stream("hall", Booked).persist(Booked(7), unless=unless)
@@ -106,6 +119,52 @@ async def test_ignored_types_and_those_with_a_class_pass_in_silence(journal, mon
     await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
     await book(journal, monkeypatch, Query(tags="seat:7", types=Booked, ignore_unknown="Viewed"), when, name)
     assert caplog.messages == []
+
+
+@at_any_time
+@pytest.mark.parametrize("tag", ["seat:no-{}", "place:{}"])
+async def test_a_subclass_with_other_tags_than_its_base_declares_stops_the_write(journal, monkeypatch, when, tag):
+    await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=1, tag=tag)
+    query = Query(tags="seat:7", types=Booked)
+    with pytest.raises(ConditionFailedError if when == "under the lock" else UnknownEventTypeError):
+        await book(journal, monkeypatch, query, when, "BookedWithVoucher", "unknown.booked", tag=tag)
+    assert await journal.store.stream("hall") is None
+    with pytest.raises(UnknownEventTypeError, match=r"position 2 .* subclass"):
+        await journal.read(query)
+    assert (await journal.read(Query(tags="seat:8", types=Booked))).events == []
+    assert (await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))).events == []
+
+
+async def test_a_subclass_that_its_base_cannot_read_is_logged_once(journal, caplog):
+    for seat in (7, 8):
+        await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", tag="place:{}", field="place")
+        await journal.read(Query(tags=f"seat:{seat}", types=Booked))
+    (message,) = caplog.messages
+    assert "lacks the class of type 'BookedWithVoucher'" in message
+
+
+@pytest.mark.parametrize("tag", ["seat:{}", "place:{}"])
+async def test_a_deleted_subclass_stops_the_query(journal, tag):
+    await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", tag=tag)
+    await journal.event_stream("other", SeatCleaned).persist(SeatCleaned(1))
+    assert (await journal.delete_events(stream_id="other")).events == 1
+    with pytest.raises(EventsRemovedError):
+        await journal.read(Query(tags="seat:7", types=Booked))
+    await journal.read(Query(tags="seat:7", types=Booked, skip_removed=True))
+    await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))
+
+
+@pytest.mark.parametrize(
+    ("name", "tag", "count"), [("Reserved", "seat:{}", 1), ("Reserved", "click:{}", 0), ("SeatCleaned", "seat:{}", 0)]
+)
+async def test_a_deleted_unknown_type_is_logged_once_if_it_may_have_had_the_tags(journal, caplog, name, tag, count):
+    same_hash = next(n for n in count_from(8) if crc32(f"click:{n}".encode()) % 256 == crc32(b"seat:7") % 256)
+    for seat in (7, same_hash, 1):
+        await another_program_writes(journal, name, seat=seat, tag=tag)
+    await journal.delete_events(stream_id="other")
+    for _ in range(2):
+        await journal.read(Query(tags="seat:7", types=Booked))
+    assert ["removed events of the unknown type" in message for message in caplog.messages] == [True] * count
 
 
 async def test_a_logged_type_still_stops_other_queries(journal):

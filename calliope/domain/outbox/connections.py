@@ -15,6 +15,7 @@ from calliope.domain.outbox.lost_files import check_in_place, check_pooled_in_pl
 from calliope.domain.outbox.other_databases import check_django, watch_session
 from calliope.domain.outbox.rows import Dialect
 from calliope.domain.outbox.sessions import connection_of, may_have_several_databases
+from calliope.domain.outbox.uncommitted import note_row
 from calliope.domain.sqlite_files import is_journal_or_keys
 
 _KINDS = {
@@ -145,6 +146,7 @@ def run(connection: Any, statements: Statements) -> list[Any]:
                 check_in_place(connection.connection, statements.adds_to, cursor.execute)
                 if statements.adds_to:
                     check_django(connection, statements.table)
+                note_row(connection, statements.adds_to)
                 return _rows(statements, texts, partial(_executed, cursor))
         case "psycopg2":
             with connection.cursor() as cursor:

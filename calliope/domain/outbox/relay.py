@@ -26,6 +26,7 @@ from calliope.domain.outbox.restores import checked_state, count_batch, heed_res
 from calliope.domain.outbox.rows import Row
 from calliope.domain.outbox.storing import Storing
 from calliope.domain.outbox.table import ParkedRow, Table
+from calliope.domain.outbox.uncommitted import warn_of_test_case
 from calliope.domain.reacting.leader_election import Turn, TurnLostError, queued
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import ERROR_CHARACTERS_MAX, storable
@@ -94,6 +95,7 @@ class Relay:
                 or feeds another journal.
             Exception: a database is unavailable. Calling again is safe.
         """
+        warn_of_test_case(self._name)
         with self._table() as table:
             outbox_id = (await checked_state(table, self._journal)).outbox_id
             through = await table.last_id()
@@ -127,9 +129,10 @@ class Relay:
 
     async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         outages = Outages(f"the relay of outbox {self._name}", self._clock.sleep)
-        outbox_id = None
+        outbox_id, has_warned = None, False
         with self._table() as table:
             while not stop.requested:
+                has_warned = has_warned or warn_of_test_case(self._name)
                 try:
                     outbox_id = outbox_id or await self._begin(table)
                     if not await table.is_idle():

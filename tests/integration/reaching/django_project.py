@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import unittest
 
 if sys.argv[1] == "psycopg2":
     sys.modules["psycopg"] = None  # Django would prefer it
@@ -11,6 +12,7 @@ import pytest
 from django.conf import settings
 from django.db import InternalError, connection, transaction
 from django.db.backends.signals import connection_created
+from django.test import TestCase
 from sqlalchemy import Column, MetaData, Table, select
 from sqlalchemy.dialects.postgresql import JSONB
 
@@ -61,7 +63,25 @@ async def main() -> None:
     await execute("DELETE FROM orders.sold")  # on a new connection
 
 
+async def relay() -> None:
+    async with Journal.open("memory://") as journal:
+        await OUTBOX.relay(journal, connection).catch_up()
+
+
+class Orders(TestCase):
+    def test_1_a_relay_warns_of_the_rows_of_this_test(self) -> None:
+        OUTBOX.add(connection, "order", Placed(8))
+        with self.assertLogs("calliope") as logged:
+            asyncio.run(relay())
+        assert "use TransactionTestCase" in logged.output[0]
+
+    def test_2_but_not_of_those_of_an_earlier_test(self) -> None:
+        with self.assertNoLogs("calliope", "WARNING"):
+            asyncio.run(relay())
+
+
 asyncio.run(main())
+assert unittest.main(argv=["test"], exit=False).result.wasSuccessful()
 if driver == "psycopg2":
     for options in ({"url": "postgresql:///shop"}, {"url": "memory://", "keys": "postgresql:///shop"}):
         with pytest.raises(ImportError, match=r"psycopg is not installed.*Django changes to psycopg 3"):

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from hashlib import blake2s
 
-from sqlalchemy import Executable, Table, text
+from sqlalchemy import Connection, Executable, Table, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.schema import CreateIndex, CreateTable
@@ -32,6 +32,18 @@ _TABLE = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 
+_IF_MISSING = re.compile(
+    rf"{_GAP}*CREATE\s+(?:UNLOGGED\s+|UNIQUE\s+)?(?:TABLE|INDEX)\s+IF\s+NOT\s+EXISTS\s+({_NAME})"
+    rf"(?:\s+ON\s+({_NAME})(?:\s+USING\s+\w+)?)?\s*\([^;]*;?\s*",
+    re.IGNORECASE | re.DOTALL,
+)
+"""Matches one statement that creates a table or an index, and names no schema."""
+
+_PRESENT = text(
+    "SELECT relname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
+    " WHERE nspname = current_schema()"
+)
+
 _CHANGES_BEHAVIOUR = re.compile(rf"{_GAP}*CREATE\s+(?:OR\s+REPLACE|(?:\w+\s+)?TRIGGER)\b", re.IGNORECASE | re.DOTALL)
 
 _OF_ANOTHER_VERSION = ("42703", "42883", "42P01", "42P16")
@@ -47,9 +59,12 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
         may_differ: whether the tables may be those of another version. Then leave out what would change how they
             behave, and what names a column that they lack.
     """
+    present: frozenset[str] = frozenset()
     if is_postgres(connection):
         await lock_definitions(connection)
-    await connection.execute(CreateTable(OFFSETS, if_not_exists=True))
+        present = await _present(connection)
+    for statement in _statements(OFFSETS, present):
+        await connection.execute(statement)
     await upgrade(connection)
     known = list((await other_entries(connection, "")).values())
     entries = known if may_differ else []
@@ -63,7 +78,7 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     filled = {table for entry in known if entry.position for table in entry.owned or ()}
     late = late_actions(connection, [each for each in fitting if isinstance(each, Table)])
     missing = await missing_tables(connection, (tables & filled) | {table for table, _ in late})
-    for statement in [statement for definition in fitting for statement in _statements(definition)]:
+    for statement in [statement for definition in fitting for statement in _statements(definition, present)]:
         try:
             async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
                 await connection.execute(statement)
@@ -103,9 +118,25 @@ def shape_of(definitions: Sequence[Definition]) -> str:
     return blake2s("\n".join(sorted(texts)).encode(), digest_size=6).hexdigest()
 
 
-def _statements(definition: Definition) -> list[Executable]:
+async def _present(connection: AsyncConnection) -> frozenset[str]:
+    """Return the names in the current schema; none if SQLAlchemy may put tables into another one."""
+    if (await connection.run_sync(Connection.get_execution_options)).get("schema_translate_map"):
+        return frozenset()
+    return frozenset((await connection.execute(_PRESENT)).scalars())
+
+
+def _statements(definition: Definition, present: frozenset[str]) -> list[Executable]:
+    """Return what creates a definition, except for the tables and indexes that are `present` in the current schema.
+
+    PostgreSQL checks the right to create before `IF NOT EXISTS`, so that would fail for a role that may only use them.
+    """
     if isinstance(definition, str):
+        found = _IF_MISSING.fullmatch(definition)
+        if found and {_unquoted(name) for name in found.groups() if name} <= present:
+            return []
         return [text(_UNESCAPED_COLON.sub(r"\\:", definition))]
+    if definition.schema is None and definition.name in present:
+        return [CreateIndex(index, if_not_exists=True) for index in definition.indexes if index.name not in present]
     indexes = [CreateIndex(index, if_not_exists=True) for index in definition.indexes]
     return [CreateTable(definition, if_not_exists=True), *indexes]
 

@@ -16,8 +16,11 @@ _READ_ONLY = "25006"
 _TOO_LONG = ("57014", "25P03", "25P04")
 """A statement was cancelled, or a statement or a transaction exceeded its time limit."""
 
-_PASSING = (*_LOST, _READ_ONLY, *_TOO_LONG, "40", "53", "55P03", "58030")
-"""Also conflicts with other transactions, exhausted resources, locks, and a failing disk."""
+_PASSING = (*_LOST, _READ_ONLY, *_TOO_LONG, "40", "530", "531", "532", "533", "55P03", "58030")
+"""Also conflicts with other transactions, exhausted resources, locks, and a failing disk.
+
+Not 53400, a configured limit such as `temp_file_limit`: the same statement exceeds it again.
+"""
 
 _CLOSED = ("connection already closed", "connection is closed", "connection has been closed", "cannot switch to state")
 """What psycopg2 and asyncpg say after a loss. They use the same classes for mistakes of a program."""

@@ -43,6 +43,7 @@ from calliope.domain.projections.sql.postgres import (
 )
 from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
 from calliope.domain.projections.sql.postgres_switch import switch_schema
+from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
 from calliope.domain.projections.sql.sqlite_place import DjangoConnection, SqlitePlace, path_beside
@@ -101,6 +102,7 @@ class SqlView:
         self.path = None if self._sqlite is None else self._sqlite.path
         self._engine = database if isinstance(database, AsyncEngine) else None
         self.schema_beside: str | None = None
+        self._unlogged: Sequence[str] = ()
         on_postgres = self._engine is not None and is_postgres(self._engine)
         self.can_rebuild = self._sqlite is not None or on_postgres
         self._tables, self._shape = table_names(self._definitions, keeps_case=on_postgres), shape_of(self._definitions)
@@ -293,7 +295,7 @@ class SqlView:
             return await claim.switch(connection, old, new)
 
         if rebuilt.schema_beside is not None:
-            return await switch_schema(_opened(self._writing), name, rebuilt.schema_beside, prepare)
+            return await switch_schema(_opened(self._writing), name, rebuilt.schema_beside, prepare, rebuilt._unlogged)  # noqa: SLF001
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
         self._usable(self._writing)
@@ -380,6 +382,8 @@ class SqlView:
             SqlView(beside, *self._given) as view,
         ):
             view.schema_beside = schema
+            async with transaction(engine) as connection:
+                view._unlogged = await unpublish(connection, schema)
             yield view
 
     async def _dispose(self) -> None:

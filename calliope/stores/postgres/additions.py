@@ -10,6 +10,7 @@ The last two are empty until the first removal, which sets the format to 3: earl
 damage. Each role gets the rights on these tables that correspond to its rights on `event`.
 """
 
+import logging
 from contextlib import suppress
 
 from psycopg import errors
@@ -53,15 +54,29 @@ _MAY_CREATE = (
 )
 _CAN_BE_ADDED = f"{_ARE_MISSING} AND format < {FORMAT_WITH_REMOVALS} AND {_MAY_CREATE} FROM journal"
 _TYPE_INDEX_CAN_BE_ADDED = f"{_IS_MISSING.format('event_by_type')} AND {_MAY_CREATE}"
+_WOULD_BE_SENT = """
+SELECT quote_ident(schemaname) FROM pg_publication JOIN pg_publication_tables USING (pubname)
+WHERE schemaname = current_schema() AND tablename = 'journal'
+    AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = pg_publication.oid AND prrelid = 'journal'::regclass)
+    AND EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())
+"""
+"""Has rows if a publication includes this schema's tables without listing them, and the database has a subscriber."""
+
+_logger = logging.getLogger(__name__)
 
 
-def add_tables_if_allowed(connection: Connection) -> None:
-    """Create the tables if they are missing and this session may create them."""
-    if connection.execute(_CAN_BE_ADDED).fetchone() == (True,):
+def add_tables_if_allowed(connection: Connection, shown: str) -> None:
+    """Create the tables if they are missing, this session may create them, and that stops no subscriber.
+
+    Args:
+        connection: has no open transaction.
+        shown: names the journal in a warning.
+    """
+    if _should_add(connection, shown, _CAN_BE_ADDED, _TABLES):
         with connection.transaction():
             connection.execute("SELECT FROM journal FOR UPDATE")
             add_tables(connection)
-    if connection.execute(_TYPE_INDEX_CAN_BE_ADDED).fetchone() == (True,):
+    if _should_add(connection, shown, _TYPE_INDEX_CAN_BE_ADDED, _TYPE_INDEX):
         # The journal works without the index, so a busy writer or an event trigger that forbids DDL is no error.
         refusals = errors.LockNotAvailable, errors.QueryCanceled, errors.InsufficientPrivilege, errors.RaiseException
         with suppress(*refusals), connection.transaction():
@@ -86,6 +101,22 @@ def add_tables(connection: Connection) -> None:
     """Create the tables if they are missing. The caller holds the journal's lock."""
     if connection.execute(_ARE_MISSING).fetchone() == (True,):
         _create(connection, _TABLES, _GRANTS)
+
+
+def _should_add(connection: Connection, shown: str, can_be_added: str, tables: str) -> bool:
+    """A subscriber stops at the first row of a table that it lacks. So leave published tables to the operator."""
+    if connection.execute(can_be_added.encode()).fetchone() != (True,):
+        return False
+    if published := connection.execute(_WOULD_BE_SENT).fetchone():
+        _logger.warning(
+            "%s lacks tables that make searches faster. They were not added, because they would stop a subscriber that"
+            " lacks them. Create them on each subscriber, then here, grant the rights on them, and refresh the"
+            " subscriptions: SET search_path TO %s; %s",
+            shown,
+            published[0],
+            " ".join(tables.split()),
+        )
+    return not published
 
 
 def _create(connection: Connection, tables: str, grants: dict[str, SQL]) -> None:

@@ -148,7 +148,7 @@ def create_or_check(connection: Connection, address: PostgresAddress) -> str:
         found = _found(connection, address)
     if found is None:
         raise JournalFormatError(f"{address.shown} has no journal in schema {address.schema!r}")
-    add_tables_if_allowed(connection)
+    add_tables_if_allowed(connection, address.shown)
     return found[1]
 
 

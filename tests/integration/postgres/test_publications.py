@@ -13,7 +13,7 @@ from calliope.domain import Outbox, Projection
 from calliope.domain.sql_view import SqlView
 from calliope.personal.postgres_keys import PostgresKeys
 from tests.integration.postgres.test_removing_and_searching import of
-from tests.postgres import OwnServer
+from tests.postgres import OwnServer, own_server
 
 pytestmark = pytest.mark.anyio
 
@@ -146,3 +146,30 @@ async def test_a_published_view_table_without_a_key_is_named(url: str, caplog: p
     of(url, message.rpartition(": ")[2])
     async with SqlView(url, *tables):
         assert caplog.messages == [message]
+
+
+@pytest.mark.parametrize(
+    ("published", "is_added"), [("ALL TABLES", False), ("TABLES IN SCHEMA calliope", False), ("TABLE journal", True)]
+)
+@pytest.mark.slow
+async def test_a_table_that_would_stop_a_subscriber_is_left_to_the_operator(
+    published: str, is_added: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    with own_server() as server:
+        url = server.url
+        with psycopg.connect(url, autocommit=True) as connection:
+            connection.execute("ALTER SYSTEM SET wal_level = logical")
+        server.stop()
+        server.start()
+        await older_journal(url)
+        of(url, f"DROP TABLE event_by_type; CREATE PUBLICATION everything FOR {published}")
+        of(url, "SELECT pg_create_logical_replication_slot('subscriber', 'pgoutput')")
+        async with Journal.open(url) as journal:
+            await write(journal)
+        assert of(url, "SELECT to_regclass('event_by_type') IS NOT NULL") == is_added
+        assert len(caplog.messages) == (0 if is_added else 1)
+        for message in caplog.messages:
+            of(url, message.rpartition(": ")[2])
+        caplog.clear()
+        async with Journal.open(url):
+            assert not caplog.records

@@ -1,6 +1,6 @@
 """Reads the definitions of a view's tables from PostgreSQL's catalogs, without the names of their schemas."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from graphlib import TopologicalSorter
 from typing import NamedTuple
 
@@ -56,11 +56,20 @@ async def tables_of(connection: AsyncConnection, schema: str) -> list[Counterpar
     """
     found = await connection.execute(_TABLES, {"schema": schema, "offsets": OFFSETS.name})
     tables = {rebuilt: Counterparts(rebuilt, serving) for rebuilt, serving in found}
+    return [tables[name] for name in await referred_first(connection, schema, tables)]
+
+
+async def referred_first(connection: AsyncConnection, schema: str, tables: Collection[str]) -> list[str]:
+    """Return tables of a schema, each after those to which it refers.
+
+    Raises:
+        CycleError: the references form a circle.
+    """
     order = TopologicalSorter[str](dict.fromkeys(tables, ()))
     for referring, referred in await connection.execute(_REFERENCES, {"schema": schema}):
         if referred in tables:
             order.add(referring, referred)
-    return [tables[name] for name in order.static_order()]
+    return [name for name in order.static_order() if name in tables]
 
 
 async def are_alike(connection: AsyncConnection, tables: Sequence[Counterparts]) -> bool:

@@ -10,6 +10,7 @@ and is repeated later.
 """
 
 import logging
+from collections.abc import Sequence
 from graphlib import CycleError
 
 import anyio
@@ -23,6 +24,7 @@ from calliope.domain.projections.sql.foreign_keys import check_unreferenced
 from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres import allow_any_time
 from calliope.domain.projections.sql.postgres_shape import are_alike, tables_of
+from calliope.domain.projections.sql.published import check_not_emptied, published_among, warn_of_new_tables
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 WAIT_MILLISECONDS = 200
@@ -99,7 +101,7 @@ _GRANTS = text(
 )
 
 
-async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Prepare) -> bool:
+async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Prepare, unlogged: Sequence[str]) -> bool:
     """Replace the tables of a view with those in another schema; return False if `prepare` refuses that.
 
     Args:
@@ -107,6 +109,7 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
         name: the projection.
         schema: the other schema. No other session may write there.
         prepare: runs first in each attempt, and locks the projection's row.
+        unlogged: what `unpublish` has returned.
 
     If this is cancelled while it waits for readers, the old tables stay.
     """
@@ -118,35 +121,40 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
                 exchange = await prepare(connection)
                 if exchange is None:
                     return False
-                await _exchange(connection, name, schema, exchange)
-                return True
+                if unlogged:
+                    await check_not_emptied(connection, schema)
+                published = await _exchange(connection, name, schema, exchange, unlogged)
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
                 raise
+        else:
+            warn_of_new_tables(published)
+            return True
         attempts += 1
         if attempts == QUIET_ATTEMPTS:
             _logger.warning("the view in schema %s is rebuilt, and waits for a long transaction on the old one", schema)
         await anyio.sleep(PAUSE_SECONDS)
 
 
-async def _exchange(connection: AsyncConnection, name: str, schema: str, exchange: Exchange) -> None:
+async def _exchange(
+    connection: AsyncConnection, name: str, schema: str, exchange: Exchange, unlogged: Sequence[str]
+) -> Sequence[str]:
+    """Return the published tables that were replaced, and not only their rows."""
     if exchange.dropped or exchange.is_erasure:
         await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     if exchange.dropped:  # a SQL view that the new version replaces may still use them
-        await _exchange_tables(connection, schema, [quoted(table) for table in sorted(exchange.dropped)])
-        return
+        dropped = [quoted(table) for table in sorted(exchange.dropped)]
+        return await _exchange_tables(connection, schema, dropped, unlogged)
     try:
         tables = await tables_of(connection, schema)
         alike = await are_alike(connection, tables)
     except CycleError:
         alike = False
-    if alike:
-        await check_unreferenced(connection, name, [old for _, old in tables if old])
-        await _exchange_rows(
-            connection, schema, [(new, old) for new, old in tables if old], truncate=exchange.is_erasure
-        )
-    else:
-        await _exchange_tables(connection, schema, [])
+    if not alike:
+        return await _exchange_tables(connection, schema, [], unlogged)
+    await check_unreferenced(connection, name, [old for _, old in tables if old])
+    await _exchange_rows(connection, schema, [(new, old) for new, old in tables if old], truncate=exchange.is_erasure)
+    return []
 
 
 async def _exchange_rows(
@@ -176,11 +184,16 @@ async def _exchange_rows(
         await run_sql(connection, statement)
 
 
-async def _exchange_tables(connection: AsyncConnection, schema: str, dropped: list[str]) -> None:
+async def _exchange_tables(
+    connection: AsyncConnection, schema: str, dropped: list[str], unlogged: Sequence[str]
+) -> Sequence[str]:
+    for table in unlogged:  # this copies the table, so it comes before the locks that make readers wait
+        await run_sql(connection, f"ALTER TABLE {table} SET LOGGED")
     await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     of_schema = {"schema": schema, "offsets": OFFSETS.name}
     objects = (await connection.execute(_OBJECTS, of_schema)).all()
     grants = (await connection.execute(_GRANTS, of_schema)).scalars().all()
+    published = await published_among(connection, [found.serving or found.rebuilt for found in objects])
     for kind in _DROPPED:
         old = [found.serving for found in objects if found.serving and found.serving_kind == kind]
         old += dropped if kind == "TABLE" else []
@@ -193,3 +206,4 @@ async def _exchange_tables(connection: AsyncConnection, schema: str, dropped: li
     # The schema must be empty now: CASCADE would also remove defaults and triggers from the new tables.
     await run_sql(connection, f"DROP TABLE {schema}.{OFFSETS.name}")
     await run_sql(connection, f"DROP SCHEMA {schema}")
+    return [table.removeprefix(f"{schema}.") for table in published]

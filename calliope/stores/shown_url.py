@@ -40,6 +40,8 @@ def _split_credentials(rest: str) -> tuple[str, str, str]:
         users, at, hosts = authority.rpartition("@")
         return users, at, f"{hosts}{slash}{path}"
     user, colon, password = authority.partition(":")
-    if user and colon and not password.isdecimal() and "@" in path.partition("?")[0]:
-        return rest.rpartition("@")  # a password with a slash: not a valid URL, but an error message will show it
+    if user and colon and not password.isdecimal():  # perhaps a password with a slash
+        may_be_servers = user.startswith("[") or "," in user or re.match(r"\d*([,?]|$)", password)
+        if "@" in (path.partition("?")[0] if may_be_servers else path):
+            return rest.rpartition("@")
     return "", "", rest

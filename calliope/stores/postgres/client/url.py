@@ -33,11 +33,12 @@ WRITABLE = {"target_session_attrs": "read-write"}
 _OF_SQLALCHEMY = frozenset({"prepared_statement_cache_size", "statement_cache_size", "prepare_threshold"})
 """Parameters of drivers that the URL of an engine may have. Calliope decides itself what it prepares."""
 
-_URL = re.compile(
-    r"postgres(?:ql)?(?:\+(?P<driver>\w+))?://(?:(?P<user>[^:@/]*)(?::(?P<password>[^@/]*))?@)?"
-    r"(?P<servers>[^/?]*)(?:/(?P<dbname>[^?]*))?(?:\?(?P<query>.*))?",
-    re.DOTALL,
+_PATTERN = (
+    r"postgres(?:ql)?(?:\+(?P<driver>\w+))?://(?:(?P<user>[^:@/]*)(?::(?P<password>{password}))?@)?"
+    r"(?P<servers>[^/?]*)(?:/(?P<dbname>[^?]*))?(?:\?(?P<query>.*))?"
 )
+_URL = re.compile(_PATTERN.format(password="[^@/]*"), re.DOTALL)
+_WITH_SLASH_IN_PASSWORD = re.compile(_PATTERN.format(password="[^@]*"), re.DOTALL)
 _SERVER = re.compile(r"(?:\[([^\]]+)\]|([^:\[][^:]*|))(?::(.*))?", re.DOTALL)
 
 
@@ -69,13 +70,13 @@ class PostgresUrl:
         Raises:
             ValueError: the URL is invalid.
         """
-        shown, parts = without_password(url), _URL.fullmatch(url)
+        shown, parts = without_password(url), _parts_of(url)
         try:
             if parts is None:
                 raise ValueError("it must start with postgresql://")
             given = {name: parts[name] for name in ("user", "password", "dbname")} | _servers(parts["servers"])
             given = {name: _decoded(value) for name, value in given.items() if value}
-            pairs = list(_pairs(parts["query"] or ""))
+            pairs = list(_pairs(parts["query"] or "", parts["driver"]))
             given |= _of_libpq([each for each in pairs if each[0] not in OUR_PARAMETERS], parts["driver"])
         except ValueError as error:
             raise ValueError(f"{shown!r} is not a PostgreSQL URL: {error}") from None
@@ -102,6 +103,13 @@ def names_any_of_several(given: Mapping[str, object]) -> bool:
     return "," in f"{given.get('host', '')}{given.get('hostaddr', '')}" and "target_session_attrs" not in given
 
 
+def _parts_of(url: str) -> re.Match[str] | None:
+    """Allow a slash in a password, as SQLAlchemy does. libpq takes the start of such a password for a port."""
+    parts = _URL.fullmatch(url)
+    has_no_valid_port = parts and re.match(r"[^:\[,]*:\d*[^\d,]", parts["servers"]) and "port=" not in url
+    return _WITH_SLASH_IN_PASSWORD.fullmatch(url) if has_no_valid_port else parts
+
+
 def _servers(text: str) -> dict[str, str]:
     hosts, ports = [], []
     for server in text.split(","):
@@ -112,11 +120,11 @@ def _servers(text: str) -> dict[str, str]:
     return {"host": ",".join(hosts), "port": ",".join(ports)}
 
 
-def _pairs(query: str) -> Iterator[tuple[str, str]]:
+def _pairs(query: str, driver: str | None) -> Iterator[tuple[str, str]]:
     """Yield the decoded name and the encoded value of each parameter."""
     for parameter in filter(None, query.split("&")):
         name, equals, value = parameter.partition("=")
-        if unquote(name) not in OUR_PARAMETERS and (not equals or "=" in value):
+        if unquote(name) not in OUR_PARAMETERS and (not equals or ("=" in value and driver is None)):
             raise ValueError("each parameter needs exactly one '='; write any other one as %3D")
         yield _decoded(name), value
 

@@ -1,5 +1,7 @@
 """Calliope understands PostgreSQL URLs in the same way as libpq."""
 
+import re
+
 import psycopg
 import pytest
 from hypothesis import given, strategies
@@ -76,12 +78,26 @@ def test_every_url_that_libpq_accepts_has_the_same_parts(pieces: list[str]) -> N
         expected = conninfo_to_dict(url)
     except (psycopg.ProgrammingError, UnicodeDecodeError):
         return
+    if not re.fullmatch(r"[\d,]*", expected.get("port", "")):  # libpq refuses it when it connects
+        return
     assert PostgresUrl.parse(url).given == expected
 
 
 def test_a_url_that_names_a_driver_follows_the_rules_of_sqlalchemy() -> None:
     url = PostgresUrl.parse("postgresql+asyncpg:///d?host=a:1&host=b:2&ssl=require&prepared_statement_cache_size=0")
     assert (url.driver, url.given) == ("asyncpg", {"dbname": "d", "host": "a,b", "port": "1,2", "sslmode": "require"})
+
+
+@pytest.mark.parametrize("scheme", ["postgres", "postgresql+psycopg2"])
+@pytest.mark.parametrize("password", ["se/cr+et==", "7e/c?ret", "s?e/cret"])
+def test_a_password_may_have_a_slash(scheme: str, password: str) -> None:
+    url = PostgresUrl.parse(f"{scheme}://ada:{password}@db:5433/shop")
+    assert url.given == {"user": "ada", "password": password, "host": "db", "port": "5433", "dbname": "shop"}
+    assert url.shown == f"{scheme}://ada@db:5433/shop"
+
+
+def test_a_url_that_names_a_driver_may_have_equals_signs_in_a_value() -> None:
+    assert PostgresUrl.parse("postgresql+psycopg://?options=-csearch_path=a").given == {"options": "-csearch_path=a"}
 
 
 def test_an_old_psycopg_is_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:

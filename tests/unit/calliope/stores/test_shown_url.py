@@ -8,6 +8,7 @@ from calliope.stores.shown_url import without_password, without_passwords
     [
         ("sqlite:////a/b.db", "sqlite:////a/b.db"),
         ("memory://", "memory://"),
+        ("postgresql://one:1,two:2/d?user=a@b", "postgresql://one:1,two:2/d?user=a@b"),
         ("postgresql://ann@host/d?schema=s", "postgresql://ann@host/d?schema=s"),
         ("postgresql://ann:secret@host:5432/d?schema=s", "postgresql://ann@host:5432/d?schema=s"),
         ("postgresql://ann:se%40cret@host", "postgresql://ann@host"),
@@ -22,7 +23,7 @@ def test_a_url_is_shown_without_its_secrets(url: str, shown: str) -> None:
     assert without_password(url) == shown
 
 
-@pytest.mark.parametrize("password", ["se?cret", "se#cret", "se/cret", "se@cret", "se:cret", "se%2Fcret"])
+@pytest.mark.parametrize("password", ["se?cret", "se#cret", "se/cret", "s/e?cret", "se@cret", "se:cret", "se%2Fcret"])
 def test_a_password_is_hidden_whatever_characters_it_contains(password: str) -> None:
     assert (
         without_password(f"postgresql://ann:{password}@host:5432/d?schema=s") == "postgresql://ann@host:5432/d?schema=s"

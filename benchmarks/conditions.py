@@ -40,7 +40,7 @@ def conditions_on_sqlite(setting: Setting) -> Table:
     def ours(way: str) -> Callable[[], float]:
         return setting.in_folder(lambda folder: asyncio.run(_appends(str(folder / "journal.db"), way, count)))
 
-    contenders = [*_ours(ours), *_umadb(setting, theirs)]
+    contenders = [*_ours(ours, target=0.5), *_umadb(setting, theirs, target=1)]
     title = f"SQLite: {CALLERS} concurrent callers, each appends on a condition"
     return compare(setting, title, EVENTS_PER_SECOND, contenders, _NOTE.format(count=count, theirs=theirs))
 
@@ -82,16 +82,18 @@ def searches_by_tag(setting: Setting) -> Table:
         return compare(setting, title, MILLISECONDS, contenders, "Each search finds about ten events.")
 
 
-def _ours(measure: Callable[[str], Callable[[], float]]) -> list[Contender]:
+def _ours(measure: Callable[[str], Callable[[], float]], target: float | None = None) -> list[Contender]:
     return [
         Contender("calliope: persist(event, unless=…)", measure("condition")),
-        Contender("calliope: persist(event), with its tag", measure("tag"), target=0.5),
+        Contender("calliope: persist(event), with its tag", measure("tag"), target),
     ]
 
 
-def _umadb(setting: Setting, count: int) -> list[Contender]:
+def _umadb(setting: Setting, count: int, target: float | None = None) -> list[Contender]:
     return [
-        Contender(peer.NAME, setting.in_folder(partial(peer.append, payload=PAYLOAD, callers=CALLERS, count=count)), 1)
+        Contender(
+            peer.NAME, setting.in_folder(partial(peer.append, payload=PAYLOAD, callers=CALLERS, count=count)), target
+        )
         for peer in installed("umadb_peer")
     ]
 

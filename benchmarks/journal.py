@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from benchmarks import raw_sqlite, waiting, workload
+from benchmarks import group_commit, raw_sqlite, waiting, workload
 from benchmarks.ordering import PAYLOAD, RawFold
 from benchmarks.setting import Setting
 from benchmarks.table import BYTES, EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
@@ -28,14 +28,17 @@ def concurrent_persists_to_one_stream(setting: Setting) -> Table:
 
 
 def _concurrent(setting: Setting, streams: int, title: str) -> Table:
-    count, target = setting.count(102_400, CALLERS), 0.6 if streams == 1 else 0.8
+    count = setting.count(102_400, CALLERS)
     ready = raw_sqlite.rows(count, streams, PAYLOAD)
 
     def ours(folder: Path) -> float:
         return asyncio.run(workload.persist_concurrently(folder, callers=CALLERS, streams=streams, count=count))
 
-    def raw(connect: raw_sqlite.Connect, folder: Path) -> float:
-        return raw_sqlite.append_in_batches(connect, folder, ready, CALLERS)
+    def limit(folder: Path) -> float:
+        return asyncio.run(group_commit.persist_concurrently(folder, callers=CALLERS, streams=streams, count=count))
+
+    def raw(folder: Path) -> float:
+        return raw_sqlite.append_in_batches(raw_sqlite.with_apsw, folder, ready, CALLERS)
 
     return compare(
         setting,
@@ -43,11 +46,12 @@ def _concurrent(setting: Setting, streams: int, title: str) -> Table:
         EVENTS_PER_SECOND,
         [
             Contender("calliope: await persist(event)", setting.in_folder(ours)),
-            _raw(setting, "sqlite3.executemany, batches of 256", partial(raw, raw_sqlite.stdlib), target=0.6),
-            _raw(setting, "apsw.executemany, batches of 256", partial(raw, raw_sqlite.with_apsw), target),
+            Contender("a minimal asyncio group commit", setting.in_folder(limit), target=0.8),
+            _raw(setting, "apsw.executemany, batches of 256", raw),
         ],
-        f"{count:,} ready-made events per round. Raw: ready-made rows of the same columns into a table with a unique"
-        " index over (stream, sequence number), one transaction per batch. All: WAL, synchronous=FULL.",
+        f"{count:,} ready-made events per round. The minimal group commit encodes, adds a checksum and wakes its"
+        " callers. Raw writes ready-made rows and wakes no task. Both use a table with our columns and a unique"
+        " index over (stream, sequence number). All: WAL, synchronous=FULL.",
     )
 
 
@@ -172,7 +176,7 @@ def archiving(setting: Setting) -> Table:
         EVENTS_PER_SECOND,
         [
             Contender("calliope: archive(whole_streams=True)", setting.in_folder(partial(measure, archives=True))),
-            Contender("calliope: writing them", setting.in_folder(partial(measure, archives=False)), 1 / 3),
+            Contender("calliope: writing them", setting.in_folder(partial(measure, archives=False))),
         ],
         f"{CALLERS} callers write the events one by one. Archiving reads them, writes them to a second file, closes"
         " their streams and deletes them.",

@@ -20,6 +20,7 @@ from calliope.domain.sql_view import SqlView
 
 CREATE = "CREATE TABLE IF NOT EXISTS item (position INTEGER PRIMARY KEY, sku TEXT NOT NULL, quantity INTEGER NOT NULL)"
 INSERT = "INSERT INTO item VALUES (:position, :sku, :quantity)"
+UPDATE = "UPDATE item SET quantity = quantity + :quantity WHERE position = :position"
 PREVIOUS = "SELECT quantity FROM item WHERE position = :position"
 WAIT_SECONDS = 0.005
 
@@ -41,6 +42,24 @@ def into_sqlite(setting: Setting) -> Table:
             "Ours reads the journal, makes a dataclass of each record, calls its handler, and keeps the offset in the"
             f" transaction of up to {BATCH_RECORDS} events. Raw writes ready-made rows, as many per transaction. Both:"
             " WAL, synchronous=NORMAL. Opening is not measured.",
+        )
+
+
+def two_statements(setting: Setting) -> Table:
+    """Measure a projection that inserts and updates in turn."""
+    with _stored(setting) as (count, journal):
+        rows = (count + 1) // 2
+        return compare(
+            setting,
+            f"A projection of {count:,} events into an SQLite table, with two statements",
+            EVENTS_PER_SECOND,
+            [
+                Contender(
+                    "calliope: INSERT and UPDATE in turn", _projecting(setting, journal, count, _alternating, rows)
+                ),
+                Contender("calliope: only INSERT", _projecting(setting, journal, count, _writing), target=1 / 1.2),
+            ],
+            "One rows.write(…) for each event. Every second event updates the row of the event before it.",
         )
 
 
@@ -88,6 +107,15 @@ def _writing(projection: Projection[SqlTransaction]) -> None:
         rows.write(INSERT, position=record.position, sku=record.data.sku, quantity=record.data.quantity)
 
 
+def _alternating(projection: Projection[SqlTransaction]) -> None:
+    @projection.on(ItemAdded)
+    def added(record: RecordedEvent[ItemAdded], rows: SqlTransaction) -> None:
+        if record.position % 2:
+            rows.write(INSERT, position=record.position, sku=record.data.sku, quantity=record.data.quantity)
+        else:
+            rows.write(UPDATE, position=record.position - 1, quantity=record.data.quantity)
+
+
 def _executing(projection: Projection[SqlTransaction]) -> None:
     @projection.on(ItemAdded)
     async def added(record: RecordedEvent[ItemAdded], rows: SqlTransaction) -> None:
@@ -101,11 +129,13 @@ def _reading(projection: Projection[SqlTransaction]) -> None:
         rows.write(INSERT, position=record.position, sku=record.data.sku, quantity=before + record.data.quantity)
 
 
-def _projecting(setting: Setting, journal: Path, count: int, register: Register) -> Callable[[], float]:
-    return setting.in_folder(lambda folder: asyncio.run(_project(journal, folder, count, register)))
+def _projecting(
+    setting: Setting, journal: Path, count: int, register: Register, rows: int | None = None
+) -> Callable[[], float]:
+    return setting.in_folder(lambda folder: asyncio.run(_project(journal, folder, count, register, rows or count)))
 
 
-async def _project(path: Path, folder: Path, count: int, register: Register) -> float:
+async def _project(path: Path, folder: Path, count: int, register: Register, expected: int) -> float:
     async with Journal.open(path) as journal, SqlView(folder / "view.db", CREATE) as view:
         projection = Projection("items", journal, view)
         register(projection)
@@ -113,7 +143,7 @@ async def _project(path: Path, folder: Path, count: int, register: Register) -> 
         await projection.catch_up()
         elapsed = time.perf_counter() - began
         rows = await view.fetch("SELECT count(*) AS n FROM item")
-    _check(rows[0].n, count)
+    _check(rows[0].n, expected)
     return count / elapsed
 
 
@@ -156,4 +186,4 @@ def _check(found: int, expected: int) -> None:
         raise RuntimeError(f"the view has {found} rows, not {expected}")
 
 
-BENCHMARKS: tuple[Benchmark, ...] = (into_sqlite, in_partitions)
+BENCHMARKS: tuple[Benchmark, ...] = (into_sqlite, two_statements, in_partitions)

@@ -66,20 +66,18 @@ def rows(count: int, streams: int, payload: bytes) -> list[Row]:
 def append_in_batches(connect: Connect, folder: Path, ready: Sequence[Row], batch: int) -> float:
     """Write rows by executemany, one transaction per batch; return rows per second."""
     with closing(connect(folder / "raw.db")) as connection:
-        _create(connection)
+        create(connection)
         batches = [ready[start : start + batch] for start in range(0, len(ready), batch)]
         began = time.perf_counter()
         for part in batches:
-            connection.execute("BEGIN IMMEDIATE")
-            connection.executemany(_INSERT, part)
-            connection.execute("COMMIT")
+            commit(connection, part)
         return len(ready) / (time.perf_counter() - began)
 
 
 def append_one_by_one(connect: Connect, folder: Path, ready: Sequence[Row], seconds: float) -> float:
     """Write rows, one transaction each, for some time; return rows per second."""
     with closing(connect(folder / "raw.db")) as connection:
-        _create(connection)
+        create(connection)
         written = 0
         began = time.perf_counter()
         deadline = began + seconds
@@ -96,10 +94,8 @@ def append_one_by_one(connect: Connect, folder: Path, ready: Sequence[Row], seco
 def fill(path: Path, ready: Sequence[Row]) -> None:
     """Make a file that holds rows."""
     with closing(stdlib(path)) as connection:
-        _create(connection)
-        connection.execute("BEGIN IMMEDIATE")
-        connection.executemany(_INSERT, ready)
-        connection.execute("COMMIT")
+        create(connection)
+        commit(connection, ready)
 
 
 def fetch(path: Path, stream: int, consume: Callable[[Sequence[Any]], object] = bool) -> float:
@@ -114,7 +110,15 @@ def fetch(path: Path, stream: int, consume: Callable[[Sequence[Any]], object] = 
         return count / (time.perf_counter() - began)
 
 
-def _create(connection: Any) -> None:
+def commit(connection: Any, ready: Sequence[Row]) -> None:
+    """Write rows in one transaction."""
+    connection.execute("BEGIN IMMEDIATE")
+    connection.executemany(_INSERT, ready)
+    connection.execute("COMMIT")
+
+
+def create(connection: Any) -> None:
+    """Create the table and its index."""
     for statement in _CREATE:
         connection.execute(statement)
 

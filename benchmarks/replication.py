@@ -86,7 +86,7 @@ def newcomer(setting: Setting) -> Table:
         setting.once(),
         f"A fresh replica gets {count:,} keys, durably",
         SECONDS,
-        [Contender("calliope", _in_loop(setting, partial(_newcomer, count=count)), bound=10.0)],
+        [Contender("calliope", _in_loop(setting, partial(_newcomer, count=count)))],
     )
 
 

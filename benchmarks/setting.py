@@ -23,7 +23,7 @@ class Setting:
     directory: Path
     share: float = 1.0
     rounds: int = 5
-    seconds: float = 20.0
+    seconds: float = 8.0
     trace: Path | None = None
 
     def count(self, full: int, least: int = 1) -> int:

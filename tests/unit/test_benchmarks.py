@@ -3,11 +3,17 @@
 Many start processes or servers, so `make test-all` runs the first of each group and `make soak` the others.
 """
 
+import asyncio
 import gc
+import multiprocessing
+import signal
+import sqlite3
+from contextlib import closing
 from math import isfinite
 
 import pytest
 
+from benchmarks import group_commit
 from benchmarks.__main__ import GROUPS, main
 from benchmarks.rendering import as_text, summary
 from benchmarks.setting import Setting
@@ -137,6 +143,54 @@ def test_single_tables_are_selected_by_name(capsys, monkeypatch):
     shown = capsys.readouterr().out
     assert "Walking" in shown
     assert "Racing" not in shown
+
+
+def spinning(setting):
+    def spin():
+        while True:
+            pass
+
+    async def start():
+        asyncio.get_running_loop().call_soon(spin)
+        await asyncio.Event().wait()
+
+    asyncio.run(start())
+
+
+def waiting_for_a_worker(setting):
+    worker = multiprocessing.get_context("spawn").Process(target=signal.pause)
+    worker.start()
+    try:
+        signal.pause()
+    finally:
+        worker.join()
+
+
+def raising(setting):
+    raise RuntimeError("the view has no rows")
+
+
+@pytest.mark.parametrize("broken", [spinning, waiting_for_a_worker, raising])
+def test_a_benchmark_that_never_ends_or_raises_fails_with_its_name_and_the_next_one_runs(broken, capsys, monkeypatch):
+    def walking(setting):
+        signal.setitimer(signal.ITIMER_REAL, 0)  # a busy machine must not fail this one too
+        return Table("Walking", Unit("steps"), (Row("ours", (1.0,)),))
+
+    monkeypatch.setitem(GROUPS, "text", (broken, walking))
+
+    assert main(["text", "--limit", "0.5"]) == 1
+
+    shown = capsys.readouterr().out
+    assert shown.endswith(f"FAILED: text --table {broken.__name__}\n")
+    assert " s: text --table walking\n" in shown
+
+
+def test_the_minimal_group_commit_stores_every_event(tmp_path):
+    asyncio.run(group_commit.persist_concurrently(tmp_path, callers=4, streams=2, count=12))
+
+    with closing(sqlite3.connect(tmp_path / "raw.db")) as connection:
+        streams = connection.execute("SELECT count(*), max(sequence_number) FROM event GROUP BY stream").fetchall()
+    assert streams == [(6, 6), (6, 6)]
 
 
 def test_an_unknown_table_is_refused_and_the_error_lists_valid_names(capsys):

@@ -30,7 +30,7 @@ def write_backlog(replica: Replica, form: str, size: int) -> dict[str, int]:
         replica.do("update", "large", "LWWRegister", "assign", "")
     replica.do("attach", *((1, size) if form == "event" else (size // 1000, 1000)))
     if form == "snapshot":
-        assert replica.do("compact")
+        replica.compact()
     return replica.do("held")
 
 

@@ -122,6 +122,14 @@ class Replica:
         """Restart a node without any connection. Its next start connects again."""
         self.restart(release, offline=True, listen=None, peers=[])
 
+    def compact(self) -> None:
+        """Shorten the log, so that a newcomer needs a snapshot. Writes become stable only at a later tick."""
+
+        def check() -> None:
+            assert self.do("compact"), f"the log of {self.name} still has all its entries"
+
+        eventually(check)
+
     def has_logged(self, pattern: str) -> bool:
         return any(re.search(pattern, text) for _, text in self.logged)
 

@@ -92,7 +92,7 @@ def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, 
     ledger.add(berlin, "deleted", "milk")
     ledger.delete(berlin, "deleted")
     ledger.fill_log(berlin)
-    assert berlin.do("compact")
+    berlin.compact()
     lisbon = site.node("lisbon", peers=[berlin]).start(other)
     ledger.write(lisbon)
     ledger.settle(berlin, lisbon)

@@ -20,7 +20,7 @@ def test_a_hub_serves_devices_of_both_releases(releases, site, ledger):
     hub.do("add_space")
     ledger.write(hub)
     ledger.fill_log(hub)
-    assert hub.do("compact")
+    hub.compact()
     till, van = site.device("till", hub).start(other), site.device("van", hub).start(one)
     screen = site.device("screen", hub, reader=True).start(other)
     person = ledger.write(van, till)

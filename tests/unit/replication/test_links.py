@@ -5,6 +5,7 @@ import anyio
 import pytest
 
 from calliope.flow import Backoff
+from calliope.runtime.background_tasks import single_error
 from calliope.testing import ManualClock
 from replication.connections.links import ADDRESSES_MAX, SIMULTANEOUS_SECONDS, Links
 from replication.errors import PeerError
@@ -259,10 +260,9 @@ async def test_an_error_of_our_own_ends_the_run(network, clock):
 
     a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B", "A")
     a.links._on_connection = serve
-    with pytest.raises(ExceptionGroup) as failed:
+    with pytest.raises(LookupError, match="a bug of ours"), single_error():
         async with running(clock, a, b):
             await anyio.sleep_forever()
-    assert failed.group_contains(LookupError, match="a bug of ours")
 
 
 async def test_addresses_that_others_have_told_are_dialled_until_they_are_not_wanted_any_more(network, clock):

@@ -59,6 +59,7 @@ class EffectQueue:
         self._waiting: deque[Persist | Action] = deque()
         self._sends_waiting = 0
         self._underway: list[Persist] = []
+        self._reads: deque[Reading] = deque()  # the first one is being carried out
         self._single_receives = 0  # this many of the next receives are stored one by one, to find the wrong one
 
     def __iter__(self) -> Iterator[Persist]:
@@ -76,8 +77,10 @@ class EffectQueue:
             return
         for send in effects.send:
             self._act(send)
-        if effects.read or effects.refuse or effects.announce:
-            for action in (*effects.read, *effects.refuse, *effects.announce):
+        for read in effects.read:
+            self._read(read)
+        if effects.refuse or effects.announce:
+            for action in (*effects.refuse, *effects.announce):
                 self._act(action)
 
     def forget(self, peer: str) -> None:
@@ -132,6 +135,18 @@ class EffectQueue:
             self._act(Refuse(first.peer, f"sent what cannot be stored: {error}"))
             return False
         return True
+
+    def _read(self, read: Reading) -> None:
+        """Carry out a read after those in progress. A page from memory asks for the next at once, without a bound."""
+        self._reads.append(read)
+        if len(self._reads) > 1:
+            return
+        try:
+            while self._reads:
+                self._act(self._reads[0])
+                self._reads.popleft()
+        finally:
+            self._reads.clear()
 
     def _joined(self, first: Receive) -> Receive:
         """Return the next receives as one, as long as they follow each other directly and belong to no snapshot."""

@@ -67,6 +67,19 @@ def test_effects_that_store_nothing_are_executed_immediately_in_the_order_of_the
     assert queue.next() is None
 
 
+def test_reads_that_are_answered_at_once_and_ask_for_the_next_page_do_not_recurse():
+    pages = []
+
+    def answer(read):
+        pages.append(read.after)
+        if read.after < 5000:
+            queue.add(Effects(read=[Read("ben", NOTHING, read.after + 1, 1, 1)]))
+
+    queue = EffectQueue(Core(), lambda: 0.0, answer)
+    queue.add(Effects(read=[READ]))
+    assert pages == list(range(5001))
+
+
 def test_a_message_waits_until_its_effects_are_stored_and_no_later_message_overtakes_it():
     queue = Queue()
     queue.add(Effects(persist=[Remember("x", b"1"), Remember("y", b"2")], send=[say("ben", 1)]))

@@ -104,10 +104,6 @@ class AllClasses:
                     for name in definition_of(each).names:
                         self._by_name.setdefault(name, []).append(each)
 
-    def has(self, name: str) -> bool:
-        """Return whether a class has a stored name."""
-        return name in self._by_name
-
     def can_read(self, record: StoredRecord) -> bool:
         """Return whether a class has the name of a record's type, and fits its payload."""
         plain = structs.replace(record, payload=as_forgotten(record.payload))

@@ -152,7 +152,8 @@ class UnknownTypes:
                 raise EventsRemovedError(gap.stream_id, gap.sequence_number, gap.position)
             if query.ignore_unknown is None and gap.type not in self._removed_reported:
                 self._removed_reported.add(gap.type)
-                if self._unknown[gap.type] is None and not AllClasses().has(gap.type):
+                # Without a payload, nothing shows whether a class of the same name is a class of these events.
+                if self._unknown[gap.type] is None and not self._known.knows(gap.type):
                     _logger.warning(
                         "%s may overlook removed events of the unknown type %r. %s", query, gap.type, _REMEDY
                     )

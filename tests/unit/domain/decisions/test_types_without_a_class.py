@@ -155,13 +155,20 @@ async def test_a_deleted_subclass_stops_the_query(journal, tag):
 
 
 @pytest.mark.parametrize(
-    ("name", "tag", "count"), [("Reserved", "seat:{}", 1), ("Reserved", "click:{}", 0), ("SeatCleaned", "seat:{}", 0)]
+    ("name", "tag", "count"),
+    [
+        ("Reserved", "seat:{}", 1),
+        ("Reserved", "click:{}", 0),
+        ("SeatHeld", "seat:{}", 1),
+        ("SeatCleaned", "seat:{}", 0),
+    ],
 )
 async def test_a_deleted_unknown_type_is_logged_once_if_it_may_have_had_the_tags(journal, caplog, name, tag, count):
     same_hash = next(n for n in count_from(8) if crc32(f"click:{n}".encode()) % 256 == crc32(b"seat:7") % 256)
     for seat in (7, same_hash, 1):
         await another_program_writes(journal, name, seat=seat, tag=tag)
     await journal.delete_events(stream_id="other")
+    journal.event_stream("cleaning", SeatCleaned)
     for _ in range(2):
         await journal.read(Query(tags="seat:7", types=Booked))
     assert ["removed events of the unknown type" in message for message in caplog.messages] == [True] * count

@@ -68,7 +68,8 @@ class SqlTransaction:
             self._objects.before_statement()
             self._objects.expire_updated(executable, values)
         last = self._queue[-1] if self._queue else None
-        if isinstance(last, tuple) and last[0] is executable:
+        # SQLAlchemy takes the columns of all rows from the first one.
+        if isinstance(last, tuple) and last[0] is executable and last[1][0].keys() == values.keys():
             last[1].append(values)
         else:
             self._queue.append((executable, [values]))

@@ -227,3 +227,12 @@ async def test_a_handler_may_catch_the_error_of_its_own_write(club, caplog, own,
         await run(club, view, adding(1), adding(2), catching(*own), catching(3), adding(4))
         assert await numbers(view) == [1, 2, 3, 4]
     assert ("were not run" in caplog.text) == is_reported
+
+
+async def test_writes_of_one_statement_may_have_different_values(club):
+    table = Table("pair", MetaData(), Column("n", Integer, primary_key=True), Column("x", Integer))
+    add = table.insert()
+    steps = [lambda rows, values=values: rows.write(add, **values) for values in ({"n": 1}, {"n": 2, "x": 5})]
+    async with club.view(table) as view:
+        await run(club, view, *steps)
+        assert [tuple(row) for row in await view.fetch("SELECT n, x FROM pair ORDER BY n")] == [(1, None), (2, 5)]

@@ -51,7 +51,8 @@ class Gap:
         kind: the kind of their streams.
         tag_kinds: the kinds of tags that each of them had; see `kind_of_tag`. Earlier releases note none.
         any_tag_kinds: a bit for each kind of tag that any of them had.
-        tag_recipe: the digest of the code by which each of them had all its declared tags; empty if there is none.
+        tag_recipe: a digest of the code that declared their tags at the removal. Empty if any of them lacked a
+            declared tag, could not be compared, or was compared by other code.
         bases: the stored names of their base classes.
     """
 

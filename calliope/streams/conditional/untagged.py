@@ -179,7 +179,10 @@ class Untagged:
                 known.reported.add(gap.type)
 
     async def recipes_of(self, records: Sequence[StoredRecord]) -> dict[str, str]:
-        """Return the digest of the tags' code for each type whose records all have their declared tags."""
+        """Return the digest of the tags' code for each type whose records all have their declared tags.
+
+        A type that cannot be compared is left out, so `check_removed` later warns about it.
+        """
         known, by_type, recipes = self._current(), defaultdict[str, list[StoredRecord]](list), {}
         for record in records:
             if record.type.name in known.names:

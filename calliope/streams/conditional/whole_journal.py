@@ -22,7 +22,7 @@ class RemovedEvents(Protocol):
 
     @property
     def tag_recipe(self) -> str:
-        """The digest of the code by which each had its declared tags, or empty."""
+        """A digest of the code that declared their tags at the removal; empty unless all had these tags."""
         ...
 
     @property

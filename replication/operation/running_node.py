@@ -125,7 +125,7 @@ class RunningNode:
         # First, because keys that are sent meanwhile are then found in the log.
         exchange = self._key_exchange if STREAM_ID.startswith(prefix) else None
         owes_keys = exchange is not None and await exchange.may_owe(is_behind=self._confirmations.is_behind)
-        found = await unsynced(store, self._whole_log, self._confirmations.confirmed(), prefix)
+        found = await unsynced(store, self._whole_log, self._confirmations, prefix)
         if owes_keys:
             found.events.setdefault(STREAM_ID, [])
         return found

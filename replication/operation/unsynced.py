@@ -4,6 +4,7 @@ They are read from the log, which also names deleted keys and has what other pro
 is compacted do the stored states have to be searched.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -21,6 +22,7 @@ from replication.keys.key_space import changes_value
 from replication.keys.names import REQUESTS
 from replication.keys.states.old_forgetting import NOTICES
 from replication.keys.states.record import decode_record
+from replication.operation.confirmations import Confirmations
 
 PAGE_BYTES = 256 * 1024
 """How much of the log to read at once: a few milliseconds of decoding."""
@@ -49,14 +51,22 @@ class Unsynced:
         return bool(self.keys or self.events) or not self.is_complete
 
 
-async def unsynced(store: ReplicaStore, log: WholeLog, confirmed: VersionVector, prefix: str) -> Unsynced:
-    """Return the changes beyond a vector, of the keys and streams with a prefix."""
+async def unsynced(store: ReplicaStore, log: WholeLog, confirmations: Confirmations, prefix: str) -> Unsynced:
+    """Return the unconfirmed changes of the keys and streams with a prefix."""
+    # Entries of other members that arrive during the reads are beyond this vector too, but need no confirmation.
+    confirmed = confirmations.confirmed()
+
+    def is_confirmed(entries: VersionVector) -> bool:
+        return not any(map(confirmations.is_own, entries.beyond(confirmed)))
+
     keys: set[str] = set()
     events: dict[str, list[str]] = {}
     after, head, floor = 0, None, store.floor
     while head is None or after < head:
         page = await log.read_log(have=confirmed, after=after, bytes_max=PAGE_BYTES)
         for entry in page.entries:
+            if not confirmations.is_own(entry.log_id):
+                continue
             for change in _changes_in(entry):
                 if entry.kind == "operations":
                     keys.update(_keys_of(change))
@@ -64,9 +74,9 @@ async def unsynced(store: ReplicaStore, log: WholeLog, confirmed: VersionVector,
                     events.setdefault(change.stream_id, []).extend(_event_ids(change))
         after, head, floor = page.through, page.head if head is None else head, floor.merge(page.floor)
         await checkpoint()
-    is_complete = confirmed.descends(floor.meet(store.vector))
+    is_complete = is_confirmed(floor.meet(store.vector))
     if not is_complete:
-        keys |= await _stored_beyond(store, confirmed, prefix)
+        keys |= await _stored_keys(store, is_confirmed, prefix)
     named = frozenset(key for key in keys if key.startswith(prefix) and not _is_bookkeeping(key))
     return Unsynced(named, events, is_complete)
 
@@ -103,12 +113,13 @@ def _is_bookkeeping(key: str) -> bool:
     return key.startswith((EXPIRY, REQUESTS)) or key in NOTICES
 
 
-async def _stored_beyond(store: ReplicaStore, confirmed: VersionVector, prefix: str) -> set[str]:
+async def _stored_keys(store: ReplicaStore, is_confirmed: Callable[[VersionVector], bool], prefix: str) -> set[str]:
+    """Return the keys whose stored states have unconfirmed entries."""
     keys, after = set[str](), ""
     while page := await store.states(prefix=prefix, after=after, limit=PAGE_KEYS):
         for stored in page:
             with suppress(MalformedStateError):  # `is_complete` stands for it
-                if not confirmed.descends(VersionVector.wrap(decode_record(stored.key, stored.body).entries)):
+                if not is_confirmed(VersionVector.wrap(decode_record(stored.key, stored.body).entries)):
                     keys.add(stored.key)
         after = page[-1].key
         await checkpoint()

@@ -12,6 +12,7 @@ import pytest
 
 from calliope.errors import StorageFullError
 from calliope.personal import Personal
+from calliope.retention.replicated.whole_log import WholeLog
 from calliope.stores.memory import MemoryStore
 from crdts import ORSet, VersionVector
 from replication import Node, QuorumTimeoutError, ReplicaRemovedError
@@ -372,3 +373,20 @@ async def test_sync_waits_for_a_slow_link_unless_it_has_a_timeout(cluster, monke
     await device.sync()
     assert anyio.current_time() - began > 4 * PATIENCE_SECONDS
     assert cluster.stores["hub"].vector == cluster.stores["device"].vector
+
+
+@in_virtual_time
+async def test_a_change_of_another_member_that_arrives_during_the_call_is_not_unsynced(cluster, monkeypatch):
+    hub, device = await pair(cluster, "synced")
+    read_log = WholeLog.read_log
+
+    async def after_an_arrival(self, **options):
+        monkeypatch.setattr(WholeLog, "read_log", read_log)
+        await write(hub, "of the hub")
+        await hub.wait_until_held(2)
+        return await read_log(self, **options)
+
+    monkeypatch.setattr(WholeLog, "read_log", after_an_arrival)
+
+    assert await unsynced(device) == set()
+    assert (await device.replicator.get("of the hub", ORSet)).value == {1}

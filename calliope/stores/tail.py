@@ -7,10 +7,13 @@ readers cost ten thousand small objects, and a commit wakes only the readers of 
 The tail keeps no list of readers: each waits on an event, which the next publication for its stream sets.
 
 Invariant: `_batches` contains every record with a position in (_start, position], in order.
+Invariant: `_by_stream` has the records of `_batches` through the position `_indexed`, and no others.
 """
 
-from collections import deque
+from bisect import bisect_right
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter
 
 import anyio
 
@@ -23,6 +26,8 @@ one commit: with less, ten thousand live readers of as many streams would each r
 
 TAIL_BYTES_MAX = 16 * 1024 * 1024
 """The maximum total of the payloads in the tail, and of the memory of their tags and metadata."""
+
+_POSITION = attrgetter("position")
 
 
 class Tail:
@@ -46,6 +51,8 @@ class Tail:
         self.setbacks: list[int] = []
         self._start = position
         self._batches: deque[_Batch] = deque()
+        self._by_stream: dict[str, list[StoredRecord]] = {}
+        self._indexed = position
         self._record_count = 0
         self._byte_count = 0
         self._wakeups: dict[str | None, _Wakeup] = {}
@@ -62,21 +69,13 @@ class Tail:
 
     def after(self, position: int, selection: Selection) -> list[StoredRecord]:
         """Return the matching records after a position, in order. The tail must cover the position."""
-        found: list[StoredRecord] = []
-        for batch in reversed(self._batches):
-            if batch.last_position <= position:
-                break
-            found[:0] = batch.after(position, selection)
-        return found
+        stream_id = selection.stream_id
+        records = self._records_after(position) if stream_id is None else self._stream_after(position, stream_id)
+        return [record for record in records if selection.matches(record)]
 
     def type_names_after(self, position: int) -> set[str]:
-        """Return at least the type names of the records after a position. The tail must cover the position."""
-        names = set[str]()
-        for batch in reversed(self._batches):
-            if batch.last_position <= position:
-                break
-            names.update([record.type.name for record in batch.records])
-        return names
+        """Return the type names of the records after a position. The tail must cover the position."""
+        return {record.type.name for record in self._records_after(position)}
 
     def publish(self, records: Sequence[StoredRecord]) -> None:
         """Add the records that directly follow `position`, and wake the readers that wait for them."""
@@ -89,7 +88,9 @@ class Tail:
         self.position = batch.last_position
         self._forget_oldest()
         if self._wakeups:
-            self._wake((None,) if self._wakeups.keys() == {None} else (None, *batch.by_stream))
+            self._wake([None])
+        if self._wakeups:
+            self._wake([record.stream_id for record in records])
 
     def reset(self, position: int) -> None:
         """Continue after a position without having the records before it; all readers then read from the store.
@@ -108,8 +109,9 @@ class Tail:
 
     def _continue_after(self, position: int) -> None:
         self._batches.clear()
+        self._by_stream.clear()
         self._record_count = self._byte_count = 0
-        self._start = self.position = position
+        self._start = self._indexed = self.position = position
         self._wake(list(self._wakeups))
 
     def withhold(self) -> None:
@@ -154,6 +156,27 @@ class Tail:
             self._start = max(self._start, batch.last_position)
             self._record_count -= len(batch.records)
             self._byte_count -= batch.byte_count
+            if batch.last_position <= self._indexed:
+                for stream_id, count in Counter([record.stream_id for record in batch.records]).items():
+                    del self._by_stream[stream_id][:count]
+                    if not self._by_stream[stream_id]:
+                        del self._by_stream[stream_id]
+
+    def _records_after(self, position: int) -> list[StoredRecord]:
+        batches = []
+        for batch in reversed(self._batches):
+            if batch.last_position <= position:
+                break
+            batches.append(batch)
+        return [record for batch in reversed(batches) for record in batch.records if record.position > position]
+
+    def _stream_after(self, position: int, stream_id: str) -> list[StoredRecord]:
+        if self._indexed < self.position:  # only now, so that a journal without such readers pays nothing
+            for record in self._records_after(self._indexed):
+                self._by_stream.setdefault(record.stream_id, []).append(record)
+            self._indexed = self.position
+        records = self._by_stream.get(stream_id, [])
+        return records[bisect_right(records, position, key=_POSITION) :]
 
 
 class _Wakeup:
@@ -167,9 +190,9 @@ class _Wakeup:
 
 
 class _Batch:
-    """The records of one commit. They are grouped by stream when a reader first needs that."""
+    """The records of one commit."""
 
-    __slots__ = ("_by_stream", "byte_count", "last_position", "records")
+    __slots__ = ("byte_count", "last_position", "records")
 
     def __init__(self, records: Sequence[StoredRecord]) -> None:
         self.records = records
@@ -182,18 +205,3 @@ class _Batch:
                 if previous.metadata or previous.tags:
                     byte_count += memory_of(previous)
         self.byte_count = byte_count
-        self._by_stream: dict[str, list[StoredRecord]] | None = None
-
-    @property
-    def by_stream(self) -> dict[str, list[StoredRecord]]:
-        if self._by_stream is None:
-            self._by_stream = {}
-            for record in self.records:
-                self._by_stream.setdefault(record.stream_id, []).append(record)
-        return self._by_stream
-
-    def after(self, position: int, selection: Selection) -> list[StoredRecord]:
-        records = self.records
-        if selection.stream_id is not None:
-            records = self.by_stream.get(selection.stream_id, ())
-        return [record for record in records if record.position > position and selection.matches(record)]

@@ -1,3 +1,6 @@
+from collections import deque
+from random import Random
+
 import anyio
 import pytest
 
@@ -165,3 +168,39 @@ def test_a_tail_counts_the_memory_that_metadata_take(metadata: dict[str, object]
         tail.publish([StoredRecord(position, "a", position, StoredType("event", 1), 0, b"", attributes)])
     assert tail.covers(9)
     assert tail.covers(0) == is_kept
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_records_of_a_stream_are_right_while_the_tail_forgets_and_goes_back(monkeypatch, seed):
+    monkeypatch.setattr(tail_module, "TAIL_RECORDS_MAX", 12)
+    random, tail, stored = Random(seed), Tail(), []
+    for _ in range(300):
+        if random.random() < 0.05:
+            del stored[random.randint(0, len(stored)) :]
+            tail.reset(len(stored))
+        commit = [record(len(stored) + 1 + n, random.choice("abc")) for n in range(random.choice([1, 1, 2, 5, 13]))]
+        stored += commit
+        tail.publish(commit)
+        after, stream_id = max(0, len(stored) - random.randint(0, 12)), random.choice("abc")
+        if tail.covers(after):
+            expected = [each for each in stored[after:] if each.stream_id == stream_id]
+            assert tail.after(after, Selection(stream_id)) == expected
+        assert all(tail._by_stream.values())
+        assert sum(map(len, tail._by_stream.values())) <= 12
+
+
+def test_a_reader_of_one_stream_does_not_walk_the_commits_of_others():
+    class Counting(deque):
+        steps = 0
+
+        def __reversed__(self):
+            for batch in super().__reversed__():
+                self.steps += 1
+                yield batch
+
+    tail = Tail()
+    tail._batches = Counting()
+    for position in range(1, 501):
+        tail.publish([record(position, f"order-{position}")])
+        assert positions(tail.after(0, Selection(f"order-{position}"))) == [position]
+    assert 0 < tail._batches.steps <= 2 * 500

@@ -25,7 +25,19 @@ def this_program() -> str:
 def is_gone(program: str) -> bool:
     """Return whether a program, as identified by `this_program`, has certainly ended."""
     place, _, process = program.rpartition(" ")[0].rpartition(" ")
-    return bool(place) and place == _place() and _start_of(int(process)) != program.rpartition(" ")[2]
+    if not place or place != _place():
+        return False
+    started = _start_of(int(process))
+    return not _exists(int(process)) if started is None else started != program.rpartition(" ")[2]
+
+
+def _exists(pid: int) -> bool:
+    """Return whether a process exists, also if `/proc` hides it from this user."""
+    try:
+        os.kill(pid, 0)
+    except (OSError, OverflowError) as error:
+        return isinstance(error, PermissionError)
+    return True
 
 
 def _place() -> str:
@@ -36,10 +48,10 @@ def _place() -> str:
         return ""
 
 
-def _start_of(pid: int) -> str:
-    """Return when a process started, in ticks since the boot; an empty text if it has ended."""
+def _start_of(pid: int) -> str | None:
+    """Return when a process started, in ticks since the boot; an empty text if it has ended; None if unknown."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
-        return ""
+        return None
     return "" if fields[0] in ("Z", "X") else fields[_STARTED]

@@ -26,6 +26,7 @@ from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
 from calliope.retention.stream_ends import last_record
+from calliope.runtime.shown_url import without_password
 from calliope.shared_keys.opening import open_keys
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import STREAM_ID as KEYS_STREAM_ID
@@ -34,7 +35,6 @@ from calliope.stores.opening import path_of as path_of  # this module is its pub
 from calliope.stores.protocol import EventStore, StreamSummary, head_of
 from calliope.stores.removing import checked_removing
 from calliope.stores.replica_store import ReplicaStore
-from calliope.stores.shown_url import without_password
 from calliope.streams.backwards import backward_source
 from calliope.streams.codecs import Codecs
 from calliope.streams.conditional.change import Change

@@ -7,20 +7,16 @@ import msgspec
 
 from calliope.copying.errors import CopyDiffersError
 from calliope.copying.place import NOTE_ID
-from calliope.personal.snapshots import ERASURE_REPORT_PREFIX, VIEW_REPORT_PREFIX
-from calliope.retention.closed import CLOSED_PREFIX
 from calliope.runtime.submitting import submitted_in_order
-from calliope.shared_keys.stream import HAS_KEYS_ID
+from calliope.stores.notes import kind_of
 from calliope.stores.protocol import EventStore, StoredSnapshot
-from calliope.stores.restoring import PLACE_ID, UNFINISHED_ID
+from calliope.stores.restoring import UNFINISHED_ID
 
 IDS_AT_ONCE = 256
 """The number of ids whose snapshots are saved together."""
 
 BATCH_BYTES = 16 * 1024 * 1024
 """A batch is saved earlier if its states are larger than this, in bytes."""
-
-_WITHOUT_POSITIONS = (CLOSED_PREFIX, ERASURE_REPORT_PREFIX, VIEW_REPORT_PREFIX, HAS_KEYS_ID)
 
 
 class SnapshotCopier:
@@ -90,13 +86,13 @@ class SnapshotCopier:
 
     async def _wanted(self, snapshot_id: str) -> list[StoredSnapshot]:
         """Return the snapshots of an id, without their states, that the target lacks and may receive."""
-        if snapshot_id in (NOTE_ID, UNFINISHED_ID, PLACE_ID):
+        copied = kind_of(snapshot_id).copied
+        if copied == "never":
             return []
         listed = await self._source.list_snapshots(snapshot_id)
-        may_have_positions = not snapshot_id.startswith(_WITHOUT_POSITIONS)
         if (
             self._of_streams_only
-            and may_have_positions
+            and copied == "if exact"
             and await self._source.stream(snapshot_id, kind="plain") is None
         ):
             self.left_out += len(listed)

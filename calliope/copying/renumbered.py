@@ -16,6 +16,7 @@ from calliope.retention.ledger import LEDGER_ID, Ledger, change_ledger, ledger_o
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import last_removed, version_of
 from calliope.runtime.submitting import submitted_in_order
+from calliope.stores.notes import KINDS, page_of_ids
 from calliope.stores.protocol import AppendRequest, EventStore, head_of
 from calliope.stores.record import NewEvent, Selection, StoredRecord
 from calliope.stores.removing import checked_removing
@@ -26,8 +27,10 @@ from calliope.streams.event_stream import system_clock
 _DECISIONS = ("calliope:projection:", "calliope:parked:", "calliope:partitions:")
 """How the ids of the streams begin that name parked and skipped events by their positions, or divide such places."""
 
-_FOLLOWERS = (*_DECISIONS, "calliope:process:", "calliope:receptor:")
-"""How the ids of all streams and snapshots begin whose positions decide whether an event is handled."""
+_PLACES = [prefix for prefix, kind in KINDS.items() if kind.is_place]
+
+_FOLLOWERS = tuple(dict.fromkeys([*_DECISIONS, *_PLACES]))
+"""How the ids of all streams begin whose positions decide whether an event is handled."""
 
 
 class RenumberedCopy:
@@ -108,10 +111,9 @@ class RenumberedCopy:
         source, archive = self._source, self._source.archive
         if stream_id := await _first_stream(source, _FOLLOWERS):
             return f"the stream {stream_id!r}"
-        for prefix in _FOLLOWERS:
-            for snapshot_id in await source.snapshot_ids(after=prefix, limit=1):
-                if snapshot_id.startswith(prefix):
-                    return f"the snapshot {snapshot_id!r}"
+        for prefix in _PLACES:
+            if found := await page_of_ids(source, prefix, limit=1):
+                return f"the snapshot {found[0]!r}"
         ledger = await ledger_of(source)
         archived = {gap.archive_id for gap in ledger.gaps if gap.kind == "plain"} if ledger else set()
         return "the archive" if archived - {"", archive and archive.id} else None

@@ -29,11 +29,11 @@ from calliope.copying.manifest import (
 )
 from calliope.copying.place import NOTE_ID
 from calliope.retention.reader import WholeReader
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, opener, path_of
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredType
 from calliope.stores.restoring import UNFINISHED_ID, RestorableStore, note_restore
-from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
 from calliope.streams.event_stream import system_clock

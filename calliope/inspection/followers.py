@@ -23,6 +23,7 @@ from calliope.errors import CorruptRecordError
 from calliope.inspection.lag_search import LagSearch
 from calliope.journal import Journal
 from calliope.runtime.instants import datetime_of
+from calliope.stores.notes import page_of_ids
 from calliope.streams.selecting import selection_of
 
 KINDS = ("projection", "process", "receptor", "job", "timer")
@@ -199,11 +200,9 @@ async def _with_places(journal: Journal) -> AsyncIterator[Follower]:
 
 async def _snapshot_ids(journal: Journal) -> AsyncIterator[str]:
     """Yield the ids of the domain's snapshots, but of the many processes and jobs of one name only the first."""
-    after = "calliope:"
-    while ids := await journal.store.snapshot_ids(after=after, limit=_IDS):
+    after = ""
+    while ids := await page_of_ids(journal.store, "calliope:", after=after, limit=_IDS):
         for snapshot_id in ids:
-            if not snapshot_id.startswith("calliope:"):
-                return
             yield snapshot_id
             after = snapshot_id
             match = _PLACE.match(snapshot_id)

@@ -23,11 +23,10 @@ from calliope.retention.snapshots.stream import SNAPSHOTS_KEPT, newest_snapshots
 from calliope.shared_keys.events import person_of
 from calliope.shared_keys.imported import imported_keys
 from calliope.shared_keys.stream import replica_id_of
+from calliope.stores.notes import ids_with
 
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 0.02, 1.0
 """The pause between two questions of a waiting caller doubles from the first value to the second."""
-
-_IDS_AT_ONCE = 100
 
 Subject = str | int | UUID
 
@@ -208,13 +207,12 @@ async def _snapshots_with(key_ids: set[bytes], journal: Journal, erasures: Erasu
 
 
 async def _keys_of_snapshots(journal: Journal) -> AsyncIterator[tuple[str, Collection[bytes]]]:
-    store, after = journal.store, ""
-    while ids := await store.snapshot_ids(after=after, limit=_IDS_AT_ONCE):
-        for after in ids:
-            for listed in await store.list_snapshots(after):
-                stored = await store.load_snapshot(after, through=listed.sequence_number)
-                with suppress(ValueError):  # no key can open a damaged snapshot
-                    yield after, keys_of_snapshot(b"" if stored is None else stored.payload or b"")
+    store = journal.store
+    async for snapshot_id in ids_with(store):
+        for listed in await store.list_snapshots(snapshot_id):
+            stored = await store.load_snapshot(snapshot_id, through=listed.sequence_number)
+            with suppress(ValueError):  # no key can open a damaged snapshot
+                yield snapshot_id, keys_of_snapshot(b"" if stored is None else stored.payload or b"")
     prefix = snapshots_id("")
     async for stream in journal.streams(prefix):
         stream_id = stream.stream_id.removeprefix(prefix)

@@ -25,8 +25,8 @@ from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import ON_EVENT_LOOP, ClosingKeyStore, Key, KeyStore, ListingKeyStore
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, missing_extra, path_of
-from calliope.stores.shown_url import without_password
 
 T = TypeVar("T")
 

@@ -22,6 +22,7 @@ from calliope.limits import RESERVED
 from calliope.personal.boxes import KEYS_MAX, keys_in
 from calliope.personal.keyring import FORGOTTEN, Keyring
 from calliope.personal.payloads import NO_KEYS, key_ids_in
+from calliope.stores.notes import kind_of
 from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.stores.record import StoredType
 
@@ -47,9 +48,6 @@ ERASURE_REPORT_PREFIX = "calliope:erased:"
 
 VIEW_REPORT_PREFIX = "calliope:erased-by:"
 """The same for the report of one of a projection's views."""
-
-_OWN_IDS = ("calliope:progress:", ERASURE_REPORT_PREFIX, "calliope:lineage:", "calliope:answered:")
-"""How the ids of the library's snapshots begin whose type names do not show that they are its own."""
 
 _PAGE_RECORDS = 2_048
 
@@ -162,5 +160,5 @@ async def _keys_behind(snapshot: StoredSnapshot, store: EventStore) -> set[bytes
 def _is_harmless(snapshot: StoredSnapshot) -> bool:
     """Return whether a state is the library's own, such as the place of a reader, or a mere number."""
     type_name = snapshot.type.name
-    is_own = type_name.startswith("calliope.") or snapshot.snapshot_id.startswith(_OWN_IDS)
+    is_own = type_name.startswith("calliope.") or kind_of(snapshot.snapshot_id).is_plain
     return (is_own and type_name != _OF_PROCESS) or type_name in _NUMBERS

@@ -15,6 +15,7 @@ from hashlib import blake2b
 import msgspec
 
 from calliope.retention.ledger import Deletion, Ledger
+from calliope.stores.notes import ids_with, page_of_ids
 from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.stores.record import StoredType, encode_plain
 
@@ -23,12 +24,11 @@ OUTBOX_PREFIX = "calliope:outbox:"
 
 _PREFIX = "calliope:deleted:"
 _TYPE = StoredType("calliope.deleted", 1)
-_IDS_AT_ONCE = 1_024
 
 
 async def has_outbox(store: EventStore) -> bool:
     """Return whether a journal may have got rows from an outbox."""
-    return any(each.startswith(OUTBOX_PREFIX) for each in await store.snapshot_ids(after=OUTBOX_PREFIX, limit=1))
+    return bool(await page_of_ids(store, OUTBOX_PREFIX, limit=1))
 
 
 async def note_deletions(store: EventStore, deletions: Sequence[Deletion], timestamp: int) -> None:
@@ -47,19 +47,13 @@ async def deleted_among(store: EventStore, ledger: Ledger, stream_ids: set[str],
     if (ledger.noted_after or 0) > after:
         return stream_ids
     wanted = {_digest(each.encode()) for each in stream_ids}
-    found, last_id = set[bytes](), _place(after + 1)
-    while ids := [each for each in await store.snapshot_ids(after=last_id, limit=_IDS_AT_ONCE) if _is_note(each)]:
-        for note_id in ids:
-            note = await store.load_snapshot(note_id, through=0)
-            if note is None or note.payload is None:
-                return stream_ids
-            found |= wanted.intersection(msgspec.msgpack.decode(note.payload, type=list[bytes]))
-        last_id = ids[-1]
+    found = set[bytes]()
+    async for note_id in ids_with(store, _PREFIX, after=_place(after + 1)):
+        note = await store.load_snapshot(note_id, through=0)
+        if note is None or note.payload is None:
+            return stream_ids
+        found |= wanted.intersection(msgspec.msgpack.decode(note.payload, type=list[bytes]))
     return {each for each in stream_ids if _digest(each.encode()) in found}
-
-
-def _is_note(snapshot_id: str) -> bool:
-    return snapshot_id.startswith(_PREFIX)
 
 
 def _place(position: int) -> str:

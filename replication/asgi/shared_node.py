@@ -11,8 +11,8 @@ from aiohttp import web
 
 from calliope import JournalClosedError
 from calliope.limits import checked_number
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, path_of
-from calliope.stores.shown_url import without_password
 from crdts.causality.log_vector import LogVector
 from replication.asgi.key_calls import KeyCalls
 from replication.asgi.shared_application import SharedApplication

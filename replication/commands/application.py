@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from calliope.errors import CalliopeError, JournalFormatError
-from calliope.stores.shown_url import without_password
+from calliope.runtime.shown_url import without_password
 from replication.commands.output import echo, note, progress, safe
 
 FAILED, MISUSED, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141

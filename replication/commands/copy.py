@@ -10,8 +10,8 @@ import click
 from calliope.copying import CopyDiffersError, CopyProgress, CopySummary, copy_journal
 from calliope.errors import CalliopeError
 from calliope.journal import Journal
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import path_of
-from calliope.stores.shown_url import without_password
 from replication.commands.journals import archive_option, checked_arguments, chosen_with, existing, journal_option
 from replication.commands.output import echo, progress
 

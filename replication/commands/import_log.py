@@ -27,8 +27,8 @@ from calliope.event_log import (
     without_reserved,
 )
 from calliope.journal import Journal
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server
-from calliope.stores.shown_url import without_password
 from replication.commands.journals import VARIABLE, checked_arguments
 from replication.commands.output import echo, progress
 from replication.commands.output.preview import preview

@@ -10,8 +10,8 @@ from click.core import ParameterSource
 
 from calliope.errors import JournalFormatError
 from calliope.journal import Journal
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, is_there
-from calliope.stores.shown_url import without_password
 from replication.commands.output import progress
 
 F = TypeVar("F", bound=Callable[..., Any])

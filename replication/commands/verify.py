@@ -8,8 +8,8 @@ import click
 
 from calliope.errors import JournalBusyError
 from calliope.journal import Journal
+from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, path_of
-from calliope.stores.shown_url import without_password
 from calliope.verification import Damage, Verification, verify_journal
 from replication.commands.journals import checked_arguments, chosen, journal_option
 from replication.commands.output import echo, progress

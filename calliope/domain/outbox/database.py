@@ -20,9 +20,9 @@ from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.connections import check_file, checked_dialect
 from calliope.domain.outbox.postgres import AwaitedConnect, BlockingConnection, postgres_connector
 from calliope.errors import StorageError
+from calliope.runtime.shown_url import without_password
 from calliope.stores.postgres.client.lent import is_instance, is_of_django
 from calliope.stores.postgres.client.url import is_postgres_url
-from calliope.stores.shown_url import without_password
 from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 
 BUSY_SECONDS = 5.0

@@ -23,6 +23,7 @@ from calliope.errors import JournalError, ReadOnlyJournalError
 from calliope.event import event
 from calliope.journal import Journal
 from calliope.personal.snapshots import ERASURE_REPORT_PREFIX, VIEW_REPORT_PREFIX
+from calliope.stores.notes import ids_with
 
 WORKER_RENEW_SECONDS = 15.0
 """How often a running worker renews its report."""
@@ -32,8 +33,6 @@ WORKER_LOST_SECONDS = 120.0
 
 LEAVE_SECONDS_MAX = 1.0
 """How long a worker that stops waits for the journal. A longer wait would delay a stop during an outage."""
-
-_IDS_AT_ONCE = 100
 
 _logger = logging.getLogger(__name__)
 
@@ -121,7 +120,7 @@ async def erasure_report(journal: Journal, name: str) -> ErasureReport | None:
 async def erasure_reports(journal: Journal) -> dict[str, ErasureReport]:
     """Return the reports of all projections of a journal, by their names."""
     reports: dict[str, ErasureReport] = {}
-    async for snapshot_id in _ids_with(ERASURE_REPORT_PREFIX, journal):
+    async for snapshot_id in ids_with(journal.store, ERASURE_REPORT_PREFIX):
         name = snapshot_id.removeprefix(ERASURE_REPORT_PREFIX)
         if (report := await erasure_report(journal, name)) is not None:
             reports[name] = report
@@ -200,7 +199,7 @@ async def delete_view_reports(journal: Journal, is_deleted: Callable[[WorkerRepo
 
 async def _stored_views(journal: Journal) -> AsyncIterator[tuple[str, WorkerReport | ViewReport, bool]]:
     """Yield each report with its id, and whether its view may still exist."""
-    async for snapshot_id in _ids_with(VIEW_REPORT_PREFIX, journal):
+    async for snapshot_id in ids_with(journal.store, VIEW_REPORT_PREFIX):
         if (saved := await journal.snapshots.load_snapshot(snapshot_id, WorkerReport | ViewReport)) is not None:
             is_fresh = journal.now() / 1e6 - saved.timestamp.timestamp() < WORKER_LOST_SECONDS
             counts = is_fresh or isinstance(saved.state, ViewReport)
@@ -222,12 +221,3 @@ async def _withdraw(journal: Journal) -> None:
                 await journal.snapshots.delete_snapshots(worker.snapshot_id)
     except JournalError as error:
         _logger.debug("the reports of views in memory stay: %s", error)
-
-
-async def _ids_with(prefix: str, journal: Journal) -> AsyncIterator[str]:
-    after = prefix
-    while ids := await journal.store.snapshot_ids(after=after, limit=_IDS_AT_ONCE):
-        for after in ids:
-            if not after.startswith(prefix):
-                return
-            yield after

@@ -24,6 +24,7 @@ from calliope.event import event
 from calliope.flow import Clock
 from calliope.journal import Journal
 from calliope.runtime.background_tasks import single_error
+from calliope.stores.notes import page_of_ids
 
 LOOK_SECONDS = 0.5
 """How often a waiting process checks whether its turn has come."""
@@ -97,6 +98,10 @@ class Turn:
         places = [(note.ticket, other) for other, note in (await self._others()).items() if note.ticket]
         return sum(place < (self._note.ticket, self._id) for place in places), len(places) + 1
 
+    async def watch(self) -> None:
+        """Begin to measure the silence of other processes, without joining the queue."""
+        await self._others()
+
     async def has_living_rival(self) -> bool:
         """Return whether another process has renewed its note while this one waited."""
         return self._has_seen_beat
@@ -142,9 +147,9 @@ class Turn:
 
     async def _others(self) -> dict[str, Note]:
         """Return the notes of other living processes. Delete those of dead ones."""
-        ids = await self._journal.store.snapshot_ids(after=self._prefix, limit=_IDS_MAX)
+        ids = await page_of_ids(self._journal.store, self._prefix, limit=_IDS_MAX)
         living: dict[str, Note] = {}
-        for other in [found for found in ids if found.startswith(self._prefix) and found != self._id]:
+        for other in [found for found in ids if found != self._id]:
             note = await self._load(other)
             if note is None:
                 continue

@@ -20,6 +20,7 @@ from calliope.errors import CalliopeError
 from calliope.event import event
 from calliope.journal import Journal
 from calliope.runtime.background_tasks import single_error
+from calliope.stores.notes import ids_with
 
 RENEW_SECONDS = 20.0
 """How often a worker renews its note."""
@@ -31,7 +32,6 @@ LEAVE_SECONDS_MAX = 1.0
 """How long a worker waits for the journal to delete its note. A longer wait would delay a stop during an outage."""
 
 _PREFIX = "calliope:worker:"
-_IDS = 100
 
 _logger = logging.getLogger(__name__)
 
@@ -91,11 +91,7 @@ async def living_workers(journal: Journal) -> AsyncIterator[tuple[str, Worker]]:
 
 async def _notes(journal: Journal, prefix: str) -> AsyncIterator[tuple[str, Worker | None]]:
     """Yield the id of each note with its worker, or with None if that has ended."""
-    after = prefix
-    while ids := await journal.store.snapshot_ids(after=after, limit=_IDS):
-        for after in ids:
-            if not after.startswith(prefix):
-                return
-            if (note := await journal.snapshots.load_snapshot(after, Worker)) is not None:
-                is_fresh = journal.now() / 1e6 - note.timestamp.timestamp() < LOST_SECONDS
-                yield after, note.state if is_fresh and not is_gone(note.state.program) else None
+    async for note_id in ids_with(journal.store, prefix):
+        if (note := await journal.snapshots.load_snapshot(note_id, Worker)) is not None:
+            is_fresh = journal.now() / 1e6 - note.timestamp.timestamp() < LOST_SECONDS
+            yield note_id, note.state if is_fresh and not is_gone(note.state.program) else None

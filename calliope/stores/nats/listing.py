@@ -50,10 +50,10 @@ class NatsListing:
                 found += outcome
         return found
 
-    async def snapshot_ids(self, after: str, limit: int) -> list[str]:
-        """Return ids that have snapshots; see `EventStore.snapshot_ids`."""
+    async def snapshot_ids(self, prefix: str, after: str, limit: int) -> list[str]:
+        """Return ids with a prefix that have snapshots; see `EventStore.snapshot_ids`."""
         name = notes_of(self._connection.address.name)
-        return await self.ids(name, self._subjects.snapshots, self._snapshot_id, "", after, limit)
+        return await self.ids(name, self._subjects.snapshots, self._snapshot_id, prefix, after, limit)
 
     async def ids(
         self,

@@ -277,7 +277,11 @@ class NatsStore(NatsReplica):
 
     async def snapshot_ids(self, *, after: str, limit: int) -> list[str]:
         """Return ids that have snapshots; see `EventStore.snapshot_ids`."""
-        return await self._run(lambda: self._listing.snapshot_ids(after, limit), reading=True)
+        return await self.snapshot_ids_with("", after=after, limit=limit)
+
+    async def snapshot_ids_with(self, prefix: str, *, after: str, limit: int) -> list[str]:
+        """Return only the ids with a prefix, so that the server need not send the subjects of all snapshots."""
+        return await self._run(lambda: self._listing.snapshot_ids(prefix, after, limit), reading=True)
 
     async def delete_snapshots(self, snapshot_id: str, *, keep: int) -> int:
         """Delete older snapshots; see `EventStore.delete_snapshots`."""

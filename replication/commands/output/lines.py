@@ -5,8 +5,8 @@ import sys
 
 import click
 
+from calliope.runtime.shown_url import without_passwords
 from calliope.runtime.terminal import without_controls
-from calliope.stores.shown_url import without_passwords
 from replication.commands.output.progress import progress
 
 

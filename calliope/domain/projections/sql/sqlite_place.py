@@ -11,8 +11,8 @@ from sqlalchemy import Engine
 
 from calliope.domain.projections.sql.places import file_for_view
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
+from calliope.runtime.shown_url import without_password
 from calliope.stores.postgres.client.lent import is_of_django
-from calliope.stores.shown_url import without_password
 
 IN_MEMORY = "memory://"
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Self
 from urllib.parse import unquote, unquote_plus
 
-from calliope.stores.shown_url import without_password
+from calliope.runtime.shown_url import without_password
 
 OUR_PARAMETERS = frozenset({"schema", "readers", "timeout", "statement_timeout", "pooler"})
 """The parameters that libpq does not know. They apply to journals and stores of keys; views and relays ignore them."""

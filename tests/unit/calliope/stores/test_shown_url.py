@@ -1,6 +1,6 @@
 import pytest
 
-from calliope.stores.shown_url import without_password, without_passwords
+from calliope.runtime.shown_url import without_password, without_passwords
 
 
 @pytest.mark.parametrize(

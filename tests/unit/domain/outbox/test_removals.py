@@ -10,8 +10,8 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import OutboxError
-from calliope.retention import deleted
 from calliope.retention.ledger import change_ledger
+from calliope.stores import notes
 from tests.outboxes import Placed, Shop, numbers
 from tests.samples import STORED
 from tests.unit.domain.outbox.test_relay import interrupted
@@ -63,7 +63,7 @@ async def test_losses_from_before_the_attempt_park_no_row(shop, journal):
 
 
 async def test_a_deleted_stream_is_found_among_many_notes(shop, journal, monkeypatch):
-    monkeypatch.setattr(deleted, "_IDS_AT_ONCE", 2)
+    monkeypatch.setattr(notes, "IDS_AT_ONCE", 2)
     shop.add("order", 1)
     await interrupted(shop, journal, is_stored=True)
     stream_ids = [*(f"visit-{number}" for number in range(4)), "order"]

@@ -1,0 +1,87 @@
+"""The *notes* of a journal: the facts that the library keeps among the snapshots, under reserved ids.
+
+A feature that adds a note adds a row to `KINDS`. Copies and erasures read their rules from there.
+"""
+
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import Literal, NamedTuple
+
+from calliope.limits import RESERVED
+from calliope.stores.protocol import EventStore
+from calliope.stores.read_only import ReadOnlyStore
+
+IDS_AT_ONCE = 256
+"""How many ids one request lists."""
+
+
+class Kind(NamedTuple):
+    """The rules for one kind of note.
+
+    Attributes:
+        copied: into which copies it goes. An exact copy has the positions of its source. Any other copy takes a note
+            that is marked "if exact" only if it is the snapshot of a plain stream.
+        is_plain: whether it has no personal data, although the name of its type does not show that.
+        is_place: whether it decides which events a follower handles, so that a copy must not drop it in silence.
+    """
+
+    copied: Literal["always", "if exact", "never"] = "if exact"
+    is_plain: bool = False
+    is_place: bool = False
+
+
+KINDS = {
+    "calliope:answered:": Kind(is_plain=True),
+    "calliope:closed:": Kind("always"),
+    "calliope:compared-tags": Kind(),
+    "calliope:copy": Kind("never"),
+    "calliope:deleted:": Kind(),
+    "calliope:derived:": Kind(),
+    "calliope:disorder:": Kind(),
+    "calliope:document-presence:": Kind(),
+    "calliope:erased-by:": Kind("always"),
+    "calliope:erased:": Kind("always", is_plain=True),
+    "calliope:has-keys": Kind("always"),
+    "calliope:job:": Kind(),
+    "calliope:lineage:": Kind(is_plain=True),
+    "calliope:outbox:": Kind(),
+    "calliope:place": Kind("never"),
+    "calliope:process:": Kind(is_place=True),
+    "calliope:progress:": Kind(is_plain=True),
+    "calliope:projection:": Kind(is_place=True),
+    "calliope:receptor:": Kind(is_place=True),
+    "calliope:restored": Kind(),
+    "calliope:restoring": Kind("never"),
+    "calliope:timer:": Kind(),
+    "calliope:turn:": Kind("never"),
+    "calliope:worker:": Kind("never"),
+}
+"""The rules by id, or by the start of an id through its second colon."""
+
+ORDINARY = Kind()
+"""The rules for a snapshot without a row."""
+
+
+def kind_of(snapshot_id: str) -> Kind:
+    """Return the rules for a snapshot."""
+    start = snapshot_id[: snapshot_id.find(":", len(RESERVED)) + 1]
+    return KINDS.get(start or snapshot_id, ORDINARY)
+
+
+async def page_of_ids(store: EventStore, prefix: str, *, after: str = "", limit: int) -> list[str]:
+    """Return the next ids of snapshots that continue a prefix, in order.
+
+    A store that cannot list from the middle of its ids cheaply has the method `snapshot_ids_with`.
+    """
+    while isinstance(store, ReadOnlyStore):
+        store = store.wrapped
+    narrow = getattr(store, "snapshot_ids_with", None)
+    listing = store.snapshot_ids if narrow is None else partial(narrow, prefix)
+    return [each for each in await listing(after=max(after, prefix), limit=limit) if each.startswith(prefix)]
+
+
+async def ids_with(store: EventStore, prefix: str = "", *, after: str = "") -> AsyncIterator[str]:
+    """Yield the ids of all snapshots that continue a prefix, in order."""
+    while page := await page_of_ids(store, prefix, after=after, limit=IDS_AT_ONCE):
+        for after in page:
+            yield after

@@ -174,8 +174,10 @@ class Division:
     @asynccontextmanager
     async def _all_turns(self, partitions: Sequence[Partition], places: Places) -> AsyncIterator[None]:
         async with AsyncExitStack() as stack:
-            for partition in partitions:
-                turn = await stack.enter_async_context(places.queued(partition))
+            turns = {each: await stack.enter_async_context(places.queued(each)) for each in partitions}
+            for turn in turns.values():  # so that the notes of a dead process expire together
+                await turn.watch()
+            for partition, turn in turns.items():
                 if not await turn.come(turn.has_living_rival):
                     raise PartitionsError(
                         f"{self._title} cannot get partitions={self._count} while another process runs it with"

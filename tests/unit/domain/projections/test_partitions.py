@@ -24,6 +24,7 @@ from calliope.domain.reacting import leader_election, sharing
 from calliope.domain.reacting.partitions import Partition
 from calliope.errors import EventsRemovedError
 from calliope.events.codec import UntypedEvent
+from calliope.flow import ManualClock
 from calliope.inspection.erasures import give_up_view, unfinished_views
 from calliope.inspection.followers import followers_of
 from calliope.personal import Personal
@@ -297,3 +298,29 @@ async def test_a_damaged_event_is_parked_once_and_can_be_skipped(folder_in_memor
         async with projection.running():
             await projection.wait_for(last)
             assert sorted(sent) == [0, 2, 3, 4, 5, 6, 7]
+
+
+async def test_repartition_waits_once_for_all_partitions_of_a_dead_process(memory_journal, monkeypatch):
+    class Looking(ManualClock):
+        """Time passes only while the process waits for a turn."""
+
+        waited = 0.0
+
+        def now(self):
+            return self.waited
+
+        async def sleep(self, seconds):
+            await (anyio.sleep(0.001) if seconds == leader_election.LOOK_SECONDS else anyio.sleep_forever())
+            self.waited += seconds
+
+    await count(memory_journal, range(4))
+    await mails(memory_journal, []).catch_up()
+    for number in range(1, 5):
+        note_id, note = f"calliope:turn:projection mails#{number}of4:dead", leader_election.Note(1, 0, "")
+        await memory_journal.snapshots.save_snapshot(note_id, note, sequence_number=1)
+    monkeypatch.setattr(leader_election, "LOOK_SECONDS", 1.0)
+    clock = Looking()
+
+    await mails(memory_journal, [], 2, clock=clock).repartition()
+
+    assert clock.waited == leader_election.LOST_SECONDS + 1

@@ -3,6 +3,7 @@
 A feature that adds a note adds a row to `KINDS`. Copies and erasures read their rules from there.
 """
 
+from collections import deque
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Literal, NamedTuple
@@ -80,8 +81,22 @@ async def page_of_ids(store: EventStore, prefix: str, *, after: str = "", limit:
     return [each for each in await listing(after=max(after, prefix), limit=limit) if each.startswith(prefix)]
 
 
-async def ids_with(store: EventStore, prefix: str = "", *, after: str = "") -> AsyncIterator[str]:
-    """Yield the ids of all snapshots that continue a prefix, in order."""
-    while page := await page_of_ids(store, prefix, after=after, limit=IDS_AT_ONCE):
-        for after in page:
-            yield after
+def ids_with(store: EventStore, prefix: str = "", *, after: str = "") -> AsyncIterator[str]:
+    """Iterate over the ids of all snapshots that continue a prefix, in order."""
+    return _Ids(store, prefix, after)
+
+
+class _Ids(AsyncIterator[str]):
+    """Unlike a generator, this needs no closing when its caller returns early or is cancelled."""
+
+    def __init__(self, store: EventStore, prefix: str, after: str) -> None:
+        self._store, self._prefix, self._after = store, prefix, after
+        self._page = deque[str]()
+
+    async def __anext__(self) -> str:
+        if not self._page:
+            self._page.extend(await page_of_ids(self._store, self._prefix, after=self._after, limit=IDS_AT_ONCE))
+        if not self._page:
+            raise StopAsyncIteration
+        self._after = self._page.popleft()
+        return self._after

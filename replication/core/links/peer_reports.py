@@ -1,6 +1,9 @@
 """`PeerReports`: what connected members say of themselves, for the shell to read."""
 
+from collections.abc import Mapping
 from typing import NamedTuple
+
+import msgspec
 
 from crdts import VersionVector
 from replication.core.holdings import Holdings
@@ -10,6 +13,11 @@ from replication.core.members.members import Members
 
 CONFIRMED = "confirmed"
 """The name of the fact that stores reports: a msgpack map {replica id: {log id: number}}."""
+
+
+def confirmed_in(facts: Mapping[str, bytes]) -> dict[str, dict[str, int]]:
+    """Return the reports that a journal remembers."""
+    return msgspec.msgpack.decode(facts[CONFIRMED], type=dict[str, dict[str, int]]) if CONFIRMED in facts else {}
 
 
 class PeerReport(NamedTuple):

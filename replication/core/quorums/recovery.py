@@ -31,6 +31,7 @@ from crdts import VersionVector
 from replication.core.effects import Doubted, Effects, Remember
 from replication.core.holdings import Holdings
 from replication.core.identity.incarnation import Incarnation
+from replication.core.links.peer_reports import confirmed_in
 from replication.core.members.members import Members
 from replication.core.members.recalled import Held
 from replication.core.messages import Digest, Row
@@ -95,6 +96,7 @@ class Recovery:
         self._warned: set[str] = set()
         self._expected: dict[str, tuple[Held, bool]] = {}
         self._logs: dict[str, str] = {}
+        self._confirmed = confirmed_in(facts)
         self._unchecked = Unchecked(incarnation.replica_id, members)
         tally.is_recovering = bool(facts.get(RECOVERING))
         tally.lost, tally.doubted = doubts_in(facts)
@@ -122,10 +124,11 @@ class Recovery:
                 effects.announce.append(Doubted(self._incarnation.replica_id, "proven"))
         if digest.own.replica_id in self._expected:
             expected, recovers = self._expected.pop(digest.own.replica_id)
+            confirmed = VersionVector(self._confirmed.pop(digest.own.replica_id, {}))  # before this start
             if not recovers:
                 self._unchecked.add(digest.own.replica_id)
                 self._compare(digest.own, expected, effects)
-            elif self._has_begun_anew(digest, expected):
+            if (recovers and self._has_begun_anew(digest, expected)) or not digest.own.vector.descends(confirmed):
                 effects.announce.append(Doubted(digest.own.replica_id, "proven"))
         is_due = self._tally.is_recovering or self._tally.lost or self._tally.doubted
         if is_due and not self._is_asking and self._tally.member_count > 1:
@@ -138,6 +141,10 @@ class Recovery:
     def tick(self, now: float, effects: Effects) -> None:
         """Warn of replicas on which reads rely, although nobody could show their loss."""
         self._unchecked.tick(now, self._tally.member_count, effects)
+
+    def last_doubts(self) -> list[Doubted]:
+        """Return the warnings that still wait for missing members."""
+        return self._unchecked.pending(self._tally.member_count)
 
     def _shows_loss(self, digest: Digest) -> bool:
         me = self._incarnation.replica_id

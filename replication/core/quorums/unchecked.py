@@ -41,6 +41,21 @@ class Unchecked:
 
     def tick(self, now: float, member_count: int, effects: Effects) -> None:
         """Note which members are there, and warn once of each replica that stays unchecked after a read."""
+        self._note_present(member_count)
+        for replica_id, warn_at in list(self._warn_at.items()):
+            if warn_at is None:
+                self._warn_at[replica_id] = now + PATIENCE_SECONDS
+            elif warn_at <= now:
+                del self._warn_at[replica_id]
+                self._warned.add(replica_id)
+                effects.announce.append(Doubted(replica_id, "unchecked"))
+
+    def pending(self, member_count: int) -> list[Doubted]:
+        """Return the warnings whose time has not come yet."""
+        self._note_present(member_count)
+        return [Doubted(replica_id, "unchecked") for replica_id in self._warn_at]
+
+    def _note_present(self, member_count: int) -> None:
         present = list(filter(self._members.is_present, self._members)) if self._heard else []
         needed = min(required("majority", member_count), member_count - 1)
         for replica_id, heard in list(self._heard.items()):
@@ -49,10 +64,3 @@ class Unchecked:
             if len(heard - {replica_id}) >= needed or not is_member:
                 del self._heard[replica_id]
                 self._warn_at.pop(replica_id, None)
-        for replica_id, warn_at in list(self._warn_at.items()):
-            if warn_at is None:
-                self._warn_at[replica_id] = now + PATIENCE_SECONDS
-            elif warn_at <= now:
-                del self._warn_at[replica_id]
-                self._warned.add(replica_id)
-                effects.announce.append(Doubted(replica_id, "unchecked"))

@@ -57,6 +57,11 @@ def doubts(caplog):
     return [each for each in caplog.messages if "majority" in each]
 
 
+def signs_of_loss(caplog):
+    """Leave out the warning that each start gets if too few members are there to check it."""
+    return [each for each in doubts(caplog) if "too few members" not in each]
+
+
 @pytest.mark.anyio
 @pytest.mark.parametrize("reader", "bc")
 @pytest.mark.parametrize("files", ["j.db*", "j.db"])
@@ -70,10 +75,10 @@ async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_
         for run in (1, 2):
             async with node("b") as b, node("c") as c:
                 assert await read(b, 2) == {"tea"}
-                assert len(doubts(caplog)) == run - 1
+                assert len(signs_of_loss(caplog)) == run - 1
                 for _ in range(2):
                     assert await read({"b": b, "c": c}[reader]) == {"tea"}
-            assert [DOUBT in each for each in doubts(caplog)] == [True] * run
+            assert [DOUBT in each for each in signs_of_loss(caplog)] == [True] * run
         async with node("b") as b, node("c"), node("a"):
             assert await read(b, "all") == {"tea", "milk"}
             with anyio.fail_after(PATIENCE):
@@ -82,7 +87,7 @@ async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_
         caplog.clear()
         async with node("b") as b, node("c") as c:
             assert await read(b) == await read(c) == {"tea", "milk"}
-        assert not doubts(caplog)
+        assert not signs_of_loss(caplog)
 
 
 @pytest.mark.anyio
@@ -115,11 +120,11 @@ async def test_a_mark_file_shows_a_disk_image(tmp_path, caplog, monkeypatch):
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("has_mark_file", [False, True])
-async def test_a_restart_causes_no_warning(tmp_path, caplog, has_mark_file):
+async def test_a_restart_is_no_sign_of_a_loss(tmp_path, caplog, has_mark_file):
     options = {"mark_file": tmp_path / "mark"} if has_mark_file else {}
     async with nodes_in(tmp_path, **options) as node, node("b") as b, node("c") as c:
         assert await read(b) == await read(c) == {"tea", "milk"}
-    assert not doubts(caplog)
+    assert not signs_of_loss(caplog)
 
 
 @pytest.mark.anyio
@@ -216,3 +221,26 @@ async def test_a_doubt_does_not_ask_for_ever_while_a_member_is_away(cluster, mon
     count = len(asked)
     await anyio.sleep(200)
     assert len(asked) == count > 0
+
+
+@pytest.mark.parametrize("then", ["stop", "the writer returns"])
+@in_virtual_time
+async def test_a_read_that_relied_on_an_image_is_reported_although_the_wait_for_members_is_short(cluster, caplog, then):
+    a, *_ = await cluster.form("abc")
+    await cluster.stop("b", "c")
+    image = copy_of(cluster.stores["b"])
+    await cluster.start("b", "a")
+    await add(a, "milk", replicas=2)
+    await a.sync()
+    await cluster.stop("a", "b")
+    cluster.stores["b"] = image
+    await cluster.start("b", "a", "c")
+    assert "milk" not in await read(await cluster.start("c", "a", "b"))
+
+    if then == "stop":
+        await cluster.stop("b", "c")
+    else:
+        await cluster.start("a", "b", "c")
+        await anyio.sleep(30)
+
+    assert any("replica b" in each for each in doubts(caplog))

@@ -6,6 +6,7 @@ An assigned value counts as a copy too. `check_stored` compares them when the up
 
 A changed copy is in order if the CRDT has the same content, or if its place was removed or assigned afterwards. That
 last rule holds only for the newest copy of a place: a later one lacks the change, and the new value may come from it.
+If the program still holds the older copy, the new value may come from either, so that causes only a warning.
 
 Changes are never stored for the user: a program may sort a copy for its own use.
 """
@@ -44,16 +45,21 @@ class Copy:
     The outline of a map has `items` until `note_items` makes copies of them.
     """
 
-    __slots__ = ("contents", "is_assigned", "items", "key", "owner", "value")
+    __slots__ = ("contents", "is_assigned", "is_doubtful", "items", "key", "owner", "value")
 
     def __init__(self, owner: Any, key: Any, value: Any, contents: Contents, *, is_assigned: bool = False) -> None:
         self.owner, self.key, self.value, self.is_assigned = owner, key, value, is_assigned
         self.contents = contents
+        self.is_doubtful = False
         self.items: Thawed | None = None
 
     def changed(self) -> list[Any]:
         """Return the lists and dictionaries that were changed."""
         return [part for part, before in self.contents if not (_is_untouched(part, before) or same(part, before))]
+
+    def indexes_of(self, ids: set[int]) -> set[int]:
+        """Return where `contents` has the lists and dictionaries with some ids."""
+        return {index for index, pair in enumerate(self.contents) if id(pair[0]) in ids}
 
     def references(self) -> list[int]:
         """Return the number of references to each list and dictionary."""
@@ -120,13 +126,28 @@ def note_assigned(places: Places, owner: Any, key: Any, value: Any) -> None:
     if len(others) < len(earlier):  # in Python, the others would be the assigned object too
         kept = [copy for copy in others if not same(copy.value, value) or not copy.changed()]
     else:
-        may_come_from_older = any(copy.is_held() for copy in others[:-1]) and not others[-1].is_held()
-        doubtful = others if may_come_from_older else others[:-1]
-        kept = [copy for copy in doubtful if copy.changed() and not same(copy.value, value)]
+        kept = list(_not_superseded(others, value)) if others else []
     if kept:
         places[id(owner), key] = kept
     if type(value) not in _ATOMS:
         _add(places, _copy_of(owner, key, value, is_assigned=True))
+
+
+def _not_superseded(copies: list[Copy], value: Any) -> Iterator[Copy]:
+    """Yield the copies of a place whose changes, made or still to come, its new value may lack."""
+    inside = set(map(id, containers_in(value)))
+    # Copies of one value list their parts in one order. In Python, the parts at one index would be one object.
+    carried = {index for copy in copies for index in copy.indexes_of(inside)}
+    may_come_from_older = any(copy.is_held() for copy in copies[:-1]) and not copies[-1].is_held()
+    for copy in copies:
+        changed = copy.indexes_of(set(map(id, copy.changed())) - inside)
+        if not changed:
+            if carried and not copy.indexes_of(inside) and copy.is_held():
+                copy.is_doubtful = True
+                yield copy
+        elif not same(copy.value, value) and (changed & carried or may_come_from_older or copy is not copies[-1]):
+            copy.is_doubtful = not changed & carried and (copy.is_doubtful or (not copy.is_assigned and copy.is_held()))
+            yield copy
 
 
 @contextmanager
@@ -316,7 +337,9 @@ def _report(places: Places, lost: list[Copy], roots: Iterable[Any], *, may_keep_
     for copy in lost:
         path, is_moved = paths[id(copy.owner)], elsewhere.issuperset(map(id, copy.changed()))
         outcome = "the change is stored only at another place" if is_moved else "the change is not stored"
-        if not (is_moved or (may_keep_copies and not copy.is_assigned and copy.is_held())):
+        if copy.is_doubtful and not is_moved:
+            outcome = "what was assigned there may lack the change"
+        elif not (is_moved or (may_keep_copies and not copy.is_assigned and copy.is_held())):
             raise TypeError(_explanation(copy, path, outcome))
         doubts.append(_explanation(copy, path, outcome))
     for message in doubts:

@@ -96,8 +96,10 @@ def _noted(owner: Any, result: T, *, is_new: bool) -> T:
 def _is_report(value: Any, result: Any, changes: int) -> bool:
     """Return whether a result comes from the CRDT's methods, as in `v.pop()` or `[v.add(each) for each in new]`."""
     taken = taken_from(value)[-changes:] if changes else []
-    if any(result is item for item in taken) or _was_read(value, result):
+    if any(result is item for item in taken):
         return True
+    if _was_read(value, result):  # after a clear, it may be the part that was to stay
+        return not (changes and isinstance(value, Collection) and len(value) == 0)
     if not isinstance(result, (list, tuple, dict, set)) or not result:
         return False
     if any(type(part) is Operation for part in parts_of(result)):
@@ -106,7 +108,7 @@ def _is_report(value: Any, result: Any, changes: int) -> bool:
     if isinstance(result, set):
         return set(map(id, items)) == set(map(id, taken))
     if not items:  # the results of calls, unless a dictionary has None as its values
-        return not isinstance(result, dict)
+        return not isinstance(result, dict) and len(result) <= changes
     return len(items) == len(taken) and all(map(is_, items, taken))
 
 
@@ -134,7 +136,8 @@ def _is_other_value(value: Any, result: Any) -> bool:
 def _is_mistake(value: Any, result: Any) -> bool | None:
     """Return whether a result is a new value for a CRDT; None if that cannot be told."""
     if isinstance(value, (AbstractSet, Sequence)) and isinstance(result, tuple):  # often the results of several calls
-        return bool(value) and _has_more(result, value)
+        is_mapped = len(result) == len(value) and len(set(map(type, result))) == 1 and _has_content(result)
+        return None if is_mapped and not _has_all(result, value) else bool(value) and _has_more(result, value)
     if isinstance(value, AbstractSet):
         if isinstance(result, list):
             return _has_content(result) and not (len(result) == len(value) and _has_all(result, value))
@@ -144,6 +147,8 @@ def _is_mistake(value: Any, result: Any) -> bool | None:
             return None if _is_other_field(value, result) else False
         return not _was_read(value, result) and dict(result) != value.value  # type: ignore[attr-defined]
     if isinstance(value, Sequence):
+        if isinstance(result, AbstractSet):
+            return None
         if not isinstance(result, list) or _was_read(value, result) or same(result, list(value)):
             return False
         return (_has_content(result) or _has_more(result, value)) if any(result) else None

@@ -65,6 +65,9 @@ def filled(crdt_type):
 
 
 CORRECT = [
+    (LWWMap, "x = v['d']['x']; x.pop(); v['d'] = {**v['d'], 'x': x, 'y': 1}", FORM | {"d": {"x": [], "y": 1}}),
+    (LWWMap, "d = v['d']; v['d'] = {**d, 'y': 1}; d.clear()", FORM | {"d": {"x": [1], "y": 1}}),
+    (LWWMap, "old = v['t']; v['t'] = []; old.sort()", FORM | {"t": []}),
     (LWWMap, "t = v['t']; t.append(3); v['t'] = t", FORM | {"t": [2, 1, 3]}),
     (LWWMap, "v['t'] += [3]", FORM | {"t": [2, 1, 3]}),
     (LWWMap, "v.get('t'); t = v['t']; t.append(3); v['t'] = sorted(t)", FORM | {"t": [1, 2, 3]}),
@@ -137,6 +140,8 @@ CORRECT = [
 ]
 
 MISTAKES = [
+    (LWWMap, "d = v['d']; x = v['d']['x']; x.pop(); v['d'] = {**d, 'y': 1}", r"value\['d'\]"),
+    (LWWMap, "x = v['d']['x']; d = v['d']; x.pop(); v['d'] = {**d, 'y': 1}", r"value\['d'\]"),
     (LWWMap, "v['t'].append(3)", r"copy of value\['t'\].*assign\('t', changed\)"),
     (LWWMap, "v.get('d')['x'][0] = True; v['n'] = 2", r"value\['d'\]"),
     (LWWMap, "v['box'].items.append(2)", r"value\['box'\]"),
@@ -221,6 +226,13 @@ def test_a_map_without_a_node_refuses_it_too(crdt_type, code):
     [
         (LWWMap, "t = v['t']; t.append(3); v['u'] = t", FORM | {"u": [2, 1, 3]}),
         (LWWMap, "t = [1]; v['t'] = t; t.append(2); v['u'] = t", FORM | {"t": [1], "u": [1, 2]}),
+        (LWWMap, "t = v['t']; t.append(3); t != v['t'] and v.assign('t', sorted(t))", FORM | {"t": [1, 2, 3]}),
+        (LWWMap, "x = v['d']['x']; x.append(2); v['d'] = {**v['d'], 'x': x[-1:]}", FORM | {"d": {"x": [2]}}),
+        (LWWMap, "x = v['d']['x']; v['d'] = {**v['d'], 'y': 1}; x.pop()", FORM | {"d": {"x": [1], "y": 1}}),
+        (LWWMap, "d = v['d']; v.clear(); return d", {}),
+        (RGA, "v.clear(); return [None] * 3", []),
+        (RGA, "return set(v) - {1}", [2, 1]),
+        (ORSet, "return tuple(map(len, v))", {"milk"}),
         (EWFlag, "return not v.value", True),
         (RGA, "return [each for each in v if each > 2]", [2, 1]),
         (PNCounter, "amount = 0; return amount and v.increment(amount)", 3),

@@ -16,7 +16,11 @@ from weakref import WeakValueDictionary
 from calliope.domain.errors import OutboxError
 from calliope.runtime.recent import Recent
 from calliope.stores.sqlite.files.borrowed import DESCRIPTORS_MAX, Identity, holds_deleted, identity_of
+from calliope.stores.sqlite.files.emptying import Emptying
 from calliope.stores.sqlite.files.open_file import OpenFile
+
+WATCHED_FILES_MAX = 64
+"""How many files stay watched after their connections have closed. Each takes one descriptor."""
 
 _NOTE = "calliope_outbox_file"
 
@@ -25,6 +29,9 @@ _files: WeakValueDictionary[tuple[int, str], OpenFile] = WeakValueDictionary()
 
 _searched: Recent[str, Identity | None] = Recent(DESCRIPTORS_MAX)
 """For each path, the file whose predecessors were last searched among the open files."""
+
+_watched: Recent[str, Emptying] = Recent(WATCHED_FILES_MAX)
+"""Keeps the watch of a path between the connections of two requests, while others keep its log alive."""
 
 _logger = logging.getLogger(__name__)
 
@@ -106,6 +113,8 @@ def _proven(path: str, schema: str, cursor: Any, table: str, execute: Execute) -
     file.follow_log()
     if loss := file.loss("nothing was added"):
         raise OutboxError(loss)
+    if file.emptying is not None:
+        _watched[file.path] = file.emptying
     return file
 
 

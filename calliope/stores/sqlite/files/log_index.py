@@ -73,7 +73,7 @@ class LogWatch:
     def __init__(self, database: Borrowed, log: Borrowed, index: Borrowed) -> None:
         self._database, self._log, self._index = database, log, index
         self._is_blind = False
-        self._emptying: Emptying | None = None
+        self.emptying: Emptying | None = None
         self._parsed: tuple[bytes, Index | None] = b"", None
         self._last: tuple[Index | None, tuple[int, int] | None] = None, None
 
@@ -118,8 +118,8 @@ class LogWatch:
         if was_written or not (earlier and index) or (earlier.salts, earlier.moved) != (index.salts, index.moved):
             found = None if self._is_blind else self._database.start(COMPARED_BYTES)
             content = None if found is None else (crc32(found[0]), found[1])
-            self._emptying = self._emptying or (found and emptying_of(self._database, self._log))
-            if self._emptying and self._emptying.has_happened():
+            self.emptying = self.emptying or (found and emptying_of(self._database, self._log))
+            if self.emptying and self.emptying.has_happened():
                 return True
             if earlier and known and content not in (known, None):
                 later = self.index()

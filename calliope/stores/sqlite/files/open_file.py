@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 from calliope.errors import StorageError
 from calliope.stores.sqlite.files.borrowed import Borrowed, Identity, Pin, identity_of
+from calliope.stores.sqlite.files.emptying import Emptying
 from calliope.stores.sqlite.files.log_index import Index, LogWatch
 
 MAIN_FILE = "SELECT file FROM pragma_database_list, (SELECT count(*) FROM sqlite_master) WHERE name = 'main'"
@@ -95,6 +96,11 @@ class OpenFile:
     def has_other_writer(self) -> bool:
         """Whether another process is known to be writing to the log."""
         return self._watch is not None and self._watch.has_other_writer
+
+    @property
+    def emptying(self) -> Emptying | None:
+        """The watch for `cp`. Later connections to the same log share it for as long as a caller keeps it."""
+        return None if self._watch is None else self._watch.emptying
 
     def take_written(self) -> bool:
         """Return whether a check has found the file written since the last call.

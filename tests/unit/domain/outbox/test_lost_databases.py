@@ -429,3 +429,15 @@ async def test_a_projection_does_not_say_that_it_continues_while_its_view_is_los
                 await projection.catch_up()
     [warning] = caplog.messages
     assert "waits because of an outage" in warning
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows that a file was emptied")
+def test_a_new_connection_for_each_request_adds_nothing_to_an_overwritten_database(tmp_path):
+    backup = shutil.copy(path := shop_at(tmp_path / "shop.db"), tmp_path / "backup.db")
+    with closing(sqlite3.connect(path)) as other:
+        other.executescript("INSERT INTO t VALUES (2); PRAGMA wal_checkpoint(TRUNCATE)")
+        with closing(sqlite3.connect(path)) as first:
+            add_with(first)
+        subprocess.run(["cp", backup, path], check=True)
+        with closing(sqlite3.connect(path)) as second, pytest.raises(OutboxError, match="was overwritten"):
+            add_with(second)

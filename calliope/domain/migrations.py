@@ -7,8 +7,8 @@ from typing import Any
 from sqlalchemy import Connection, FromClause, column, inspect, select, table
 
 from calliope.domain.projections.sql.definitions import table_names
-from calliope.domain.projections.sql.mapped import definitions_in
 from calliope.domain.projections.sql.offsets import OFFSETS, owned_in
+from calliope.domain.projections.sql.orm.mapped import definitions_in
 
 _PREFIX = "calliope_"
 

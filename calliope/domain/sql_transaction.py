@@ -10,8 +10,8 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.sql.elements import TextClause
 
-from calliope.domain.projections.sql import mapped
-from calliope.domain.projections.sql.objects import Changes, Objects
+from calliope.domain.projections.sql.orm import mapped
+from calliope.domain.projections.sql.orm.objects import Changes, Objects
 
 T = TypeVar("T")
 

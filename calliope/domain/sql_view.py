@@ -24,15 +24,15 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
-from calliope.domain.projections.sql import mapped
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
 from calliope.domain.projections.sql.engine import sqlite_engine, transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
-from calliope.domain.projections.sql.guards import reading_session
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
+from calliope.domain.projections.sql.orm import mapped
+from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.places import place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,

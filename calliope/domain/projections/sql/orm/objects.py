@@ -18,9 +18,9 @@ from sqlalchemy.orm import ColumnProperty, MapperProperty, ORMExecuteState, Rela
 from sqlalchemy.orm.attributes import flag_modified
 from sqlalchemy.util import await_only
 
-from calliope.domain.projections.sql.guards import State, freeze, watch
-from calliope.domain.projections.sql.in_place import InPlace
-from calliope.domain.projections.sql.read_only import seal
+from calliope.domain.projections.sql.orm.guards import State, freeze, watch
+from calliope.domain.projections.sql.orm.in_place import InPlace
+from calliope.domain.projections.sql.orm.read_only import seal
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm.attributes import flag_modified
 
-from calliope.domain.projections.sql.guards import State
+from calliope.domain.projections.sql.orm.guards import State
 
 _SIGNS_OF_RECORDS = ("__dataclass_fields__", "__pydantic_fields_set__", "__composite_values__")
 

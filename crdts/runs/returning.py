@@ -7,6 +7,9 @@ The link to the trace is in the new element's identity. An insertion can begin a
 *tag* of the deleted element: a hash of its identity, above all ordinary offsets. The tag of a returned element is its
 offset, so it stays the same through any number of undos, and after the trace is forgotten. Tags never decide where an
 operation takes effect. If two are equal by chance, replicas still agree.
+
+A move gives an item a new element, and so a new tag. So an item of an `RGA` returns by a move, which names the item. An
+item of an `ORList` needs a new name, whose number contains a hash of its first name.
 """
 
 from bisect import bisect_left
@@ -25,6 +28,7 @@ from crdts.runs.store import Range, RunStore
 TAG_MIN: Final = 1 << 31
 _HASHES: Final = 1 << 30
 _NUMBERS: Final = 1 << 29  # leaves room above the highest tag for the rest of an insertion
+ITEM_NUMBERS: Final = 1 << 22  # in the name of a returned item, the hash is above these
 
 Key: TypeAlias = tuple[int, ...]
 
@@ -41,6 +45,13 @@ def tag_of(element: int, step: int, replica_ids: list[str]) -> int:
 @lru_cache(maxsize=256)
 def _first_tag(series: int, replica_id: str) -> int:
     return TAG_MIN + int.from_bytes(blake2b(f"{series} {replica_id}".encode(), digest_size=4).digest()) % _HASHES
+
+
+def first_name_hash(name: tuple[str, int, int]) -> int:
+    """Return the hash of the name that an item of an `ORList` had before any undo brought it back."""
+    replica_id, counter, number = name
+    text = f"{counter} {number} {replica_id}"
+    return number // ITEM_NUMBERS or 1 + int.from_bytes(blake2b(text.encode(), digest_size=5).digest())
 
 
 def is_returned(element: int) -> bool:

@@ -1,7 +1,8 @@
 """Undo for values that consist of cells: the elements of a set, the fields of an `LWWMap`, a register, a flag.
 
 A cell is taken back only while it has the dots that the step left. Any later write replaces them, and a concurrent
-addition adds one, so the changes of others stay.
+addition adds one, so the changes of others stay. A removal is taken back unless the cell has the dot of another
+removal. Tidying may drop such a dot, and `ORSet`, `EWFlag` and `clear` leave none.
 """
 # ruff: noqa: SLF001 - this package is a part of the types
 
@@ -15,7 +16,7 @@ from crdts.flags import DWFlag, EWFlag
 from crdts.lww_map import LWWMap
 from crdts.registers import LWWRegister, ranked
 from crdts.sets import ORSet, RWSet
-from crdts.undo.names import Additions, Name, Path, Recording, Reverting
+from crdts.undo.names import Additions, Name, Path, Recording, Removal, Reverting
 
 CELL_TYPES = (ORSet, RWSet, LWWMap, LWWRegister, EWFlag, DWFlag)
 _FLAGS = (EWFlag, DWFlag)
@@ -34,18 +35,22 @@ class Cells(NamedTuple):
 
     Attributes:
         cells: For each key that is there, its write or the dots of its additions.
+        removed: For each key whose removal has left dots, those dots.
     """
 
     cells: dict[Any, Any]
+    removed: dict[Any, Any]
 
     @classmethod
     def of(cls, value: Any) -> Self:
         """Return the picture of a value."""
         if isinstance(value, ORSet):
-            return cls(value._adds.dots.copy())
+            return cls(value._adds.dots.copy(), {})
         keys = value._adds if isinstance(value, RWSet) else value._writes if isinstance(value, LWWMap) else [None]
         hidden = value._hidden() if isinstance(value, LWWMap) else ()  # an undo brings back only what was shown
-        return cls({key: cell for key in keys if key not in hidden and (cell := _cell(value, key)) is not None})
+        cells = {key: cell for key in keys if key not in hidden and (cell := _cell(value, key)) is not None}
+        others = value._removes if isinstance(value, RWSet) else keys
+        return cls(cells, {key: dots for key in others if key not in cells and (dots := _removal(value, key))})
 
     @property
     def is_empty(self) -> bool:
@@ -59,8 +64,20 @@ class Cells(NamedTuple):
         def name(key: Any, cell: Any) -> Name | None:
             return None if cell is None else recording.name((*path, key), _dots(cell, recording.table))
 
+        def removal(picture: Cells, key: Any) -> frozenset[tuple[str, int]]:
+            return _unpacked(picture.removed.get(key), recording.table)
+
+        for key in old.keys() - new.keys():  # several parts of a map can have this key
+            recording.removals[key] = removal(after, key).union(recording.removals.get(key, ()))
+        recording.repeated += [
+            Removal(key, removal(self, key), removal(after, key))
+            for key, dots in after.removed.items()
+            if key not in old and dots != self.removed.get(key)
+        ]
         changes = [
-            _CellChange(key, _content(old.get(key)), name(key, old.get(key)), name(key, new.get(key)))
+            _CellChange(
+                key, _content(old.get(key)), name(key, old.get(key)), name(key, new.get(key)), removal(self, key)
+            )
             for key in old | new
             if old.get(key) != new.get(key)
         ]
@@ -74,10 +91,13 @@ class _CellChange(NamedTuple):
     content: Any
     before: Name | None
     after: Name | None
+    replaced_removal: frozenset[tuple[str, int]]
 
     def revert(self, value: Any, path: Path, reverting: Reverting) -> bool:
         table, cell = value._clock.table, _cell(value, self.key)
         if _dots(cell, table) != (self.after and reverting.piece(self.after)):
+            return False
+        if cell is None and not _unpacked(_removal(value, self.key), table) <= reverting.removals[self.key]:
             return False
         rivals = _writes(value, self.key)[1:]  # they were concurrent to the step, and would have won without it
         content = rivals[0].content if rivals else self.content
@@ -87,6 +107,9 @@ class _CellChange(NamedTuple):
         _put(value, self.key, content)
         if self.before is not None and not rivals:
             reverting.rename(self.before, (*path, self.key), _dots(_cell(value, self.key), table))
+        elif not rivals:
+            dots = _unpacked(_removal(value, self.key), table)
+            reverting.repeated.append(Removal(self.key, self.replaced_removal, dots))
         return True
 
 
@@ -114,6 +137,18 @@ def _cell(value: Any, key: Any) -> Any:
         return value._adds.dots[key] if value._has(key) else None
     writes = _writes(value, key)
     return writes[0] if writes and writes[0].content is not _ABSENT else None
+
+
+def _removal(value: Any, key: Any) -> Any:
+    """Return the dots that keep a cell removed; None if there are none."""
+    if isinstance(value, (RWSet, DWFlag)):
+        return (value._removes if isinstance(value, RWSet) else value._disables).dots.get(key)
+    writes = _writes(value, key)
+    return writes[0].dot if writes and writes[0].content is _ABSENT else None
+
+
+def _unpacked(dots: Any, table: ReplicaTable) -> frozenset[tuple[str, int]]:
+    return frozenset(map(table.unpack, as_tuple(dots)))
 
 
 def _content(cell: Any) -> Any:

@@ -12,7 +12,7 @@ from crdts.crdt import Crdt
 from crdts.elements.copies import check_stored
 from crdts.errors import CrdtError
 from crdts.shortening import shortened
-from crdts.undo.names import Additions, Change, Name, Picture, Recording, Reverting
+from crdts.undo.names import Additions, Change, Name, Picture, Recording, Removal, Removals, Reverting
 from crdts.undo.parts import REVERSIBLE, picture_of
 
 STEPS_MAX = 100
@@ -46,14 +46,23 @@ class _Step(NamedTuple):
     change: Change | None
     names: dict[Name, Name]
     irreversible: str
+    removals: Removals
     familiar: tuple[set[int], ...] = ()  # see `Reverting`
 
     @classmethod
-    def since(cls, before: Picture, value: Crdt) -> "tuple[_Step, ...]":
-        """Return the step from a picture to the present value; none if nothing differs."""
+    def since(cls, before: Picture, value: Crdt) -> "tuple[tuple[_Step, ...], list[Removal]]":
+        """Return the step from a picture to the present value, none if nothing differs, and the repeated removals."""
         recording = Recording(value._clock.table)
         change = before.change_to(picture_of(value), (), recording)
-        return (cls(change, recording.names, recording.irreversible),) if change or recording.irreversible else ()
+        step = cls(change, recording.names, recording.irreversible, recording.removals)
+        return (step,) if change or recording.irreversible else (), recording.repeated
+
+    def repeating(self, repeated: list[Removal]) -> Self:
+        own = self.removals.copy() if repeated else self.removals
+        for key, before, after in repeated:
+            if key in own and before <= own[key]:
+                own[key] |= after
+        return self._replace(removals=own)
 
     def renamed(self, renamed: dict[Name, Name]) -> Self:
         if renamed.keys().isdisjoint(self.names.values()):
@@ -96,8 +105,11 @@ class Steps(NamedTuple):
 
     def recorded(self, before: Picture, value: Crdt) -> "Steps":
         """Return the history with one more step: from a picture to the present value."""
-        step = _Step.since(before, value)
-        return Steps(self.most, (*self.done, *step)[-self.most :]) if step else self
+        step, repeated = _Step.since(before, value)
+        done, undone = self.done, self.undone
+        if repeated:
+            done, undone = (tuple(each.repeating(repeated) for each in steps) for steps in (done, undone))
+        return Steps(self.most, (*done, *step)[-self.most :], () if step else undone)
 
     def undo(self, value: Crdt) -> "Steps":
         """Take back the latest step of which anything is left, and return the history after that."""
@@ -105,14 +117,15 @@ class Steps(NamedTuple):
         done, undone = ([step.folded(stable) for step in steps] for steps in (self.done, self.undone))
         before = picture_of(value)
         while done:
-            change, names, irreversible, familiar = done.pop()
+            change, names, irreversible, removals, familiar = done.pop()
             if change is None or irreversible:
                 raise CrdtError(f"this step has changed a {irreversible}, which has no undo; nothing has changed")
-            reverting = Reverting(names, familiar)
+            reverting = Reverting(names, familiar, removals)
             if change.revert(value, (), reverting):
                 done = [step.renamed(reverting.renamed) for step in done]  # only they know the pieces that returned
+                done = [step.repeating(reverting.repeated) for step in done]
                 done, undone = ([step.knowing(reverting.first_returns) for step in each] for each in (done, undone))
-                undone += _Step.since(before, value)
+                undone += _Step.since(before, value)[0]
                 break
         return Steps(self.most, tuple(done), tuple(undone))
 

@@ -3,11 +3,13 @@
 Undoing a removal creates a new piece: a character gets a new identity, a field a new dot. Other steps still name the
 old piece. So each step has a table from the names that it recorded to the present ones, and each undo updates these
 tables. Yjs keeps the same link in the deleted item (`redone`); here `tidy` may forget that item.
+
+The undos of other histories update no table here. What they bring back to a text or list is found by its *origin*.
 """
 
 from collections.abc import Hashable
 from collections.abc import Set as AbstractSet
-from typing import Any, Protocol, Self, TypeAlias
+from typing import Any, NamedTuple, Protocol, Self, TypeAlias
 
 from crdts.causality.packed_dots import ReplicaTable
 from crdts.causality.version_vector import VersionVector
@@ -17,6 +19,30 @@ Path: TypeAlias = tuple[Hashable, ...]
 
 Name: TypeAlias = tuple[Path, Any]
 """A part of a value, and a piece in it."""
+
+
+class Item(NamedTuple):
+    """A character, or an item of a list wherever it is moved.
+
+    Attributes:
+        name: The name of its first element.
+        origin: What it shares with everything that undos insert for it. None if the step saw it twice.
+    """
+
+    name: Name
+    origin: Hashable
+
+
+class Removal(NamedTuple):
+    """A removal that a history has repeated: the dots that kept the key removed, if any were left, and the new ones."""
+
+    key: Hashable
+    before: frozenset[tuple[str, int]]
+    after: frozenset[tuple[str, int]]
+
+
+Removals: TypeAlias = dict[Hashable, frozenset[tuple[str, int]]]
+"""For each key that a step has removed, the dots of that removal and of its repetitions by the same history."""
 
 
 class Additions(frozenset[tuple[str, int]]):
@@ -36,12 +62,16 @@ class Recording:
         table: The replicas of the value.
         names: The names, each as its own present name.
         irreversible: A type that the step has changed and that has no undo; empty if there is none.
+        removals: The removals that the step has made.
+        repeated: The removals of keys that were missing already.
     """
 
     def __init__(self, table: ReplicaTable) -> None:
         self.table = table
         self.names: dict[Name, Name] = {}
         self.irreversible = ""
+        self.removals: Removals = {}
+        self.repeated: list[Removal] = []
 
     def name(self, path: Path, piece: Hashable) -> Name:
         """Return the name of a piece, and add it to the step."""
@@ -55,10 +85,13 @@ class Reverting:
         renamed: The new names by the names that were valid until now.
         familiar: The tags of characters and items that later steps have deleted and this history has brought back.
         first_returns: The tags of those that return for the first time now.
+        removals: The removals that the step has made.
+        repeated: The removals that the step had replaced, and that are made again now.
     """
 
-    def __init__(self, names: dict[Name, Name], familiar: tuple[AbstractSet[int], ...]) -> None:
-        self._names, self.familiar = names, familiar
+    def __init__(self, names: dict[Name, Name], familiar: tuple[AbstractSet[int], ...], removals: Removals) -> None:
+        self._names, self.familiar, self.removals = names, familiar, removals
+        self.repeated: list[Removal] = []
         self.first_returns: set[int] = set()
         self.renamed: dict[Name, Name] = {}
 

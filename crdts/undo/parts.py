@@ -1,7 +1,7 @@
 """Pictures of any value, and undo for `ORMap` and `ORList`, whose parts are values again."""
 # ruff: noqa: SLF001 - this package is a part of the types
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Iterator
 from functools import partial
 from typing import Any, NamedTuple, Self
 
@@ -11,10 +11,11 @@ from crdts.counters.embedded import _EmbeddedPNCounter
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.maps import ORMap, shown_at
 from crdts.or_list import ITEMS, ORDER, THERE, ORList
+from crdts.runs.returning import ITEM_NUMBERS, first_name_hash
 from crdts.sequence import RGA
 from crdts.text import Text
 from crdts.undo.cells import CELL_TYPES, Amounts, Cells
-from crdts.undo.names import Change, Name, Path, Picture, Recording, Reverting
+from crdts.undo.names import Change, Item, Path, Picture, Recording, Reverting
 from crdts.undo.places import Places
 from crdts.undo.sequences import Edits, Elements
 
@@ -95,10 +96,9 @@ def _lead(change: Change | None, value: Any, reverting: Reverting) -> int:
     elif isinstance(change, _ItemChanges):
         places = _ItemPlaces(value, {})
         leads += [change.edits.lead(places, reverting)] if change.edits else []
-        for item, type_name, inner in change.changed:
-            index = places.index_of_item(reverting.piece(item))
-            part = None if index is None else shown_at(value._part(ITEMS), value._names()[index])
-            if part is not None and part.type_name == type_name:
+        for index, type_name, inner in change.shown(places, reverting):
+            part = shown_at(value._part(ITEMS), value._names()[index])
+            if part.type_name == type_name:
                 leads.append(_lead(inner, part, reverting))
     return max(leads, default=0)
 
@@ -177,11 +177,21 @@ class _ItemPlaces(Places):
         deleted = [order._index_in_runs(index) for index, name in enumerate(order._stored()) if name not in there]
         return sorted([*super().skipped(), *deleted])
 
+    @staticmethod
+    def origin(tag: int, content: Any) -> Hashable:
+        return first_name_hash(content)
+
+    def origins(self) -> Iterator[tuple[Hashable, int]]:
+        return ((first_name_hash(name), index) for index, name in enumerate(self.value._names()))
+
     def path_at(self, index: int, path: Path) -> Path:
         return (*path, self.value._names()[index])
 
     def insert_one(self, index: int, content: Any, path: Path, reverting: Reverting) -> None:
         type_name, change = self._deleted[content]
+        counter, (last_counter, number) = self.value._clock.draft("").counter, self.value._inserted
+        count = number % ITEM_NUMBERS if counter == last_counter else 0  # keeps the names of one operation apart
+        self.value._inserted = counter, first_name_hash(content) * ITEM_NUMBERS + count
         # The item begins empty, because its new name is part of the path to its content.
         self.value.insert(index, crdt_type(type_name), lambda _: None)
         if change is not None:
@@ -220,7 +230,8 @@ class _Items(NamedTuple):
             if name not in after.items:
                 deleted[name] = type_name, old.change_to(_empty(type_name), (*path, name), recording)
             elif old != (new := after.items[name][2]) and (inner := old.change_to(new, (*path, name), recording)):
-                changed.append((self.order.item_name(element, path, recording), type_name, inner))
+                item = Item(self.order.item_name(element, path, recording), first_name_hash(name))
+                changed.append((item, type_name, inner))
         edits = self.order.change_to(after.order, path, recording)
         return _ItemChanges(edits, deleted, changed) if edits or changed else None
 
@@ -228,13 +239,16 @@ class _Items(NamedTuple):
 class _ItemChanges(NamedTuple):
     edits: Edits | None
     deleted: dict[Any, tuple[str, Change | None]]
-    changed: list[tuple[Name, str, Change]]
+    changed: list[tuple[Item, str, Change]]
+
+    def shown(self, places: Places, reverting: Reverting) -> list[tuple[int, str, Change]]:
+        """Return the changes of the items that are left, each with the item's index."""
+        found = places.indexes_of([item for item, _, _ in self.changed], reverting)
+        return [(index, *each[1:]) for each, indexes in zip(self.changed, found, strict=True) for index in indexes]
 
     def revert(self, value: Any, path: Path, reverting: Reverting) -> bool:
         places, is_changed = _ItemPlaces(value, self.deleted), False
-        for item, type_name, change in self.changed:
-            index = places.index_of_item(reverting.piece(item))
-            if index is not None:
-                update = partial(value.update, index, crdt_type(type_name))
-                is_changed |= _updated(update, change, places.path_at(index, path), reverting)
+        for index, type_name, change in self.shown(places, reverting):
+            update = partial(value.update, index, crdt_type(type_name))
+            is_changed |= _updated(update, change, places.path_at(index, path), reverting)
         return (self.edits is not None and self.edits.revert_in(places, path, reverting)) or is_changed

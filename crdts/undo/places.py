@@ -2,18 +2,33 @@
 # ruff: noqa: SLF001 - this package is a part of the types
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
-from itertools import groupby
-from typing import Any, Final
+from collections.abc import Hashable, Iterable, Iterator
+from itertools import count, groupby
+from typing import Any, Final, NamedTuple
 
+from crdts.dots import INDEX_BITS
+from crdts.runs.arguments import deletion
 from crdts.runs.cursor import Element, element_in, latest_in, portable
+from crdts.runs.moves import Moved, Moves
 from crdts.runs.returning import Homes, is_returned
+from crdts.runs.run import OFFSET_STEP, offset_of
+from crdts.runs.store import Range
 from crdts.sequence import RGA
 from crdts.text import Text
-from crdts.undo.names import Path, Reverting
+from crdts.undo.names import Item, Name, Path, Reverting
 
 LEAD_MAX: Final = 8
 """The most operations that an undo makes at one place only to be newer than concurrent undos."""
+
+
+class Gone(NamedTuple):
+    """An element that a step deleted; if the step moved its item, also the element that took its place, and its tag."""
+
+    element: Name
+    item: Item
+    tag: int
+    content: Any
+    moved_to: tuple[Name, int] | None
 
 
 class Places:
@@ -50,12 +65,35 @@ class Places:
         index, skipped = runs.index_of(own), self.skipped()
         return index - bisect_left(skipped, index), runs.is_visible(own) and index not in skipped
 
-    def index_of_item(self, item: Element) -> int | None:
-        """Return the index of an item, wherever it was moved; None if it is not shown."""
-        sequence, elements = self.sequence, [item]
-        if isinstance(sequence, RGA) and (own := element_in(sequence._runs, item, must_exist=False)) is not None:
-            elements = [portable(each, sequence._runs.replica_ids) for each in sequence._moves.elements_of(own)]
-        return next((found[0] for found in map(self.find, elements) if found and found[1]), None)
+    @staticmethod
+    def origin(tag: int, content: Any) -> Hashable:
+        """Return `Item.origin` for an element. The content guards against tags that are equal by chance."""
+        return tag, content
+
+    def origins(self) -> Iterator[tuple[Hashable, int]]:
+        """Yield the origin and the index of each item that an undo may have brought back under another name."""
+        index = 0
+        for run in self.value._runs.runs() if isinstance(self.value, Text) else ():
+            if run.visible and is_returned(run.start):
+                yield from zip(enumerate(run.content, offset_of(run.start)), count(index))
+            index += run.visible
+
+    def indexes_of(self, items: list[Item], reverting: Reverting) -> list[list[int]]:
+        """Return where each item is shown, after all moves and undos. Concurrent undos can have doubled it."""
+        named = list(self._indexes_by_name(reverting.piece(item.name) for item in items))
+        lost: dict[Hashable, list[int]] = {item.origin: [] for item, at in zip(items, named, strict=True) if at is None}
+        for origin, index in self.origins() if lost else ():
+            if origin in lost:
+                lost[origin].append(index)
+        return [lost[item.origin] if at is None else [at] for item, at in zip(items, named, strict=True)]
+
+    def _indexes_by_name(self, items: Iterable[Element]) -> Iterator[int | None]:
+        runs, skipped = self.sequence._runs, self.skipped()
+        moves, hidden = Moves() if isinstance(self.value, Text) else self.sequence._moves, set(skipped)
+        for item in items:
+            own = element_in(runs, item, must_exist=False)
+            elements = () if own is None else filter(runs.is_visible, moves.elements_of(own))
+            yield next((at - bisect_left(skipped, at) for at in map(runs.index_of, elements) if at not in hidden), None)
 
     def element_at(self, index: int) -> Element:
         """Return the element that is shown at an index."""
@@ -64,17 +102,44 @@ class Places:
         runs = self.sequence._runs
         return portable(runs.element_at(index), runs.replica_ids)
 
-    def insert(
-        self, index: int, contents: list[Any], tag: int, path: Path, reverting: Reverting, *, hangs_right: bool
-    ) -> None:
-        """Insert the contents of deleted elements, whose tags count up from `tag`."""
-        for offset, content in enumerate(["".join(contents)] if isinstance(self.value, Text) else contents):
-            self.announce(tag + offset, hangs_right=hangs_right or offset > 0)
-            self.insert_one(index + offset, content, path, reverting)
+    def insert(self, index: int, elements: list[Gone], path: Path, reverting: Reverting, *, hangs_right: bool) -> None:
+        """Insert the contents of deleted elements, whose tags are consecutive."""
+        if isinstance(self.value, Text):
+            self.announce(elements[0].tag, hangs_right=hangs_right)
+            self.value.insert(index, "".join(gone.content for gone in elements))
+            return
+        for offset, gone in enumerate(elements):
+            self.announce(gone.tag, hangs_right=hangs_right or offset > 0)
+            item = reverting.piece(gone.item.name)
+            if not self._move_from_trace(index + offset, gone, reverting):
+                self.insert_one(index + offset, gone.content, path, reverting)
+                item = self.element_at(index + offset)
+            reverting.rename(gone.item.name, (*path, "items"), item)
 
     def insert_one(self, index: int, content: Any, path: Path, reverting: Reverting) -> None:
-        """Insert a string or an item."""
+        """Insert a new item."""
         self.value.insert(index, content)
+
+    def _move_from_trace(self, index: int, gone: Gone, reverting: Reverting) -> bool:
+        """Bring an item of an `RGA` back by a move, and return whether that was possible.
+
+        It stays the same item, so the list shows it once even if another replica moves it or brings it back too.
+        """
+        items, names = self.value, [reverting.piece(name) for name in (gone.element, gone.item.name)]
+        if not isinstance(items, RGA):
+            return False
+        operation = items._clock.draft(items.type_name)
+        trace, item = (element_in(items._runs, each, must_exist=False) for each in names)
+        if trace is None or item is None or not all(operation.saw(*each[:2]) for each in names):
+            return False  # the key was deleted, and this value has another past
+        items._settle()
+        ranges = [Range(each, OFFSET_STEP, 1) for each in (trace, item)]
+        items._runs.delete_range(ranges[0], (operation.counter << INDEX_BITS, 0))
+        element, inserted = items._put(items._index_in_runs(index), (gone.content,), operation)
+        items._moves.add(element, Moved(item, items._age(operation)))
+        deleted, first = deletion(ranges, items._runs.replica_ids)
+        items._clock.finish(operation, "move", ((deleted,), inserted, first))
+        return True
 
     def announce(self, tag: int, *, hangs_right: bool) -> None:
         """Choose the tag and the side of the next insertion or move."""

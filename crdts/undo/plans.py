@@ -4,22 +4,13 @@
 from collections.abc import Iterator
 from functools import cached_property, reduce
 from itertools import accumulate, filterfalse, groupby
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from crdts.runs.cursor import Element
 from crdts.runs.run import offset_of
 from crdts.undo.names import Name, Path, Reverting
 from crdts.undo.orders import Bounds, Landmarks, Order
-from crdts.undo.places import Places, Survey
-
-
-class Gone(NamedTuple):
-    """An element that a step deleted; if the step moved its item, also the element that took its place."""
-
-    element: Name
-    item: Name
-    tag: int
-    content: Any
-    moved_to: Name | None
+from crdts.undo.places import Gone, Places, Survey
 
 
 class Gap(NamedTuple):
@@ -44,14 +35,14 @@ class Piece(NamedTuple):
     Attributes:
         place: The index of the element before which they return.
         elements: The elements.
-        source: The index of the item, if it moves back.
+        source: The index and the element of the item, if it moves back.
         hangs_right: See `Survey.hanging`.
         lead: See `Survey.hanging`.
     """
 
     place: int
     elements: list[Gone]
-    source: int | None
+    source: tuple[int, Element] | None
     hangs_right: bool = True
     lead: int = 0
 
@@ -60,11 +51,10 @@ class Piece(NamedTuple):
         first = self.elements[0]
         for _ in range(0 if places.value._clock.depth else self.lead):  # in a map or list, it leads already
             places.delete_again(reverting.piece(first.element))
-        if first.moved_to is None:
-            contents = [gone.content for gone in self.elements]
-            places.insert(index, contents, first.tag, path, reverting, hangs_right=self.hangs_right)
+        if self.source is None:
+            places.insert(index, self.elements, path, reverting, hangs_right=self.hangs_right)
         else:
-            found = places.find(reverting.piece(first.moved_to))
+            found = places.find(self.source[1])
             assert found is not None
             index -= found[0] < index
             places.announce(first.tag, hangs_right=self.hangs_right)
@@ -74,8 +64,6 @@ class Piece(NamedTuple):
             reverting.rename(gone.element, path, element)
             if gone.element[1][2] != gone.tag:
                 reverting.first_returns.add(gone.tag)
-            if gone.moved_to is None and gone.item != gone.element:
-                reverting.rename(gone.item, (*path, "items"), element)
 
 
 class Plan:
@@ -91,6 +79,19 @@ class Plan:
         self._floor = 0  # the index for the latest element
         self._searched: set[tuple[range, bool]] = set()
         self.guess: int | None = None
+        self._returning = dict(self._left_to_return())
+
+    def _left_to_return(self) -> Iterator[tuple[Name, tuple[int, Element] | None]]:
+        """Yield the deleted elements whose items are missing or are where the step moved them, with `Piece.source`."""
+        places, elements = self._survey.places, [gone for gap in self._gaps for gone in gap.elements]
+        found = places.indexes_of([gone.item for gone in elements], self._reverting)
+        for gone, indexes in zip(elements, found, strict=True):
+            if gone.moved_to is None and not indexes:
+                yield gone.element, None
+            elif gone.moved_to is not None and indexes:
+                (name, tag), element = gone.moved_to, places.element_at(indexes[0])
+                if element == self._reverting.piece(name) or element[2] == tag:
+                    yield gone.element, (indexes[0], element)
 
     def pieces(self) -> list[Piece]:
         """Return what returns, sorted by place."""
@@ -120,14 +121,10 @@ class Plan:
             for gone in (gap.elements[0], gap.elements[-1]):
                 self._place(gone, survey.find(piece(gone.element)), None, neighbours, former_index)
         index = None
-        for _, pairs in groupby(enumerate(gap.elements), lambda at: (at[1].tag - at[0], at[1].moved_to)):
+        left = (gone for gone in gap.elements if gone.element in self._returning)
+        for _, pairs in groupby(enumerate(left), lambda at: (at[1].tag - at[0], at[1].moved_to)):
             some = [gone for _, gone in pairs]
-            source = None
-            if some[0].moved_to is not None:
-                found = survey.places.find(piece(some[0].moved_to))
-                if not (found and found[1]):  # a later change has moved or deleted the item
-                    continue
-                source = found[0]
+            source = self._returning[some[0].element]
             if is_closed:
                 self._floor = neighbours.low or 0
                 yield Piece(self._floor, some, source)
@@ -143,7 +140,7 @@ class Plan:
         self, gone: Gone, found: tuple[int, bool] | None, previous: int | None, neighbours: Bounds, former_index: int
     ) -> int:
         """Return the index for an element, given what `Survey.find` says of it, and the index for the one before it."""
-        is_back = found is not None and found[1]  # another undo has brought it; its second copy stays with the rest
+        is_back = found is not None and found[1]  # it was there twice; this copy stays with the rest
         has_home = self._survey.has_home(self._reverting.piece(gone.element))
         own = None if found is None or (is_back and previous is not None) else found[0]
         index = next((each for each in (own, previous, *neighbours[:2]) if each is not None), former_index)
@@ -190,9 +187,7 @@ class Plan:
     @cached_property
     def _sources(self) -> set[int]:
         """The indexes of the items that move back. They leave, so their order with others does not matter."""
-        moved = (gone.moved_to for gap in self._gaps for gone in gap.elements if gone.moved_to is not None)
-        found = (self._survey.places.find(self._reverting.piece(name)) for name in moved)
-        return {each[0] for each in found if each and each[1]}
+        return {source[0] for source in self._returning.values() if source}
 
     @cached_property
     def _landmarks(self) -> list[Landmarks]:

@@ -6,20 +6,22 @@ had. Where `tidy` has forgotten traces, the order that the step remembers decide
 # ruff: noqa: SLF001 - this package is a part of the types
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator
-from itertools import accumulate, groupby
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator
+from functools import cache
+from itertools import accumulate, chain, groupby, starmap
 from typing import Any, NamedTuple, Self
 
 from crdts.runs.cursor import portable
 from crdts.runs.difference import one_edit_between
-from crdts.runs.returning import Homes, tag_of
+from crdts.runs.returning import Homes, is_returned, tag_of
 from crdts.runs.store import Range, RunStore
 from crdts.runs.swaps import warn_of_guess
 from crdts.sequence import RGA
-from crdts.undo.names import Name, Path, Recording, Reverting
+from crdts.undo.names import Item, Name, Path, Recording, Reverting
 from crdts.undo.orders import MARGIN_RUNS, Order
-from crdts.undo.places import Places
-from crdts.undo.plans import Gap, Gone, Piece, Plan
+from crdts.undo.places import Gone, Places
+from crdts.undo.plans import Gap, Piece, Plan
 
 
 class Elements(NamedTuple):
@@ -30,12 +32,14 @@ class Elements(NamedTuple):
         items: For each element that a move inserted, its item.
         is_list: Whether elements can move, so that items need names of their own.
         source: The sequence itself. A step reads its traces at once, from the picture at its end.
+        origin: `Places.origin`.
     """
 
     runs: tuple[tuple[int, int, Any], ...]
     items: dict[int, int]
     is_list: bool
     source: RunStore
+    origin: Callable[[int, Any], Hashable]
 
     @classmethod
     def of(cls, places: Places) -> Self:
@@ -43,12 +47,12 @@ class Elements(NamedTuple):
         sequence = places.sequence
         runs = [(run.start, run.step, run.content) for run in sequence._runs.runs() if run.visible]
         if not isinstance(sequence, RGA):
-            return cls(tuple(runs), {}, is_list=False, source=sequence._runs)
+            return cls(tuple(runs), {}, is_list=False, source=sequence._runs, origin=places.origin)
         if places.skipped():
             contents, steps = _contents(runs), _steps(runs)
             runs = [(element, steps[element], (contents[element],)) for element in places.shown()]
         items = {element: moved.item for element, moved in sequence._moves.items()}
-        return cls(tuple(runs), items, is_list=True, source=sequence._runs)
+        return cls(tuple(runs), items, is_list=True, source=sequence._runs, origin=places.origin)
 
     @property
     def is_empty(self) -> bool:
@@ -60,22 +64,35 @@ class Elements(NamedTuple):
         item = portable(self.items.get(element, element), recording.table.replica_ids)
         return recording.name((*path, "items") if self.is_list else path, item)
 
+    def _origins(self) -> Counter[Hashable]:
+        """Count the origins of the elements that concurrent undos may have doubled."""
+        runs = (run for run in self.runs if self.is_list or is_returned(run[0]))
+        tagged = (enumerate(content, tag_of(start, step, self.source.replica_ids)) for start, step, content in runs)
+        return Counter(starmap(self.origin, chain.from_iterable(tagged)))
+
     def change_to(self, after: Self, path: Path, recording: Recording) -> "Edits | None":
         """Return what was inserted, deleted and moved."""
         first, stop, changed = one_edit_between(self.runs, after.runs)
         start = max(first - 1, 0)  # one more run on each side has the neighbours
-        old, steps = _contents(self.runs[start : stop + 1]), _steps(self.runs[start : stop + 1])
-        new = _contents(after.runs[start : first + len(changed) + 1])
+        old_runs, new_runs = self.runs[start : stop + 1], after.runs[start : first + len(changed) + 1]
+        old, new, tags = _contents(old_runs), _contents(new_runs), _tags(old_runs + new_runs, recording)
+        old_origins, new_origins = cache(self._origins), cache(after._origins)
         inserted = {after.item_name(each, path, recording): each for each in new if each not in old}
 
         def name(element: int) -> Name:
             return recording.name(path, portable(element, recording.table.replica_ids))
 
+        def item(item_name: Name, element: int) -> Item:
+            picture, contents, origins = (self, old, old_origins) if element in old else (after, new, new_origins)
+            origin = self.origin(tags[element], contents[element])
+            may_be_double = is_returned(picture.items.get(element, element))
+            return Item(item_name, None if may_be_double and origins()[origin] > 1 else origin)
+
         def gone(element: int) -> Gone:
-            item = self.item_name(element, path, recording)
-            moved_to = inserted.pop(item, None)
-            tag = tag_of(element, steps[element], recording.table.replica_ids)
-            return Gone(name(element), item, tag, old[element], None if moved_to is None else name(moved_to))
+            item_name = self.item_name(element, path, recording)
+            target = inserted.pop(item_name, None)
+            moved_to = None if target is None else (name(target), tags[target])
+            return Gone(name(element), item(item_name, element), tags[element], old[element], moved_to)
 
         order, before = list(old), sum(len(run[2]) for run in self.runs[:start])
         missing = list(_missing(order, new))
@@ -88,8 +105,9 @@ class Elements(NamedTuple):
             )
             for begin, end in missing
         ]
+        new_items = list(starmap(item, inserted.items()))
         if not gaps:
-            return Edits(list(inserted), [], ()) if inserted else None
+            return Edits(new_items, [], ()) if inserted else None
         ids, near = tuple(recording.table.replica_ids), self.runs[max(first - MARGIN_RUNS, 0) : stop + MARGIN_RUNS]
         shown = [Range(element, step, len(content)) for element, step, content in near]
         ends = (order[at] for begin, end in missing for at in (begin, end - 1))
@@ -97,7 +115,7 @@ class Elements(NamedTuple):
             Order(shown, ids, first <= MARGIN_RUNS, stop + MARGIN_RUNS >= len(self.runs)),
             Order(Homes(after.source).around(ends, MARGIN_RUNS), ids),
         )
-        return Edits(list(inserted), gaps, orders)
+        return Edits(new_items, gaps, orders)
 
 
 def _bring_back(pieces: list[Piece], places: Places, path: Path, reverting: Reverting) -> None:
@@ -120,7 +138,7 @@ def _bring_back(pieces: list[Piece], places: Places, path: Path, reverting: Reve
         done.insert(at, number)
         returned[count:count] = range(starts[number], starts[number + 1])
         if piece.source is not None:
-            insort(moved, piece.source)
+            insort(moved, piece.source[0])
 
 
 class Edits(NamedTuple):
@@ -132,7 +150,7 @@ class Edits(NamedTuple):
         orders: What was shown around them, and the homes around theirs.
     """
 
-    inserted: list[Name]
+    inserted: list[Item]
     gaps: list[Gap]
     orders: tuple[Order, ...]
 
@@ -146,8 +164,7 @@ class Edits(NamedTuple):
 
     def revert_in(self, places: Places, path: Path, reverting: Reverting) -> bool:
         """Take the edits back, and return whether any was left."""
-        found = (places.index_of_item(reverting.piece(item)) for item in self.inserted)
-        indexes = sorted(index for index in found if index is not None)
+        indexes = sorted({index for some in places.indexes_of(self.inserted, reverting) for index in some})
         places.delete(indexes)
         plan = Plan(self.gaps, self.orders, places, reverting)
         pieces = plan.pieces()
@@ -163,6 +180,13 @@ def _contents(runs: Any) -> dict[int, Any]:
 
 def _steps(runs: Any) -> dict[int, int]:
     return {start + offset * step: step for start, step, content in runs for offset in range(len(content))}
+
+
+def _tags(runs: Any, recording: Recording) -> dict[int, int]:
+    firsts = (
+        (start, step, len(content), tag_of(start, step, recording.table.replica_ids)) for start, step, content in runs
+    )
+    return {start + offset * step: tag + offset for start, step, length, tag in firsts for offset in range(length)}
 
 
 def _missing(elements: list[int], kept: dict[int, Any]) -> Iterator[tuple[int, int]]:

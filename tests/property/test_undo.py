@@ -172,14 +172,14 @@ def test_one_replica_walks_through_its_earlier_values_also_after_tidying(subject
             kind, before = choices.pick(["edit"] * 4 + ["undo"] * 3 + ["redo", "redo", "forget"]), value.value
             source, target = (done, undone) if kind == "undo" else (undone, done)
             if kind == "edit":
-                steps = history._steps
+                steps = len(history._steps.done)
                 with history.step():
                     for _ in range(choices.between(1, 3)):
                         with suppress(IndexError):
                             subject.commands(choices, value)(value)
-                if history._steps is not steps:
+                if len(history._steps.done) > steps:
                     done, undone = [*done, before], []
-                assert history._steps is not steps or value.value == before
+                assert len(history._steps.done) > steps or value.value == before
             elif kind == "forget":
                 value.tidy() if choices.flip() else value.stabilize(value.version)
             else:

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 import crdts
+from tests.property.test_undo_of_several import story_with_any_delivery
 from tests.property.test_undo_order import concurrent_story
 from tests.property.test_undo_places import KINDS
 
@@ -28,10 +29,10 @@ pickle.dump((crdts.__file__, states), sys.stdout.buffer)
 def test_0_3_0_gets_the_same_values_from_undos_and_can_store_them(old):
     stories, expected = [], []
     for seed, kind in enumerate(KINDS * 5):
-        people, _ = concurrent_story(Random(seed), kind, tidies=seed >= 2 * len(KINDS))
-        value = people[0].value
-        stories.append((value.type_name, [operation.to_bytes() for operation in people[0].log]))
-        expected.append((value.value, value.value))
+        neighbours, _ = concurrent_story(Random(seed), kind, tidies=seed >= 2 * len(KINDS))
+        for person in (neighbours[0], story_with_any_delivery(Random(seed), kind)[0]):
+            stories.append((person.value.type_name, [operation.to_bytes() for operation in person.log]))
+            expected.append((person.value.value, person.value.value))
     tasks, log = crdts.ORList("ana"), []
     tasks.listen(lambda operation: log.append(operation.to_bytes()))
     history = crdts.UndoHistory(tasks)

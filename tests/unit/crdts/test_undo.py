@@ -200,7 +200,7 @@ def test_a_cursor_does_not_follow_text_that_is_typed_again():
     assert ana.index_of(cursor) == len("worda ")
 
 
-def test_text_that_two_people_have_deleted_and_undone_is_there_twice_and_whole():
+def test_text_that_two_people_have_deleted_and_undone_is_there_once():
     ana, ben, history = pair(Text, lambda text: text.insert(0, "a word."))
     bens = UndoHistory(ben)
     for text, own in ((ana, history), (ben, bens)):
@@ -209,7 +209,49 @@ def test_text_that_two_people_have_deleted_and_undone_is_there_twice_and_whole()
     bens.undo()
     ana.merge(ben)
     history.undo()
-    assert ana.value == "a wordword."
+    assert ana.value == "a word."
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("change", [lambda items: items.delete(0), RGA.clear])
+def test_undoing_a_deletion_does_not_double_an_item_that_another_replica_has_moved(change, is_late):
+    ana, ben, history = pair(RGA, lambda items: items.extend("abc"))
+    with history.step():
+        change(ana)
+    ben.move(0, 2)
+    if not is_late:
+        ana.merge(ben)
+    history.undo()
+    ana.merge(ben)
+    assert sorted(ana) == list("abc")
+
+
+def test_a_removal_is_undone_after_tidying_and_later_steps_on_its_field():
+    form, _, history = pair(LWWMap, lambda form: form.assign("days", 3))
+    with history.step():
+        form.remove("days")
+    for days in (4, 5):
+        form.tidy(form.version)
+        with history.step():
+            form.assign("days", days)
+        history.undo()
+    history.undo()
+    assert form.value == {"days": 3}
+
+
+def test_an_edit_is_undone_in_an_item_that_another_person_has_moved_deleted_and_brought_back():
+    tasks, _, anas = pair(ORList)
+    for title in ("pay 100", "call"):
+        tasks.append(Text, lambda text, title=title: text.set(title))
+    with anas.step():
+        tasks.update(0, Text, lambda text: text.set("pay 250"))
+    tasks.move(0, 1)
+    bens = UndoHistory(tasks)
+    with bens.step():
+        tasks.delete(1)
+    bens.undo()
+    anas.undo()
+    assert tasks.value == ["call", "pay 100"]
 
 
 @pytest.mark.parametrize("first", [0, 1])

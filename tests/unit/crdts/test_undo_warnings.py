@@ -35,6 +35,30 @@ def test_concurrent_undos_warn_only_if_they_swap(is_merged, unseen, caplog):
     assert [message.split(". ")[0] for message in caplog.messages] == [expected] * bool(unseen)
 
 
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_concurrent_undos_of_the_same_deletion_warn_and_the_correction_can_be_undone(is_merged, caplog):
+    ana = Text("ana")
+    ana.insert(0, "a word.")
+    ben = ana.copy("ben")
+    anas, bens, sent = UndoHistory(ana), UndoHistory(ben), []
+    ben.listen(sent.append)
+    for text, history in ((ana, anas), (ben, bens)):
+        with history.step():
+            text.delete(2, 4)
+        history.undo()
+    if is_merged:
+        ana.merge(ben)
+    for operation in sent:
+        ana.apply(operation)
+    [message] = caplog.messages
+    assert "back twice, at indexes 2 and 6" in message
+    with anas.step():
+        ana.delete(2, 4)
+    for take_back, expected in [(anas.undo, "a wordword."), (anas.redo, "a word.")] * 2:
+        take_back()
+        assert ana.value == expected
+
+
 def test_an_undo_warns_beside_returned_text_that_was_tidied_before_its_step(caplog):
     note = Text("ana")
     note.insert(0, "abc")

@@ -1,0 +1,129 @@
+"""Several people change the same letters and fields, and undo. The models are plain lists and sets."""
+
+from random import Random
+
+import pytest
+
+from crdts import RGA, DWFlag, LWWMap, ORList, RWSet, Text, UndoHistory
+from tests.property.test_undo_order import forget_traces
+from tests.property.test_undo_places import KINDS, Person, letters, meet, written
+from tests.scale import scaled
+
+STORIES = [8, pytest.param(scaled(200), marks=pytest.mark.soak)]
+
+
+def edit(random: Random, person: Person, new: list[str]) -> None:
+    """Make one step that changes what is shown."""
+    shown = person.shown
+    action = random.choice(["insert", "replace", "delete", "delete", "clear", "move", "move"]) if shown else "insert"
+    index = random.randrange(len(shown) or 1)
+    with person.history.step():
+        if action == "clear":
+            person.value.clear()
+        elif action == "move" and person.type is not Text and len(shown) > 1:
+            person.edit(lambda value: value.move(*random.sample(range(len(shown)), 2)))
+        elif action != "insert":
+            for _ in shown[index : index + random.randint(1, 3)]:
+                person.edit(lambda value: value.delete(index))
+        if action in ("insert", "replace"):
+            person.insert(index, new)
+
+
+@pytest.mark.parametrize("tidies", [False, True])
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_people_who_undo_the_latest_step_of_all_get_each_earlier_value(kind, tidies, stories):
+    for random in map(Random, range(stories)):
+        people, _ = written(random, 3, kind, 3)
+        done, undone = [], []
+        for number, action in enumerate([*random.choices(["edit", "undo", "redo"], [3, 2, 1], k=14), *["undo"] * 9]):
+            source, target = (done, undone) if action == "undo" else (undone, done)
+            person, before = random.choice(people), people[0].shown
+            if action == "edit":
+                edit(random, person, letters(20 + 2 * number, 2))
+                done, undone = [*done, (person, before)], []
+            elif source:
+                person, expected = source.pop()
+                target.append((person, before))
+                getattr(person.history, action)()
+                assert person.shown == expected
+            if tidies:
+                forget_traces(random, people)
+            meet(people)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_overlapping_deletions_that_are_undone_in_turn_return_once(kind, stories, caplog):
+    for random in map(Random, range(stories)):
+        people, text = written(random, 3, kind, 6)
+        doomed = [random.sample(text, random.randint(1, 5)) for _ in people]
+        for person, some in zip(people, doomed, strict=True):
+            person.delete(some)
+        missing = {letter for some in doomed for letter in some}
+        for person, some in zip(people, doomed, strict=True):
+            forget_traces(random, people) if random.random() < 0.3 else meet(people)
+            person.history.undo()
+            missing -= {*some}
+            assert person.shown == [letter for letter in text if letter not in missing]
+        assert not caplog.records
+
+
+def story_with_any_delivery(random: Random, kind) -> list[Person]:
+    people, _ = written(random, 3, kind, 3)
+    for number in range(24):
+        person = random.choice(people)
+        action = random.choices(["edit", "undo", "redo", "hear", "tidy"], [6, 6, 1, 4, 1])[0]
+        if action == "edit":
+            edit(random, person, letters(20 + 2 * number, 2))
+        elif action == "hear":
+            person.hear(random.choice(people))
+        elif action == "tidy":
+            forget_traces(random, people)
+        else:
+            getattr(person.history, action)()
+    meet(people)
+    return people
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_with_any_delivery_nothing_is_there_twice_without_a_warning(kind, stories, caplog):
+    for random in map(Random, range(stories)):
+        caplog.clear()
+        people = story_with_any_delivery(random, kind)
+        shown, value = people[0].shown, people[0].value
+        assert [person.shown for person in people] == [shown] * 3
+        loaded = type(value).from_bytes(value.to_bytes(), "reader")
+        loaded.merge(people[1].value)
+        assert loaded.value == value.value
+        is_once, has_warned = len({*shown}) == len(shown), "twice" in caplog.text
+        assert (is_once and not has_warned) if kind[0] is RGA else (is_once or has_warned)
+
+
+CELLS = {
+    LWWMap: (lambda form: form.assign("x", 1), lambda form: form.remove("x")),
+    RWSet: (lambda tags: tags.add("x"), lambda tags: tags.remove("x")),
+    DWFlag: (DWFlag.enable, DWFlag.disable),
+}
+
+
+@pytest.mark.parametrize("crdt_type", CELLS)
+@pytest.mark.parametrize("stories", STORIES)
+def test_an_undo_changes_a_cell_only_until_it_meets_the_change_of_another_person(crdt_type, stories):
+    for random in map(Random, range(stories * 5)):
+        value = ORList("node")
+        value.append(crdt_type, CELLS[crdt_type][0])
+        history, earlier = UndoHistory(value), []
+        for action in random.choices(["own", "other", "undo"], [3, 1, 3], k=16):
+            before, change = value.value, random.choice(CELLS[crdt_type])
+            if action == "undo":
+                history.undo()
+                assert value.value == (earlier.pop() if earlier else before)
+            elif action == "other":
+                value.update(0, crdt_type, change)
+                earlier = []
+            else:
+                with history.step():
+                    value.update(0, crdt_type, change)
+                earlier += [before] if before[0] or value[0] else []

@@ -1,6 +1,8 @@
 """`in_thread`: lets a function that blocks be a handler, without stopping the event loop."""
 
+import os
 import sys
+import threading
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
 from inspect import iscoroutinefunction
@@ -14,6 +16,8 @@ from calliope.stores.postgres.client.outages import is_read_only
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_of_thread = threading.local()
+
 
 def in_thread(function: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Return an async function that calls a blocking one in a worker thread.
@@ -23,7 +27,8 @@ def in_thread(function: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
     repetition never overlaps with it.
 
     Django's ORM works in the function. As around a request, the thread's connections are closed if they are broken or
-    older than `CONN_MAX_AGE`; also if the database was read-only, because a new connection may find the primary.
+    older than `CONN_MAX_AGE`; also if the database was read-only, because a new connection may find the primary. The
+    rest are closed when the thread ends.
 
     Raises:
         TypeError: the function is async, or not callable.
@@ -51,6 +56,24 @@ def _call(function: Callable[[], T]) -> T:
         raise
     finally:
         _close_old_connections()
+        if (django := _django()) is not None:
+            if not hasattr(_of_thread, "kept"):
+                _of_thread.kept = _KeptConnections()
+            _of_thread.kept.connections = django.connections.all(initialized_only=True)
+
+
+class _KeptConnections:
+    """Closes a thread's connections when it ends. Django leaves them open, and then cannot drop a test database."""
+
+    def __init__(self) -> None:
+        self.connections: list[Any] = []
+        self._owner = os.getpid(), threading.get_ident()
+
+    def __del__(self) -> None:
+        # A forked process also drops the values of its parent's threads, whose connections must stay open.
+        if self._owner == (os.getpid(), threading.get_ident()):
+            for connection in self.connections:
+                connection.close()
 
 
 def _close_old_connections() -> None:

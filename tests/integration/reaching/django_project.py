@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import threading
 import unittest
 
 if sys.argv[1] == "psycopg2":
@@ -37,11 +38,13 @@ with transaction.atomic():
     OUTBOX.add(connection, "örders", Placed(7))
 
 sold = Table("sold", MetaData(), Column("details", JSONB))
+used = {}
 
 
 @in_thread
 def execute(statement: str) -> None:
     connection.cursor().execute(statement)
+    used[threading.current_thread()] = connection.connection
 
 
 async def main() -> None:
@@ -81,6 +84,9 @@ class Orders(TestCase):
 
 
 asyncio.run(main())
+for thread, its_connection in used.items():
+    thread.join()
+    assert its_connection.closed
 assert unittest.main(argv=["test"], exit=False).result.wasSuccessful()
 if driver == "psycopg2":
     for options in ({"url": "postgresql:///shop"}, {"url": "memory://", "keys": "postgresql:///shop"}):

@@ -3,9 +3,10 @@
 Connections are recognised by the names of their classes, so no library is imported that the application does not use.
 """
 
+import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
@@ -37,6 +38,11 @@ _KINDS = {
 }
 
 _PLACEHOLDERS = {"qmark": "?", "format": "%s", "pyformat": "%s", "numeric_dollar": "${}"}
+
+STORES_VIEW = "calliope_stores_view"
+"""A key in the `info` of SQLAlchemy's connection, while a view stores objects on it."""
+
+_logger = logging.getLogger(__name__)
 
 
 class Statements(NamedTuple):
@@ -183,6 +189,18 @@ async def run_async(connection: Any, statements: Statements) -> list[Any]:
 
 def _run_pooled(connection: Any, statements: Statements) -> list[Any]:
     """Run statements on a `Connection` of SQLAlchemy."""
+    if statements.adds_to and STORES_VIEW in connection.info:
+        raise OutboxError(
+            "a listener adds an event while a view stores its objects. Each rebuild would repeat that event, and a view"
+            " that handles it would never end; nothing was added. Let the listener skip the classes of views"
+        )
+    schemas, schema = (
+        connection.get_execution_options().get("schema_translate_map"),
+        statements.table.rpartition(".")[0],
+    )
+    usual = connection.dialect.default_schema_name
+    if schemas and (schemas.get(schema or None, schema) or usual) != (schema or usual):
+        _warn_of_translation(statements.table)
     if not connection.in_transaction():  # as the first statement would; a listener may send BEGIN
         connection.begin()
     dialect, at_once = connection.dialect, _commits_at_once(connection.connection.driver_connection)
@@ -192,6 +210,17 @@ def _run_pooled(connection: Any, statements: Statements) -> list[Any]:
     texts = statements.prepared(dialect.name, dialect.paramstyle, commits_at_once=at_once)
     check_pooled_in_place(connection, statements.adds_to)
     return _rows(statements, texts, connection.exec_driver_sql)
+
+
+@cache
+def _warn_of_translation(table: str) -> None:
+    """Log the warning once. Following the map would put events where the relay of a shared outbox does not look."""
+    _logger.warning(
+        "outbox %s ignores schema_translate_map, so the events of all schemas go to that one table. Name its real"
+        ' schema: Outbox(…, table="public.calliope_outbox") for a shared outbox, or give each schema an outbox and a'
+        " relay in that way",
+        table,
+    )
 
 
 def _rows(statements: Statements, texts: Sequence[str], execute: Callable[[str, tuple[object, ...]], Any]) -> list[Any]:

@@ -33,7 +33,7 @@ def driver_of(database: Any) -> str:
 
 def connect_like(database: Any) -> Any:
     """Return a new connection of psycopg 3 or psycopg2 for a synchronous engine or a connection of Django."""
-    connection = _connect_like_django(database) if is_of_django(database) else _detached(database.connect())
+    connection = _connect_like_django(database) if is_of_django(database) else _detached(database)
     try:
         connection.autocommit = True
         if driver_of(database) == "psycopg2":
@@ -49,15 +49,19 @@ def connect_like(database: Any) -> Any:
 
 async def connect_like_async(engine: Any) -> Any:
     """Return a new connection of psycopg 3 or asyncpg for an `AsyncEngine`."""
-    connection = await (await engine.connect()).run_sync(_detached)
+    connection = await import_module("sqlalchemy.util").greenlet_spawn(_detached, engine.sync_engine)
     if engine.dialect.driver == "psycopg":
         connection.prepare_threshold = None
         await connection.set_autocommit(True)
     return connection
 
 
-def _detached(connection: Any) -> Any:
-    """Take the driver's connection out of SQLAlchemy's pool."""
+def _detached(engine: Any) -> Any:
+    """Take a driver's connection out of an engine's pool."""
+    if is_instance(engine.pool, "sqlalchemy", "QueuePool", "NullPool"):
+        connection = engine.connect()
+    else:  # `StaticPool` would lend the connection that has the application's open transaction
+        connection = import_module("sqlalchemy").Connection(engine, engine.pool.recreate().connect())
     pooled = connection.connection
     driver = pooled.driver_connection
     try:

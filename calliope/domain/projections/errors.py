@@ -15,6 +15,8 @@ from calliope.domain.reacting.leader_election import TurnLostError
 from calliope.domain.reacting.parked import Parked
 from calliope.errors import CalliopeError
 
+ALREADY_RUNNING = "is already running; to wait for it, use `await projection.wait_for(await journal.head())`"
+
 
 class ProjectionError(CalliopeError):
     """A projection did not reach the expected position.

@@ -8,7 +8,12 @@ from typing import Any, Generic, TypeVar, cast
 import anyio
 
 from calliope.domain.projections.erasure_reports import ErasureReport, erasure_report, save_erasure_report
-from calliope.domain.projections.errors import ProjectionError, ProjectionParkedError, ProjectionStoppedError
+from calliope.domain.projections.errors import (
+    ALREADY_RUNNING,
+    ProjectionError,
+    ProjectionParkedError,
+    ProjectionStoppedError,
+)
 from calliope.domain.projections.offsets import LineageStore, Queueing
 from calliope.domain.projections.run import ProjectionRun
 from calliope.domain.projections.target import AtLeastOnce
@@ -155,7 +160,7 @@ class PartitionedRun(Generic[View]):
 
     def _begin(self) -> None:
         if self.is_running:
-            raise ProjectionError(self._first.partition.whole, "is already running")
+            raise ProjectionError(self._first.partition.whole, ALREADY_RUNNING)
         self.is_running, self._stop, self._ended = True, Stop(), anyio.Event()
 
     def _end(self) -> None:

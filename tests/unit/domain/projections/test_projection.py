@@ -203,7 +203,7 @@ async def test_a_projection_allows_only_one_run_at_a_time(journal):
     projection, _ = summing(journal)
     async with projection.running():
         await anyio.wait_all_tasks_blocked()
-        with pytest.raises(ProjectionError, match="is already running"):
+        with pytest.raises(ProjectionError, match=r"is already running.*wait_for"):
             await projection.run()
         with pytest.raises(ProjectionError, match="is already running"):
             await projection.catch_up()

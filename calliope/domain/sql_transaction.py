@@ -43,11 +43,12 @@ class SqlTransaction:
     Args:
         connection: a connection with an open transaction.
         tables: the tables of a view of mapped classes.
+        routines: the SQL of its triggers and functions.
     """
 
-    def __init__(self, connection: AsyncConnection, tables: Collection[Table] = ()) -> None:
+    def __init__(self, connection: AsyncConnection, tables: Collection[Table] = (), routines: str = "") -> None:
         self._connection = connection
-        self._tables = tables
+        self._tables, self._routines = tables, routines
         self._queue: list[_Writes | Changes] = []
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
@@ -65,8 +66,7 @@ class SqlTransaction:
         """
         executable = _text(statement) if isinstance(statement, str) else statement
         if self._objects is not None:
-            self._objects.before_statement()
-            self._objects.expire_updated(executable, values)
+            self._objects.before_queuing(executable, values)
         last = self._queue[-1] if self._queue else None
         # SQLAlchemy takes the columns of all rows from the first one.
         if isinstance(last, tuple) and last[0] is executable and last[1][0].keys() == values.keys():
@@ -77,15 +77,10 @@ class SqlTransaction:
     async def execute(self, statement: str | Executable, /, **values: Any) -> CursorResult[Any]:
         """Send all queued statements, then this one, and return its result."""
         executable = _text(statement) if isinstance(statement, str) else statement
-        result = await (await self.connection()).execute(executable, values)
-        if self._objects is not None:
-            self._objects.expire_updated(executable, values)
-        return result
+        return await (await self.connection()).execute(executable, values)
 
     async def connection(self) -> AsyncConnection:
         """Return SQLAlchemy's connection, for everything else. Do not end its transaction."""
-        if self._objects is not None:
-            self._objects.before_statement()
         await self._send(is_followed=True)
         return self._connection
 
@@ -147,8 +142,6 @@ class SqlTransaction:
             return
         statement, rows = step
         await self._connection.execute(statement, rows[0] if len(rows) == 1 else rows)
-        if self._objects is not None:
-            self._objects.expire_updated(statement, rows[0])
 
     def _after_handler(self) -> Awaitable[None] | None:
         self._earlier = len(self._queue)
@@ -173,7 +166,7 @@ class SqlTransaction:
         if not self._tables:
             raise TypeError("this view has no mapped classes: pass them to it, as in SqlView(database, Order)")
         if self._objects is None:
-            self._objects = Objects(self._connection, self._tables, self._queue, self.flush)
+            self._objects = Objects(self._connection, self._tables, self._routines, self._queue, self.flush)
         return self._objects
 
 

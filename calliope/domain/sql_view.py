@@ -26,12 +26,15 @@ from sqlalchemy.orm import Session
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
-from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names
-from calliope.domain.projections.sql.engine import sqlite_engine, transaction
+from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
+from calliope.domain.projections.sql.engine import options_of, sqlite_engine, transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
+from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
+from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
+from calliope.domain.projections.sql.orm.effects import routines_in
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.places import place_of
 from calliope.domain.projections.sql.postgres import (
@@ -95,6 +98,7 @@ class SqlView:
         self._definitions = mapped.definitions_in(definitions)
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
+        self._routines, self._options = routines_in(definitions), options_of(database)
         self._given_engine = database if isinstance(database, AsyncEngine) else None
         if needs_postgres_engine(database):
             database = postgres_engine(database)
@@ -117,15 +121,18 @@ class SqlView:
             if (file := _file_of(_opened(self._engine))) is not None and is_journal_or_keys(file):
                 raise ValueError(f"a view would damage the journal or keys in {file}: give the path, not an engine")
             self._note_opening(_named_file(_opened(self._engine)))
+            warn_of_one_connection(_opened(self._engine))
             self._writing = self._reading = self._engine
         else:
             self.path = self._sqlite.open()
             self._note_opening(self.path)
             self._writing = sqlite_engine(
-                self.path, begin="IMMEDIATE", foreign_keys=needs_enforcing(self._mapped_tables)
+                self.path, begin="IMMEDIATE", foreign_keys=needs_enforcing(self._mapped_tables), **self._options
             )
             # In shared memory, a reader that waits within a transaction would keep a switch from ending.
-            self._reading = sqlite_engine(self.path, begin=None if is_shared_memory(self.path) else "DEFERRED")
+            self._reading = sqlite_engine(
+                self.path, begin=None if is_shared_memory(self.path) else "DEFERRED", **self._options
+            )
         try:
             for engine in (self._writing, self._reading):
                 survive_cancellations(_opened(engine))
@@ -155,8 +162,14 @@ class SqlView:
         return self in _open_views and _open_views[self][0] == fork_count()
 
     def reading(self) -> AbstractAsyncContextManager[AsyncConnection]:
-        """Return a context manager with a connection for queries, which all see the view at the same moment."""
-        return transaction(self._usable(self._reading))
+        """Return a context manager with a connection for queries, which all see the view at the same moment.
+
+        In other databases than SQLite and PostgreSQL, that depends on the engine's isolation level.
+
+        Raises:
+            StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
+        """
+        return one_moment(self._usable(self._reading), self._tables)
 
     @overload
     async def fetch(self, query: str, /, **values: Any) -> Sequence[Row[Any]]: ...
@@ -173,7 +186,7 @@ class SqlView:
         executable = text(query) if isinstance(query, str) else query
 
         async def fetched() -> Sequence[Row[Any]]:
-            async with self.reading() as connection:
+            async with self._querying() as connection:
                 return (await connection.execute(executable, values)).fetchall()
 
         return await until_planned_anew(fetched)
@@ -230,7 +243,7 @@ class SqlView:
             entry = await entry_of(connection, name, locked=True)
             if entry.position != offset:
                 raise OffsetMovedError(name, offset, entry.position)
-            rows = SqlTransaction(connection, self._mapped_tables)
+            rows = SqlTransaction(connection, self._mapped_tables, self._routines)
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, self._claim(name).is_replaced_in(entry)
@@ -250,10 +263,10 @@ class SqlView:
 
         Raises:
             TypeError: the database is neither a SQLite file nor PostgreSQL.
-            ValueError: on PostgreSQL, a definition names the schema of a table.
+            ValueError: on PostgreSQL, a definition or a `schema_translate_map` names the schema of a table.
             ProjectionError: another projection owns one of the tables, or the role may not create a schema.
         """
-        async with self.reading() as connection:
+        async with self._querying() as connection:
             await self._claim(name).check_sole(connection, "cannot be rebuilt")
         if self._sqlite is None or self.path is None:
             async with self._rebuilding_in_schema(name) as beside:
@@ -264,7 +277,7 @@ class SqlView:
         async with AsyncExitStack() as stack:
             stack.callback(remove_file, path)
             view = SqlView(path, *self._given)
-            view._is_beside = True
+            view._is_beside, view._options = True, self._options
             yield await stack.enter_async_context(view)
 
     async def switch(self, name: str, rebuilt: Target[SqlTransaction]) -> bool:
@@ -289,7 +302,7 @@ class SqlView:
                 await check_spare_session(_opened(self._writing), name)
             if not await finish(old.position):
                 return None
-            async with rebuilt.reading() as beside:
+            async with rebuilt._querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
             return await claim.switch(connection, old, new)
@@ -308,8 +321,8 @@ class SqlView:
             TimeoutError: a long transaction can still read the rows.
             PermissionError: on PostgreSQL, the role does not own a table.
         """
-        if is_postgres(_opened(self._writing)):
-            await purge_tables(_opened(self._writing), self._tables)
+        if is_postgres(engine := _opened(self._writing)):
+            await purge_tables(engine, table_places(engine, self._definitions).values())
         elif (path := self._file()) is not None:
             await purge_file(path, self._tables)
 
@@ -341,6 +354,9 @@ class SqlView:
             self._open_file.check()
         return _opened(engine)
 
+    def _querying(self) -> AbstractAsyncContextManager[AsyncConnection]:
+        return for_one_query(self._usable(self._reading))
+
     def _file(self) -> Path | None:
         """Return the SQLite file, even if the view was given an engine."""
         return _file_of(self._usable(self._writing))
@@ -360,13 +376,12 @@ class SqlView:
                 return query(session)
 
         async def loaded() -> T:
-            async with self.reading() as connection:
-                return await connection.run_sync(run)
+            return await read_at_one_moment(self._usable(self._reading), lambda connection: connection.run_sync(run))
 
         return await until_planned_anew(loaded)
 
     async def _entry(self, name: str) -> Entry:
-        async with self.reading() as connection:
+        async with self._querying() as connection:
             return await entry_of(connection, name)
 
     @asynccontextmanager

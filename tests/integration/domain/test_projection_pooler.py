@@ -41,6 +41,11 @@ async def test_a_view_is_filled_and_rebuilt_behind_a_pooler(postgres_url: str, j
                     await projection.wait_for(await persist(journal, 20), timeout=PATIENCE_SECONDS)
                 for _ in range(8):  # psycopg would prepare the query after five uses
                     assert await numbers(view) == list(range(21))
+                    async with view.reading() as reader:
+                        assert (
+                            await reader.exec_driver_sql("SHOW transaction_isolation")
+                        ).scalar() == "repeatable read"
+                assert await view.fetch("SHOW default_transaction_isolation") == [("read committed",)]
                 assert in_each_session(pooled, SESSIONS, LEFT_IN_SESSION) == [[]] * SESSIONS
         finally:
             await engine.dispose()

@@ -147,7 +147,7 @@ async def test_an_object_does_not_undo_an_update(club, loads_again):
             await run(club, view, found, score)
             assert await view.fetch("SELECT points, facts FROM team") == [(11, '{"tags": [true]}')]
         else:
-            with pytest.raises(ProjectionParkedError, match="an update has changed it"):
+            with pytest.raises(ProjectionParkedError, match="a statement may have changed it"):
                 await run(club, view, found, score)
 
 

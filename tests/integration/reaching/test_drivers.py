@@ -14,7 +14,7 @@ from calliope.domain.reacting.outages import is_outage, is_postgres_away
 from calliope.domain.sql_view import SqlView
 from calliope.stores.postgres.client.drivers import Route
 from tests.integration.reaching.parts import DRIVERS, OUTBOX, SOLD, Placed, sales
-from tests.integration.reaching.places import Place, until
+from tests.integration.reaching.places import Place, sql, until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -58,6 +58,22 @@ async def test_a_view_begins_its_transactions_like_a_synchronous_engine(pair):
     event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("SET LOCAL search_path TO orders"))
     async with view:
         assert place.sql("TABLE orders.sold") == []
+
+
+@each_driver
+async def test_a_reader_on_a_standby_sees_one_moment(pair, driver):
+    async def replayed():
+        ((written,),) = place.sql("SELECT pg_current_wal_lsn()")
+        await until(lambda: sql(pair.standby.url, f"SELECT 1 WHERE pg_last_wal_replay_lsn() >= '{written}'"))
+
+    place = Place(pair)
+    async with SqlView(place.url(driver), SOLD):
+        await replayed()
+    place.hosts = [pair.standby.folder]
+    async with SqlView(place.url(driver), SOLD) as view, view.reading() as reader:
+        place.sql("INSERT INTO sold (product) VALUES ('tea')")
+        await replayed()
+        assert (await reader.scalar(text("TABLE sold")), len(await view.fetch("TABLE sold"))) == (None, 1)
 
 
 async def error_of(url: str, *statements: str) -> Exception:

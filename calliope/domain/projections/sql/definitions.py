@@ -6,11 +6,12 @@ from contextlib import nullcontext
 from hashlib import blake2s
 
 from sqlalchemy import Connection, Executable, Table, text
+from sqlalchemy import Sequence as SqlSequence
 from sqlalchemy.exc import DBAPIError
-from sqlalchemy.ext.asyncio import AsyncConnection
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-from calliope.domain.projections.sql.engine import run_sql
+from calliope.domain.projections.sql.engine import run_sql, schema_map, translated
 from calliope.domain.projections.sql.foreign_keys import late_actions
 from calliope.domain.projections.sql.lost_tables import disown_views_of, missing_tables
 from calliope.domain.projections.sql.offsets import OFFSETS, other_entries, upgrade
@@ -24,17 +25,21 @@ Definition = Table | str
 _UNESCAPED_COLON = re.compile(r"(?<![:\w\\]):(?=\w)")
 """Matches what SQLAlchemy would treat as a parameter. Definitions have none, but may contain text such as ' :night'."""
 
-_NAME = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|'[^']+'|[\w$]+)"""
+NAME = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|'[^']+'|[\w$]+)"""
+"""Matches a name in SQL, with its quotes."""
+
 _GAP = r"(?:\s|--[^\n]*\n|/\*.*?\*/)"
 _TABLE = re.compile(
     rf"(?:^|;){_GAP}*CREATE\s+(?:UNLOGGED\s+|VIRTUAL\s+)?TABLE{_GAP}*(?:IF\s+NOT\s+EXISTS{_GAP}*)?"
-    rf"(?:({_NAME})\s*\.\s*)?({_NAME})",
+    rf"(?:({NAME})\s*\.\s*)?({NAME})",
     re.IGNORECASE | re.DOTALL,
 )
 
+_SEQUENCE = re.compile(rf"(?i)\bCREATE\s+(?:\w+\s+)?SEQUENCE\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:{NAME}\.)?({NAME})")
+
 _IF_MISSING = re.compile(
-    rf"{_GAP}*CREATE\s+(?:UNLOGGED\s+|UNIQUE\s+)?(?:TABLE|INDEX)\s+IF\s+NOT\s+EXISTS\s+({_NAME})"
-    rf"(?:\s+ON\s+({_NAME})(?:\s+USING\s+\w+)?)?\s*\([^;]*;?\s*",
+    rf"{_GAP}*CREATE\s+(?:UNLOGGED\s+|UNIQUE\s+)?(?:TABLE|INDEX)\s+IF\s+NOT\s+EXISTS\s+({NAME})"
+    rf"(?:\s+ON\s+({NAME})(?:\s+USING\s+\w+)?)?\s*\([^;]*;?\s*",
     re.IGNORECASE | re.DOTALL,
 )
 """Matches one statement that creates a table or an index, and names no schema."""
@@ -77,7 +82,9 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     is_complete = len(fitting) == len(definitions)
     filled = {table for entry in known if entry.position for table in entry.owned or ()}
     late = late_actions(connection, [each for each in fitting if isinstance(each, Table)])
-    missing = await missing_tables(connection, (tables & filled) | {table for table, _ in late})
+    places = table_places(connection, definitions)
+    missing = await missing_tables(connection, (tables & filled) | {table for table, _ in late}, places)
+    await connection.run_sync(_create_sequences, definitions)
     for statement in [statement for definition in fitting for statement in _statements(definition, present)]:
         try:
             async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
@@ -90,9 +97,9 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
         if table in missing:
             await run_sql(connection, addition)
     if missing:
-        await disown_views_of(connection, missing - await missing_tables(connection, missing))
+        await disown_views_of(connection, missing - await missing_tables(connection, missing, places))
     if is_postgres(connection):
-        await warn_of_missing_identities(connection, tables)
+        await warn_of_missing_identities(connection, places.values())
     return is_complete
 
 
@@ -107,6 +114,15 @@ def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> froze
     return frozenset(names if keeps_case else {name.lower() for name in names})
 
 
+def table_places(place: AsyncEngine | AsyncConnection, definitions: Sequence[Definition]) -> dict[str, str]:
+    """Return for each of the `table_names` its name in the database, which `schema_translate_map` may change."""
+    return {
+        name: ".".join(filter(None, (translated(place, each.schema), each.name))) if isinstance(each, Table) else name
+        for each in definitions
+        for name in table_names([each], keeps_case=is_postgres(place))
+    }
+
+
 def shape_of(definitions: Sequence[Definition]) -> str:
     """Return a fingerprint of definitions. It depends neither on their order nor on white space."""
     texts = [
@@ -118,9 +134,20 @@ def shape_of(definitions: Sequence[Definition]) -> str:
     return blake2s("\n".join(sorted(texts)).encode(), digest_size=6).hexdigest()
 
 
+def _create_sequences(connection: Connection, definitions: Sequence[Definition]) -> None:
+    """Create the missing sequences of columns, except those that the definitions create with SQL.
+
+    Other tables may use a sequence too, so a rebuild must not replace it. It finds the sequence on its search path.
+    """
+    in_sql = {_unquoted(name) for each in definitions if isinstance(each, str) for name in _SEQUENCE.findall(each)}
+    for default in [column.default for each in definitions if isinstance(each, Table) for column in each.columns]:
+        if isinstance(default, SqlSequence) and default.name not in in_sql:
+            default.create(connection, checkfirst=True)
+
+
 async def _present(connection: AsyncConnection) -> frozenset[str]:
     """Return the names in the current schema; none if SQLAlchemy may put tables into another one."""
-    if (await connection.run_sync(Connection.get_execution_options)).get("schema_translate_map"):
+    if schema_map(connection):
         return frozenset()
     return frozenset((await connection.execute(_PRESENT)).scalars())
 

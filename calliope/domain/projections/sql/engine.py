@@ -10,9 +10,10 @@ from types import MappingProxyType
 from typing import Any
 
 import anyio
-from sqlalchemy import URL, AsyncAdaptedQueuePool, Connection, CursorResult, event
+from sqlalchemy import URL, AsyncAdaptedQueuePool, Connection, CursorResult, Engine, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
+from calliope.domain.projections.sql.one_connection import in_turn
 from calliope.domain.projections.sql.sqlite_driver import connect
 from calliope.stores.postgres.client.outages import is_read_only
 from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
@@ -24,8 +25,21 @@ _CHECKED = "calliope_checked_for_pooler"
 _FILE = "calliope_open_file"
 
 
+def options_of(database: object) -> dict[str, Any]:
+    """Return how a synchronous engine logs and encodes JSON, as arguments for another engine. Else return none."""
+    if not isinstance(database, Engine):
+        return {}
+    of_json = {name: getattr(database.dialect, f"_{name}", None) for name in ("json_serializer", "json_deserializer")}
+    return {"echo": database.echo, "hide_parameters": database.hide_parameters, **of_json}
+
+
 def sqlite_engine(
-    path: Path, *, begin: str | None, attached: Mapping[str, Path] = MappingProxyType({}), foreign_keys: bool = False
+    path: Path,
+    *,
+    begin: str | None,
+    attached: Mapping[str, Path] = MappingProxyType({}),
+    foreign_keys: bool = False,
+    **options: Any,
 ) -> AsyncEngine:
     """Return an engine for a file in WAL mode: readers see the last commit and block no other connection.
 
@@ -38,10 +52,12 @@ def sqlite_engine(
             writes can be rejected, however long it waits. With None, each statement commits by itself.
         attached: other files to attach, by their schema names.
         foreign_keys: whether to enforce foreign keys.
+        options: further arguments of `create_async_engine`.
     """
     url = URL.create("sqlite+aiosqlite", database=str(path))
     creator = partial(connect, path, is_writer=begin == "IMMEDIATE")
-    engine = create_async_engine(url, async_creator=creator, poolclass=AsyncAdaptedQueuePool)  # the default from 2.0.38
+    # This pool is the default only from SQLAlchemy 2.0.38.
+    engine = create_async_engine(url, async_creator=creator, poolclass=AsyncAdaptedQueuePool, **options)
 
     @event.listens_for(engine.sync_engine, "connect")
     def set_up(connection: Any, record: Any) -> None:
@@ -79,31 +95,37 @@ async def _switch_to_log(connection: Any) -> None:
 
 
 @asynccontextmanager
-async def transaction(engine: AsyncEngine, *, autocommit: bool = False) -> AsyncIterator[AsyncConnection]:
+async def transaction(engine: AsyncEngine, *, level: str = "READ COMMITTED") -> AsyncIterator[AsyncConnection]:
     """Provide a connection with an open transaction. Commit it when the block ends, or roll it back after an error.
 
     Cancellation inside the block rolls back; once the block has ended, the commit is completed. In both cases the
-    connection is released before this returns. With `autocommit`, PostgreSQL commits each statement on its own.
+    connection is released before this returns. `level` is the isolation level on PostgreSQL.
 
     Raises:
         StorageError: the connection's SQLite file was deleted or replaced.
     """
+    async with in_turn(engine) as connection, _transaction(connection, level):
+        yield connection
+
+
+@asynccontextmanager
+async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator[None]:
     with anyio.CancelScope(shield=True):
-        connection = await engine.connect()
+        await connection.start()
     try:
-        if engine.dialect.name == "postgresql":
-            # Rows and offset must change together, which AUTOCOMMIT would prevent. A stricter level than this would
-            # reject the second of two processes that run the same projection, but it should only wait.
-            await connection.execution_options(isolation_level="AUTOCOMMIT" if autocommit else "READ COMMITTED")
+        if connection.dialect.name == "postgresql":
+            # Never the engine's level. Rows and offset must change together, which AUTOCOMMIT would prevent. A strict
+            # level would reject the second of two processes that run the same projection, but it should only wait.
+            await connection.execution_options(isolation_level=level)
             await _prepare_nothing_behind_pooler(connection)
-        file = await _file_of(connection) if engine.dialect.name == "sqlite" else None
+        file = await _file_of(connection) if connection.dialect.name == "sqlite" else None
         if file is not None:
             file.follow_log()
             file.check()
             if file.take_written():
                 await connection.run_sync(_empty_cache)
         await connection.begin()
-        yield connection
+        yield
         with anyio.CancelScope(shield=True):
             await connection.commit()
         if file is not None:
@@ -155,6 +177,17 @@ async def _prepare_nothing_behind_pooler(connection: AsyncConnection) -> None:
 async def run_sql(connection: AsyncConnection, statement: str) -> CursorResult[Any]:
     """Run a statement without parameters, so that neither `%` nor `:` in a name is taken for one."""
     return await connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
+
+
+def translated(place: AsyncEngine | AsyncConnection, schema: str | None) -> str | None:
+    """Return the schema that SQLAlchemy uses for a `Table` with some schema; see its `schema_translate_map`."""
+    schemas: Mapping[str | None, str | None] = schema_map(place) or {}
+    return schemas.get(schema, schema)
+
+
+def schema_map(place: AsyncEngine | AsyncConnection) -> Any:
+    """Return the `schema_translate_map` of an engine, or None."""
+    return place.sync_engine.get_execution_options().get("schema_translate_map")
 
 
 def quoted(name: str) -> str:

@@ -13,7 +13,7 @@ from sqlalchemy.dialects.postgresql import ENUM
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.definitions import Definition
-from calliope.domain.projections.sql.engine import quoted, run_sql
+from calliope.domain.projections.sql.engine import quoted, run_sql, translated
 from calliope.domain.projections.sql.postgres import lock_definitions
 
 MARK = "Created for a view of Calliope"
@@ -37,7 +37,7 @@ async def define_enums(connection: AsyncConnection, enums: Sequence[ENUM]) -> No
     """Create the types and members that are missing. New members can be used only after the commit."""
     await lock_definitions(connection)
     for enum in enums:
-        name = ".".join(quoted(part) for part in (enum.schema, enum.name) if part)
+        name = ".".join(quoted(part) for part in (translated(connection, enum.schema), enum.name) if part)
         found = (await connection.execute(_FOUND, {"name": name})).first()
         if found is None:
             await run_sql(connection, f"CREATE TYPE {name} AS ENUM ({', '.join(map(_literal, enum.enums))})")

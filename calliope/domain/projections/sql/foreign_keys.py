@@ -3,10 +3,11 @@
 import logging
 from collections.abc import Collection, Sequence
 
-from sqlalchemy import Table, text
+from sqlalchemy import ForeignKeyConstraint, Table, text
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.errors import ProjectionError
+from calliope.domain.projections.sql.engine import schema_map
 
 _IGNORED = text(
     "SELECT DISTINCT lower(listed.name) FROM sqlite_master AS listed, pragma_foreign_key_list(listed.name) AS found"
@@ -39,10 +40,15 @@ def late_actions(connection: AsyncConnection, tables: Collection[Table]) -> list
 
     Those are the keys with `use_alter`. SQLAlchemy's `AddConstraint` would change the application's constraint.
     """
-    dialect = connection.dialect
-    compiler = dialect.ddl_compiler(dialect, None)  # type: ignore[arg-type]
+    dialect, schemas = connection.dialect, schema_map(connection)
+    compiler = dialect.ddl_compiler(dialect, None, schema_translate_map=schemas)  # type: ignore[arg-type]
+
+    def addition(key: ForeignKeyConstraint) -> str:
+        sql = f"ALTER TABLE {compiler.preparer.format_table(key.table)} ADD {compiler.process(key)}"
+        return compiler.preparer._render_schema_translates(sql, schemas) if schemas else sql  # noqa: SLF001 - no public way
+
     return [
-        (table.fullname, f"ALTER TABLE {dialect.identifier_preparer.format_table(table)} ADD {compiler.process(key)}")
+        (table.fullname, addition(key))
         for table in tables
         for key in table.foreign_key_constraints
         if dialect.supports_alter and key.use_alter and (key.ondelete or key.onupdate)

@@ -1,7 +1,7 @@
 """Notices that a table of a view was dropped, as by a migration. The offset would claim events that it lacks."""
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from sqlalchemy import Connection, func, inspect, select
 from sqlalchemy.ext.asyncio import AsyncConnection
@@ -13,13 +13,13 @@ from calliope.domain.projections.sql.postgres import is_postgres
 _logger = logging.getLogger(__name__)
 
 
-async def missing_tables(connection: AsyncConnection, tables: Collection[str]) -> set[str]:
-    """Return those of the tables that CREATE TABLE would create. A name is "name" or "schema.name"."""
+async def missing_tables(connection: AsyncConnection, tables: Collection[str], places: Mapping[str, str]) -> set[str]:
+    """Return those of the tables that CREATE TABLE would create. `places` is the result of `table_places`."""
     usual = await connection.scalar(select(func.current_schema())) if tables and is_postgres(connection) else None
 
     def missing(synchronous: Connection) -> set[str]:
         inspector = inspect(synchronous)
-        parts = {table: table.rpartition(".") for table in tables}
+        parts = {table: places.get(table, table).rpartition(".") for table in tables}
         return {table for table, (schema, _, name) in parts.items() if not inspector.has_table(name, schema or usual)}
 
     return await connection.run_sync(missing)

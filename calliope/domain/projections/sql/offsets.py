@@ -6,6 +6,7 @@ from typing import Any
 from uuid import uuid4
 
 from sqlalchemy import (
+    DDL,
     BigInteger,
     Column,
     MetaData,
@@ -17,11 +18,12 @@ from sqlalchemy import (
     insert,
     inspect,
     select,
-    text,
     update,
 )
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
+
+from calliope.domain.projections.sql.engine import translated
 
 METADATA = MetaData()
 
@@ -64,12 +66,14 @@ class Entry:
 
 async def upgrade(connection: AsyncConnection) -> None:
     """Add the columns that earlier releases did not have. Their programs can still use the table."""
-    columns = await connection.run_sync(lambda synchronous: inspect(synchronous).get_columns(OFFSETS.name))
+    schema = translated(connection, None)
+    columns = await connection.run_sync(lambda synchronous: inspect(synchronous).get_columns(OFFSETS.name, schema))
     present = {column["name"] for column in columns}
     for column in OFFSETS.columns:
         if column.name not in present:
             kind = column.type.compile(connection.dialect)
-            await connection.execute(text(f"ALTER TABLE {OFFSETS.name} ADD COLUMN {column.name} {kind}"))
+            addition = DDL(f"ALTER TABLE %(fullname)s ADD COLUMN {column.name} {kind}")  # type: ignore[no-untyped-call]
+            await connection.execute(addition.against(OFFSETS))
 
 
 async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = False) -> Entry:

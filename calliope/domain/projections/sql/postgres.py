@@ -17,7 +17,7 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.projections.errors import ProjectionError
-from calliope.domain.projections.sql.engine import run_sql, transaction
+from calliope.domain.projections.sql.engine import run_sql, transaction, translated
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 T = TypeVar("T")
@@ -40,6 +40,8 @@ _LIFT_TIMEOUTS = text(
     " WHERE name IN ('statement_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout')"
 )
 _SERVING = text("SELECT current_schema(), current_setting('search_path')")
+
+_USE_PATH = "Choose the schema with the search path instead, as in postgresql://…?options=-csearch_path%3Dshop"
 
 _INSUFFICIENT_PRIVILEGE = "42501"
 
@@ -84,11 +86,16 @@ async def engine_beside(
         definitions: the view's tables.
 
     Raises:
-        ValueError: a definition names a schema, so a rebuild would write to the current tables.
+        ValueError: a definition or the engine names a schema, so a rebuild would write to the current tables.
         ProjectionError: the role may not create a schema, or no second session is free.
     """
     for definition in definitions:
         _check_unqualified(definition)
+    if (named := translated(engine, None)) is not None:
+        raise ValueError(
+            f"a view cannot be rebuilt while schema_translate_map puts its tables into {named!r}; the old view stays."
+            f" {_USE_PATH}"
+        )
     async with _rebuilding_alone(engine, name) as (schema, path):
         await check_spare_session(engine, name)
         await _make(engine, schema, name)
@@ -158,9 +165,9 @@ async def until_planned_anew(fetch: Callable[[], Awaitable[T]]) -> T:
 
 def _check_unqualified(definition: Table | str) -> None:
     if isinstance(definition, Table) and definition.schema is not None:
-        raise ValueError(f"table {definition.fullname!r} names a schema; a view that can be rebuilt must not do that")
+        raise ValueError(f"table {definition.fullname!r} names a schema, so its view cannot be rebuilt. {_USE_PATH}")
     if isinstance(definition, str) and _QUALIFIED.match(definition):
-        raise ValueError(f"{definition!r} names a schema; a view that can be rebuilt must not do that")
+        raise ValueError(f"{definition!r} names a schema, so its view cannot be rebuilt. {_USE_PATH}")
 
 
 def _searching(engine: AsyncEngine, path: str) -> AsyncEngine:

@@ -16,6 +16,7 @@ from sqlalchemy import AsyncAdaptedQueuePool, Connection, Engine, create_engine,
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 from sqlalchemy.util import await_only
 
+from calliope.domain.projections.sql.engine import options_of
 from calliope.stores.postgres.client.drivers import Route
 from calliope.stores.postgres.client.lent import connect_like, driver_of, is_of_django
 from calliope.stores.postgres.client.url import is_postgres_url
@@ -49,7 +50,10 @@ def postgres_engine(database: Any) -> AsyncEngine:
         ValueError, ImportError: the URL is invalid, or the driver cannot be used.
     """
     if not isinstance(database, str):
-        engine = _threaded_engine(driver_of(database), partial(connect_like, database), **_options_of(database))
+        options = options_of(database)
+        if isinstance(database, Engine):
+            options["execution_options"] = database.get_execution_options()
+        engine = _threaded_engine(driver_of(database), partial(connect_like, database), **options)
         if isinstance(database, Engine):  # its listeners may set a role or a search path in each transaction
             event.listen(engine.sync_engine, "begin", partial(_begin_like, database))
         return engine
@@ -65,17 +69,6 @@ def postgres_engine(database: Any) -> AsyncEngine:
 
 def _begin_like(engine: Engine, connection: Connection) -> None:
     engine.dispatch.begin(connection)
-
-
-def _options_of(database: object) -> dict[str, Any]:
-    if not isinstance(database, Engine):
-        return {}
-    return {
-        "echo": database.echo,
-        "hide_parameters": database.hide_parameters,
-        "execution_options": database.get_execution_options(),
-        **{name: getattr(database.dialect, f"_{name}", None) for name in ("json_serializer", "json_deserializer")},
-    }
 
 
 def _threaded_engine(driver: str, connect: Callable[[], Any], **options: Any) -> AsyncEngine:

@@ -84,7 +84,7 @@ def _path_of(database: Any) -> Path:
         shown, path = without_password(str(database)), str(database).removeprefix("sqlite:///")
     if path in ("", ":memory:") or "://" in path:
         raise ValueError(
-            f"{shown!r} is not the path of a SQLite file or a PostgreSQL URL; pass an AsyncEngine instead, or"
-            f" {IN_MEMORY!r} in a test"
+            f"{shown!r} is not the path of a SQLite file or a PostgreSQL URL; pass {IN_MEMORY!r} in a test, or an"
+            " AsyncEngine for another database"
         )
     return Path(path) if is_shared_memory(path) else Path(path).absolute()

@@ -34,14 +34,17 @@ class InPlace:
         self._replaced: list[tuple[str, _Seen]] = []
 
     def note(self, state: State) -> None:
-        """Remember the values that an object has now."""
+        """Remember the new values of an object. Changes within the known ones are still noticed."""
         collections = [each.key for each in state.mapper.relationships if each.uselist]
         for composite in state.mapper.composites:
             if all(each.key in state.dict for each in composite.props):
                 getattr(state.obj(), composite.key)  # SQLAlchemy creates the value only at its first use
         for key in (*state.mapper.column_attrs.keys(), *state.mapper.composites.keys(), *collections):
             value, old = state.dict.get(key), self._seen.pop((state, key), None)
-            if old is not None and old.value is not value:
+            if old is not None and old.value is value:
+                self._seen[state, key] = old
+                continue
+            if old is not None:
                 self._replaced.append((f"{state.class_.__name__}.{key}", old._replace(copy=old.copier(old.value))))
             if can_change(value):
                 copier = _members if key in collections else deepcopy

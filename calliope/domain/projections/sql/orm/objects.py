@@ -7,17 +7,23 @@ puts a `Changes` into the queue of the transaction.
 Invariant: a change is stored with the batch, or it raises, or the batch fails.
 """
 
-from collections.abc import Awaitable, Callable, Collection
+from asyncio import current_task
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, NoReturn, TypeVar
 
-from sqlalchemy import Executable, Table, Update, event, inspect
+from sqlalchemy import Result, Table, event, inspect
 from sqlalchemy.exc import InvalidRequestError, MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.orm import ColumnProperty, MapperProperty, ORMExecuteState, RelationshipProperty, Session
 from sqlalchemy.orm.attributes import flag_modified
+from sqlalchemy.orm.base import NO_VALUE
 from sqlalchemy.util import await_only
 
+from calliope.domain.outbox.connections import STORES_VIEW
+from calliope.domain.projections.sql.orm.effects import Effects
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
 from calliope.domain.projections.sql.orm.read_only import seal
@@ -38,12 +44,19 @@ class Changes:
     linked: dict[tuple[State, str, State], object] = field(default_factory=dict)
 
 
+class _Session(Session):
+    """Has none of the listeners of the class `Session`. They are for the application's changes, not for a view's."""
+
+    _sa_propagate_class_events = False
+
+
 class Objects:
     """The objects that one call of a handler has loaded or added.
 
     Args:
         connection: the connection of the batch.
         tables: the tables of the view.
+        routines: the SQL of its triggers and functions.
         queue: the queue of the transaction.
         flush: sends that queue.
     """
@@ -52,15 +65,19 @@ class Objects:
         self,
         connection: AsyncConnection,
         tables: Collection[Table],
+        routines: str,
         queue: list[Any],
         flush: Callable[[], Awaitable[None]],
     ) -> None:
         self._connection, self._tables, self._queue, self._flush = connection, tables, queue, flush
-        self._session = Session(connection.sync_connection, autoflush=False, join_transaction_mode="rollback_only")
+        self._routines = routines
+        self._session = _Session(connection.sync_connection, autoflush=False, join_transaction_mode="rollback_only")
         self._held: dict[State, object] = {}  # SQLAlchemy would let go of an object that was changed only in place
+        self._withheld: dict[tuple[State, str], object] = {}
         self._in_place = InPlace()
-        self._is_working = False
-        self._may_be_stale = False
+        self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
+        self._may_be_stale = self._has_deleted = self._has_queued_deletion = False
+        event.listen(connection.sync_connection, "before_cursor_execute", self._before_sql)
         event.listen(self._session, "loaded_as_persistent", lambda _, loaded: self._hold(inspect(loaded)))
         event.listen(self._session, "before_attach", lambda _, new: self._accept(inspect(new)))
         event.listen(self._session, "before_flush", self._check_tables)
@@ -97,26 +114,27 @@ class Objects:
 
         self._check_outside_savepoint()
         self._may_be_stale = True
-        await self._work(flush)
+        while self._withheld:
+            (state, key), value = self._withheld.popitem()
+            state.dict[key] = value
+            state.callables.pop(key, None)
+        info = self._connection.info
+        info[STORES_VIEW] = True
+        try:
+            await self._work(flush)
+        finally:
+            info.pop(STORES_VIEW, None)
 
-    def before_statement(self) -> None:
-        """Note that a statement may change the rows of the objects."""
-        self._may_be_stale = True
+    def before_queuing(self, statement: Any, names: Collection[str]) -> None:
+        """Queue the changes that precede a statement, and unload the attributes that it may change."""
         self.notice_changes_in_place()
-
-    def expire_updated(self, statement: Executable, names: Collection[str]) -> None:
-        """Unload the columns that an `update` sets, as a session does. Otherwise `+= 1` would undo that statement."""
-        if not isinstance(statement, Update):
-            return
-        ordered = dict(getattr(statement, "_ordered_values", None) or ())  # only SQLAlchemy 2.0 keeps them apart
-        given = statement._values or ordered  # noqa: SLF001 - there is no accessor
-        keys = {*names, *(getattr(each, "key", each) for each in given)}
-        columns = {each for each in statement.table.columns if each.key in keys and not each.primary_key}
-        for state, held in self._held.items():
-            updated = [each.key for each in state.mapper.column_attrs if not columns.isdisjoint(each.columns)]
-            if state.persistent and (unchanged := state.unmodified_intersection(updated)):
-                self._session.expire(held, unchanged)
-                self._in_place.note(state)
+        if self._held:
+            columns = {"column_keys": list(names)} if statement.is_dml else {}
+            sql = str(statement.compile(dialect=self._connection.dialect, **columns))
+            effects = Effects(sql, self._routines, after_deletion=self._has_deleted or self._has_queued_deletion)
+            self._has_queued_deletion = effects.has_deleted
+            for state, keys in self._expire(effects).items():
+                self._withhold(state, keys)
 
     def notice_changes_in_place(self) -> None:
         """Queue the changes within lists and dicts, as in a JSON column. SQLAlchemy does not see them."""
@@ -124,18 +142,66 @@ class Objects:
 
     def close(self) -> None:
         """Let all objects refuse changes from now on. The transaction of the batch stays as it is."""
+        event.remove(self._connection.sync_connection, "before_cursor_execute", self._before_sql)
         self._session.close()
         for state in self._held:
             freeze(state)
             seal(state)
 
     async def _work(self, work: Callable[[], T]) -> T:
-        self._is_working = True
-        try:
+        with self._working():
             return await self._connection.run_sync(lambda _: work())
+
+    @contextmanager
+    def _working(self) -> Iterator[None]:
+        """Let SQLAlchemy load, store or unload attributes, and note which values that replaces."""
+        self._note_values()  # an awaited relationship gets its list only after its query
+        self._workers.append(task := current_task())
+        try:
+            yield
         finally:
-            self._is_working = False
-            for state in self._held:
+            self._workers.remove(task)
+            self._note_values()
+
+    @property
+    def _is_working(self) -> bool:
+        return bool(self._workers) and current_task() in self._workers
+
+    def _note_values(self) -> None:
+        for state in self._held:
+            self._in_place.note(state)
+
+    def _before_sql(self, _connection: object, _cursor: object, sql: str, *_: object) -> None:
+        """Keep the objects in step with each statement, also with one that the handler sends on the connection."""
+        if not self._is_working:
+            self._may_be_stale = True
+            if self._held and Effects(sql, self._routines, after_deletion=False):
+                await_only(self._flush())  # the queue may have a deletion
+                effects = Effects(sql, self._routines, after_deletion=self._has_deleted)
+                self._has_deleted = effects.has_deleted
+                self._expire(effects)
+
+    def _expire(self, effects: Effects) -> dict[State, set[str]]:
+        """Unload what a statement may change, or `+= 1` would undo it. Return what must stay, because it is unsent."""
+        keys = {mapper: effects.attributes_of(mapper) for mapper in {state.mapper for state in self._held} if effects}
+        unsent = {}
+        for state, held in self._held.items():
+            loaded = state.dict.keys() & keys.get(state.mapper, ())
+            if state.persistent and (unchanged := state.unmodified_intersection(loaded)):
+                self._in_place.note(state)
+                self._session.expire(held, unchanged)
+                self._in_place.note(state)
+            unsent[state] = loaded & state.dict.keys()
+        return unsent
+
+    def _withhold(self, state: State, keys: Collection[str]) -> None:
+        """Keep the handler from reading the unsent values of some columns. `store` puts them back."""
+        for key in keys:
+            # SQLAlchemy asks for a missing value only if it has kept no earlier one.
+            if key in state.mapper.column_attrs and state.committed_state.get(key) is NO_VALUE:
+                self._withheld[state, key] = state.dict.pop(key)
+                state.expired_attributes.discard(key)
+                state.callables = {**(state.callables or {}), key: partial(_refuse_reading, key)}
                 self._in_place.note(state)
 
     def _hold(self, state: State) -> None:
@@ -201,15 +267,24 @@ class Objects:
                     " to SqlView if the view alone fills its table"
                 )
 
-    def _before_query(self, query: ORMExecuteState) -> None:
+    def _before_query(self, query: ORMExecuteState) -> Result[Any] | None:
         """Let an attribute load itself only if that is awaited, as with `awaitable_attrs`."""
-        if not self._is_working:
-            try:
-                await_only(self._flush())
-            except MissingGreenlet:
-                name = query.bind_mapper.class_.__name__ if query.bind_mapper else "an object"
-                raise InvalidRequestError(
-                    f"this attribute is not loaded, or an update has changed it, and a query for {name} cannot be"
-                    " awaited here; load it with `rows.get`, with `selectinload` in `rows.fetch`, or with"
-                    ' `lazy="selectin"` in the class'
-                ) from None
+        if self._is_working:
+            return None
+        try:
+            await_only(self._flush())
+        except MissingGreenlet:
+            name = query.bind_mapper.class_.__name__ if query.bind_mapper else "an object"
+            raise InvalidRequestError(
+                f"this attribute is not loaded, or a statement may have changed it, and a query for {name} cannot be"
+                " awaited here; load it with `rows.get`, with `selectinload` in `rows.fetch`, or with"
+                ' `lazy="selectin"` in the class'
+            ) from None
+        with self._working():
+            result = query.invoke_statement()
+            # Freezing loads the objects now, so their values are noted before the handler can change them.
+            return result.freeze()() if query.is_select else result
+
+
+def _refuse_reading(key: str, state: State, *_: object) -> NoReturn:
+    raise InvalidRequestError(f"a queued statement may change {state.class_.__name__}.{key}; load it with `rows.get`")

@@ -33,7 +33,11 @@ COLLECTIONS = (dict, MappingProxyType, tuple, list, frozenset, set, deque)
 class _Kind(Enum):
     CONSTANT = auto()
     FROZEN = auto()  # its members cannot be replaced, but they may be mutable
+    CACHING = auto()  # frozen, but reading a cached property adds a member, which may be mutable
     MUTABLE = auto()  # also every class that is not known to be one of the others
+
+
+_COPIED = (_Kind.MUTABLE, _Kind.CACHING)
 
 
 def for_each_class(function: Callable[[Any], T]) -> Callable[[Any], T]:
@@ -46,19 +50,19 @@ def unshared(value: T) -> T:
 
     The copy shares the parts that cannot be copied, such as a lock. `deep_copy` reports them.
     """
-    return deep_copy(value, {})[0] if is_mutable(value) else value
+    return deep_copy(value, {})[0] if needs_copy(value) else value
 
 
 def unshared_event(event: T) -> T:
     """Return an event as `unshared` does, but faster if it has only simple values."""
     if not hasattr(event, "__dataclass_fields__") or not _SCALARS.issuperset(map(type, members_of(event))):
         return unshared(event)
-    return copy(event) if _kind_of(type(event)) is _Kind.MUTABLE else event
+    return copy(event) if _kind_of(type(event)) in _COPIED else event
 
 
 def detach_error(error: Exception, state: Any) -> None:
     """Replace those arguments and attributes of an error with copies that contain mutable parts of a state."""
-    if not is_mutable((*error.args, *vars(error).values())) or not (own := mutable_parts(state)):
+    if not needs_copy((*error.args, *vars(error).values())) or not (own := mutable_parts(state)):
         return
 
     def detached(value: Any) -> Any:
@@ -120,6 +124,11 @@ def is_mutable(value: Any) -> bool:
     return not is_small_and_immutable(value, maxsize)
 
 
+def needs_copy(value: Any) -> bool:
+    """Return whether a value is mutable, or may become so when a cached property is read."""
+    return any(_kind_of(type(part)) in _COPIED for part in parts_in(value))
+
+
 def is_small_and_immutable(value: Any, values_max: int) -> bool:
     """Return whether nothing in a value can be changed in place; False if it consists of too many values to check."""
     waiting, seen = [value], set[int]()
@@ -140,7 +149,7 @@ def is_small_and_immutable(value: Any, values_max: int) -> bool:
 
 def mutable_parts(value: Any) -> dict[int, Any]:
     """Return the objects in a value that can be changed in place, by id. The value itself may be one of them."""
-    return {id(part): part for part in parts_in(value) if _kind_of(type(part)) is _Kind.MUTABLE}
+    return {id(part): part for part in parts_in(value) if _kind_of(type(part)) in _COPIED}
 
 
 def parts_in(value: Any) -> Iterator[Any]:
@@ -211,4 +220,8 @@ def _kind_of(value_class: Any) -> _Kind:
     else:  # pydantic lets a program set the private attributes of a frozen model
         has_private = getattr(value_class, "__private_attributes__", None)
         is_frozen = not has_private and bool(getattr(value_class, "model_config", {}).get("frozen"))
-    return _Kind.FROZEN if is_frozen and not hasattr(value_class, "__del__") else _Kind.MUTABLE
+    if not is_frozen or hasattr(value_class, "__del__"):
+        return _Kind.MUTABLE
+    # By name, because Django and other libraries have their own.
+    kinds = {type(attribute).__name__ for base in value_class.__mro__ for attribute in vars(base).values()}
+    return _Kind.CACHING if "cached_property" in kinds else _Kind.FROZEN

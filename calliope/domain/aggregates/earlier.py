@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.conflict_policy import ConflictPolicy
-from calliope.domain.aggregates.decider import Decider
+from calliope.domain.aggregates.decider import Decider, evolution_of
 from calliope.domain.aggregates.executed import Loaded
 from calliope.domain.aggregates.history import History, changes_in
 from calliope.errors import AggregateClosedError, EventsRemovedError
@@ -61,7 +61,7 @@ class EarlierStates(Generic[State, Event]):
         last = await self._last_record(stream_id, moment)
         if last is None:
             await self._check_never_began(stream_id, moment)
-            return Loaded(self.decider.new_state(), 0)
+            return self._loaded(self.decider.new_state(), 0)
         state, version = await self._start(stream_id, last.sequence_number)
         position = 0
 
@@ -75,7 +75,7 @@ class EarlierStates(Generic[State, Event]):
         await stream.records(min(version, last.sequence_number - 1), last.sequence_number).run_for_each(apply)
         if position != last.position:
             raise _deleted(stream_id, "it was deleted meanwhile")
-        return Loaded(state, last.sequence_number)
+        return self._loaded(state, last.sequence_number)
 
     async def replicated(
         self, stream_id: str, position: int, replica_id: str, policy: ConflictPolicy[State, Event]
@@ -88,7 +88,10 @@ class EarlierStates(Generic[State, Event]):
         records = await stream.records().take_while(lambda record: record.position <= position).run_collect()
         history = History(self.decider, policy)
         history.begin(changes_in(records))
-        return Loaded(history.state, records[-1].sequence_number if records else 0)
+        return self._loaded(history.state, records[-1].sequence_number if records else 0)
+
+    def _loaded(self, state: State, version: int) -> Loaded[State]:
+        return Loaded(evolution_of(self.decider).copy(state), version)  # it may hold constants, as other states do
 
     async def _last_record(self, stream_id: str, moment: Moment) -> StoredRecord | None:
         """Return the last record before the first one after a moment. Nothing is decoded."""

@@ -9,9 +9,11 @@ put *common* objects into it: the initial state, constants, and the defaults of 
 * Anything else is meant to be read, like a table of prices. It stays shared, because it may be large, and the program
   may update it or compare it with `is`.
 
-If `evolve` changes a common object that its state holds, there is a warning.
+If `evolve` changes a common object that its state holds, there is a warning. The objects that its code names are known
+from the start; `Sightings` finds the others.
 """
 
+import logging
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
@@ -29,6 +31,7 @@ from calliope.domain.states.constants import (
     named_by,
     services_in,
 )
+from calliope.domain.states.sightings import Sightings
 from calliope.domain.states.watch import Imprint, Watch
 from calliope.domain.unshared import (
     COLLECTIONS,
@@ -37,6 +40,7 @@ from calliope.domain.unshared import (
     is_mutable,
     members_of,
     mutable_parts,
+    needs_copy,
     originals_in,
     parts_in,
 )
@@ -58,6 +62,11 @@ _CHANGED = (
     " default_factory, and let evolve replace a frozen object; a class attribute that is shared on purpose needs the"
     " annotation ClassVar"
 )
+_COMPUTED_AGAIN = (
+    "the state of a result, a large %s, is read after later commands, so evolve computes it again. It is right only if"
+    " evolve is pure. If evolve reads a clock or a changing table, put these values into events. This is logged once"
+)
+_logger = logging.getLogger(__name__)
 
 
 class Evolution(Generic[State, Event]):
@@ -74,10 +83,13 @@ class Evolution(Generic[State, Event]):
         self._warned: set[str] = set()
         self._evolve_watch, self._decide_watch = Watch(enters_private=True), Watch(enters_private=False)
         self._classes: set[type] = set()
+        self._sightings = Sightings()
         # All by id:
         self._watched: dict[int, Any] = {}  # the common objects
         self._constants: dict[int, Any] = {}  # these and their parts
         self._kept: dict[int, Any] = {}  # what every copy shares with its original
+        self._caching: dict[int, Any] = {}  # frozen, with cached properties: shared by states, but not with callers
+        self._sentinels: dict[int, Any] = {}
         self._blanks: dict[int, Any] = {}
         self._replaced: dict[int, Any] = {}  # the empty collections in whose place a state has got its own
         self._note(initial, has_blanks=True)
@@ -89,9 +101,11 @@ class Evolution(Generic[State, Event]):
                 self._note_defaults(value)
             elif is_data(value):
                 self._note(value, has_blanks=_are_equal(value, initial))
-            elif name.isupper() and is_token(value) and (value is not initial or is_sentinel(value)):
-                self._watched[id(value)] = self._constants[id(value)] = self._kept[id(value)] = value
-                self._blanks.pop(id(value), None)
+            elif name.isupper() and is_token(value):
+                self._note(value, has_blanks=False)
+                if is_sentinel(value):
+                    self._sentinels[id(value)] = self._kept[id(value)] = value
+                    self._blanks.pop(id(value), None)
         self._services = self._noted_services()
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -99,7 +113,8 @@ class Evolution(Generic[State, Event]):
 
     def new_state(self) -> State:
         """Return the state before the first event."""
-        return self._copy(self._initial, {}) if self._has_defaults else self.copy(self._initial)
+        initial = self._initial
+        return self._copy(initial, self._caching) if self._has_defaults or is_mutable(initial) else initial
 
     def state_after(self, events: Iterable[Event], state: State) -> State:
         """Return the state after further events. It may be the same object, and may contain parts of the events.
@@ -109,6 +124,7 @@ class Evolution(Generic[State, Event]):
         """
         evolve, blanks, plain_class = self._evolve, self._blanks, None
         imprints = self._evolve_watch.imprints_of(self._watched.values(), self._services) if self._watched else None
+        given_class, given = type(state), self._sightings.before(state)
         for event in events:
             state = evolve(state, event)
             if type(state) is not plain_class:
@@ -118,7 +134,16 @@ class Evolution(Generic[State, Event]):
                     plain_class = type(state)
         if imprints:
             self._check_common(imprints, state)
+        if given is not None and "shared" not in self._warned:
+            self._check_sighted(self._sightings.changed_in(state, given_class, given, self._constants), state)
         return state
+
+    def state_again(self, events: Iterable[Event], state: State) -> State:
+        """Like `state_after`, for a result that is read late. Nothing shows whether `evolve` is pure, so log this."""
+        if "again" not in self._warned:
+            self._warned.add("again")
+            _logger.warning(_COMPUTED_AGAIN, type(state).__name__)
+        return self.state_after(events, state)
 
     def decided(self, decide: Callable[[Command, State], Result], command: Command, state: State) -> Result:
         """Call `decide`.
@@ -146,7 +171,7 @@ class Evolution(Generic[State, Event]):
         Warns:
             SharedStateWarning: once, if a part cannot be copied.
         """
-        return self._copy(state, {}) if is_mutable(state) else state
+        return self._copy(state, {}) if needs_copy(state) else state
 
     def fork(self, state: State) -> State:
         """Return a copy for `evolve` to continue with. It keeps the constants, which `evolve` may compare with `is`."""
@@ -175,7 +200,7 @@ class Evolution(Generic[State, Event]):
     def _without_blanks(self, state: State) -> State:
         """Return a state that `evolve` has just returned, with copies in place of the blanks among its members."""
         if id(state) in self._blanks:
-            return self._copy(state, {})
+            return self._copy(state, self._caching)
         self._adopt_defaults(state)
         if isinstance(state, COLLECTIONS) and len(state) > MEMBERS_CHECKED_MAX:
             return state
@@ -183,7 +208,8 @@ class Evolution(Generic[State, Event]):
         if self._blanks.keys().isdisjoint(map(id, members)):
             return state
         self._replaced.update({id(each): each for each in members if id(each) in self._blanks and is_empty(each)})
-        return self._copy(state, {id(member): member for member in members if id(member) not in self._blanks})
+        others = {id(member): member for member in members if id(member) not in self._blanks}
+        return self._copy(state, self._caching | others)
 
     def _adopt_defaults(self, part: Any) -> None:
         """Give an object its own copies of the empty collections of its class."""
@@ -202,7 +228,7 @@ class Evolution(Generic[State, Event]):
             self._constants[id(part)] = part
             if not is_mutable(part):
                 if not any(map(_lacks_defaults, parts_in(part))):
-                    self._kept[id(part)] = part
+                    (self._caching if needs_copy(part) else self._kept)[id(part)] = part
             elif has_blanks and (part is value or _is_blank(part)):
                 self._blanks[id(part)] = part
 
@@ -235,10 +261,17 @@ class Evolution(Generic[State, Event]):
                 if id(value) in held:
                     self._warn(_CHANGED.format(type(value).__name__))
 
+    def _check_sighted(self, changed: list[Any], state: State) -> None:
+        """Warn of common objects that have changed, except in a service, which even a copy of the state shares."""
+        services = mutable_parts(self.copy(state)) if changed else {}
+        for value in changed:
+            if id(value) not in services:
+                self._warn(_CHANGED.format(type(value).__name__))
+
     def _check_replaced(self) -> None:
-        """Warn if the program has filled a blank: the states with their own copies do not see that."""
-        for collection in filter(None, tuple(self._replaced.values())):
-            self._warn(_CHANGED.format(type(collection).__name__))
+        """Warn if the program has filled a blank, which no state sees, or a sentinel, which all states see."""
+        for value in (*filter(None, tuple(self._replaced.values())), *filter(members_of, self._sentinels.values())):
+            self._warn(_CHANGED.format(type(value).__name__))
 
     def _check_depth(self, original: Any, copied: Any, kept: Mapping[int, Any]) -> None:
         own = {id(member) for member in members_of(original) if issubclass(type(member), CONTAINERS)}

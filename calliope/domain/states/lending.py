@@ -1,23 +1,30 @@
 """`Lender`: gives each result the state of its own version, although `evolve` may change that state in place.
 
 Most callers never read the state, and copying a large one takes longer than a command. So a result holds a `Loan`, and
-gets its copy when it is read. If the state is about to change while unread loans exist, the lender copies it once, and
-then notes the events: a *trail*. A loan that is read late computes its state from the trail. Only the loans keep a
-trail alive, so a caller that drops or reads its results causes no further copy.
+gets its copy when it is read. If the state is about to change while unread loans exist, the lender copies it.
+
+A loop that keeps its last result would thus copy the state for each command. So the lender copies a large state once,
+and then notes the events: a *trail*. A loan that is read late computes its state from the trail, which needs a pure
+`evolve`. Only the loans keep a trail alive, so a caller that drops or reads its results causes no further copy.
 
 Invariant: a loan copies the aggregate's own state only under the trail's lock, and only if no change has begun since.
 """
 
 from collections.abc import Sequence
+from itertools import accumulate
 from threading import RLock
 from typing import Generic, TypeVar
 from weakref import ref
 
 from calliope.domain.states.evolution import Evolution
-from calliope.domain.unshared import is_mutable, unshared_event
+from calliope.domain.states.watch import OBJECT_COST, size_of
+from calliope.domain.unshared import is_mutable, is_small_and_immutable, needs_copy, parts_in, unshared_event
 
 State = TypeVar("State")
 Event = TypeVar("Event")
+
+SMALL_STATE_SIZE = 1_000
+"""A state up to this size gets no trail: about 1,000 numbers or 90 objects. Its copy takes up to a millisecond."""
 
 TRAIL_EVENTS_MAX = 256
 """The number of events after which a new trail begins. It limits the memory and the work of a late reader."""
@@ -44,9 +51,12 @@ class _Trail(Generic[State, Event]):
         self._computed: tuple[int, State] | None = None  # so that loans that are read in order apply each event once
 
     def detach(self) -> bool:
-        """Replace `start` with a copy; return whether applying events to that copy leaves the original unchanged."""
+        """Replace `start` with a copy; return whether later states should be computed from that copy."""
+        if is_small_and_immutable(self.start, SMALL_STATE_SIZE // OBJECT_COST):  # the usual case
+            return False
         original, self.start = self.start, self.evolution.fork(self.start)
-        return self.evolution.are_apart(original, self.start)
+        is_large = any(size > SMALL_STATE_SIZE for size in accumulate(map(size_of, parts_in(original))))
+        return is_large and self.evolution.are_apart(original, self.start)
 
     def state_at(self, count: int) -> State:
         """Return the state after the first `count` events. It still belongs to the trail."""
@@ -54,7 +64,7 @@ class _Trail(Generic[State, Event]):
             return self.start
         computed, self._computed = self._computed, None
         done, state = computed if computed and computed[0] <= count else (0, self.evolution.fork(self.start))
-        state = self.evolution.state_after(map(unshared_event, self.events[done:count]), state)
+        state = self.evolution.state_again(map(unshared_event, self.events[done:count]), state)
         self._computed = count, state
         return state
 
@@ -71,9 +81,11 @@ class Loan(Generic[State]):
 
     def copy(self) -> State:
         """Return the copy, or the state itself if it is immutable. Any thread may call this."""
-        if not is_mutable(self._state):
+        if not needs_copy(self._state):
             return self._state
         trail = self._trail
+        if not is_mutable(self._state):
+            return trail.evolution.copy(self._state)
         with trail.lock:
             is_unchanged = self._count == len(trail.events) and not trail.has_ended
             return trail.evolution.copy(self._state if is_unchanged else trail.state_at(self._count))
@@ -104,8 +116,8 @@ class Lender(Generic[State, Event]):
         if (trail := self._current()) is None or (events is not None and not events):
             return
         with trail.lock:
-            is_detached = bool(trail.events) or trail.detach()
-            if is_detached and events is not None and len(trail.events) + len(events) <= TRAIL_EVENTS_MAX:
+            goes_on = bool(trail.events) or trail.detach()
+            if goes_on and events is not None and len(trail.events) + len(events) <= TRAIL_EVENTS_MAX:
                 trail.events += map(unshared_event, events)
             else:
                 trail.has_ended, self._trail = True, None

@@ -27,6 +27,11 @@ VALUES_MAX = 1_000
 """A comparison goes from the outside in, and enters no further object when it has so many values."""
 
 
+def size_of(part: Any) -> int:
+    """Return the cost of looking at an object and its elements, as a number of values."""
+    return OBJECT_COST + (len(part) if issubclass(type(part), COLLECTIONS) else 0)
+
+
 class Imprint:
     """The members that an object has now."""
 

@@ -3,14 +3,16 @@
 from collections import defaultdict
 from copy import copy
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property, singledispatch
 from threading import Lock
 from typing import Any
+from weakref import ref
 
 import pytest
 
 from calliope import Journal
 from calliope.domain import Decider, Rejection, Repository, SharedStateWarning
+from calliope.domain.states.lending import SMALL_STATE_SIZE
 from calliope.domain.states.watch import FIRST_CREDIT
 from calliope.domain.testing import Scenario
 
@@ -54,12 +56,12 @@ async def test_a_result_that_is_read_late_is_computed_with_the_same_constants(jo
         cart.extra = CLOSED
         return cart
 
-    carts = Repository(journal, decider_of(Cart(items=[0]), evolve), Added)
+    carts = Repository(journal, decider_of(Cart(items=[0] * SMALL_STATE_SIZE), evolve), Added)
     results = [await carts.execute("a", item) for item in range(4)]
-    assert results[2].state.items == [0, False, True, True]
+    assert results[2].state.items[-4:] == [0, False, True, True]
 
 
-@pytest.mark.parametrize("constant", [object(), Sentinel(), Plain("open"), Added(0)], ids=type)
+@pytest.mark.parametrize("constant", [object(), Sentinel(), Added(0)], ids=type)
 def test_a_constant_in_the_initial_state_keeps_its_identity(constant):
     OPEN = constant  # noqa: N806 - as in a module
     decider = decider_of(Cart(OPEN), decide=lambda _, cart: Added(cart.extra is OPEN))
@@ -188,3 +190,83 @@ def test_evolve_that_changes_a_filled_part_of_the_initial_state_causes_a_warning
     initial = Cart(items=[0])
     with pytest.warns(SharedStateWarning, match="was changed in place"):
         decider_of(initial, lambda _, event: appending(replace(initial), event)).state_of([Added(1)])
+
+
+@pytest.mark.anyio
+async def test_a_caller_gets_a_copy_of_a_plain_constant(journal: Journal):
+    USUAL = Plain("usual")  # noqa: N806 - as in a module
+    carts = Repository(journal, decider_of(None, lambda *_: Cart(USUAL)), Added)
+    (await carts.execute("ada", 1)).state.extra.name = "changed"
+    assert (await carts.load("ada")).state.extra.name == "usual"
+
+
+def test_each_state_has_a_copy_of_a_plain_constant_in_the_initial_state():
+    USUAL = Plain("usual")  # noqa: N806 - as in a module
+    assert decider_of(Cart(USUAL), decide=lambda *_: Added(USUAL.name)).new_state().extra is not USUAL
+
+
+def test_a_sentinel_that_gets_an_attribute_causes_a_warning():
+    NOTES = Sentinel()  # noqa: N806 - as in a module
+    decider = decider_of(None, lambda *_: Cart(NOTES))
+    cart = decider.state_of([Added(1)])
+    cart.extra.text = "from a caller"
+    with pytest.warns(SharedStateWarning, match="a Sentinel that belongs"):
+        decider.events_of(1, cart)
+
+
+class Counter:
+    def __init__(self):
+        self._count = 0
+
+    def append(self, _):
+        self._count += 1
+
+
+@pytest.mark.parametrize("steps", ["a1 b1", "a0 a1 b0", "a0 b0 a1"])
+@pytest.mark.parametrize("empty", [list, Counter, lambda: [[] for _ in range(500)]])
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_a_changed_constant_causes_a_warning_however_evolve_finds_it(steps, empty, is_whole):
+    template, states = cache(lambda: Plain(empty())), {}
+
+    @singledispatch
+    def apply(event, state):
+        state = state or (template() if is_whole else Plain(template().name))
+        if event.item:
+            state.name.append(event.item)
+        return state
+
+    decider = decider_of(None, lambda state, event: apply(event, state))
+    *harmless, last = steps.split()
+    for name, item in harmless:
+        states[name] = decider.state_after([Added(int(item))], states.get(name))
+    with pytest.warns(SharedStateWarning, match="was changed in place"):
+        decider.state_after([Added(int(last[1]))], states.get(last[0]))
+
+
+def test_states_may_share_a_table_and_a_service_that_evolve_does_not_name():
+    class Service(Plain):
+        def __deepcopy__(self, memo):
+            return self
+
+    common = cache(lambda: (Service([]), {1: 30}))
+    decider = decider_of(None, lambda cart, event: appending(cart or Cart(common()), event))
+    for _ in range(3):
+        decider.state_after([Added(2)], decider.state_of([Added(1)])).extra[0].name.append("used")
+
+
+def test_a_part_that_moves_within_a_large_state_is_not_common():
+    def evolve(lines, event):
+        lines = lines or [[] for _ in range(300)]
+        lines[0].append(event.item)
+        return lines[::-1]
+
+    decider, lines = decider_of(None, evolve), None
+    for item in range(5):
+        lines = decider.state_after([Added(item)], lines)
+
+
+def test_a_decider_does_not_keep_earlier_states_alive():
+    decider = decider_of(None, lambda *_: Cart(Plain("line")))
+    line = ref(decider.state_of([Added(1)]).extra)
+    decider.state_of([Added(1)])
+    assert line() is None

@@ -4,7 +4,7 @@ import pickle
 import warnings
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from threading import Lock
 from typing import ClassVar, NamedTuple
 
@@ -16,7 +16,8 @@ import pytest
 
 from calliope import Journal, Query
 from calliope.domain import Decider, Decisions, EvolveError, Rejection, Repository, SharedStateWarning
-from calliope.domain.states.lending import TRAIL_EVENTS_MAX
+from calliope.domain.states import lending
+from calliope.domain.states.lending import SMALL_STATE_SIZE, TRAIL_EVENTS_MAX
 
 pytestmark = pytest.mark.anyio
 
@@ -31,8 +32,15 @@ class Replaced:
     items: list[int]
 
 
+@pytest.fixture(params=["small", "large"])
+def size(request, monkeypatch):
+    if request.param == "large":
+        monkeypatch.setattr(lending, "SMALL_STATE_SIZE", 0)
+    return request.param
+
+
 @pytest.fixture(params=[None, "berlin"])
-def repository_of(request, journal: Journal):
+def repository_of(request, journal: Journal, size):
     def repository(initial, evolve, decide=lambda command, _: command, **options):
         decider = Decider(initial, decide, evolve)
         return Repository(journal, decider, Added | Replaced, replica_id=request.param, **options)
@@ -302,7 +310,9 @@ async def test_results_that_are_not_read_cost_few_copies(journal, keeps_results,
             copies.append(None)
             return Counted(deepcopy(self.items, memo))
 
-    carts = Repository(journal, Decider(Counted(), lambda count, _: [Added(0)] * count, appending), Added)
+    carts = Repository(
+        journal, Decider(Counted([0] * SMALL_STATE_SIZE), lambda count, _: [Added(0)] * count, appending), Added
+    )
     await carts.load("ada")
     copies.clear()
     for _ in range(16):
@@ -310,7 +320,7 @@ async def test_results_that_are_not_read_cost_few_copies(journal, keeps_results,
         if not keeps_results:
             kept.clear()
     assert len(copies) == copies_expected
-    assert all(len(result.state.items) == result.version for result in kept)
+    assert all(len(result.state.items) == SMALL_STATE_SIZE + result.version for result in kept)
 
 
 @pytest.mark.parametrize("error", [KeyError("coffee"), Rejection("no coffee")], ids=type)
@@ -363,3 +373,48 @@ async def test_each_of_many_callers_learns_whether_its_events_are_stored(journal
             tasks.start_soon(execute, items)
     assert stored == {1: True, 2: True, 3: True, 0: True, 6: False}
     assert await journal.event_stream("a", Added).version() == 4
+
+
+async def test_a_late_read_runs_evolve_only_for_a_large_state_and_logs_that_once(repository_of, size, caplog):
+    prices = {1: 3}
+    lists = repository_of([], lambda items, event: [*items, prices[event.item]])
+    results = [await lists.execute("a", Added(1)) for _ in range(4)]
+    prices[1] = 9
+    states = [result.state for result in results]
+    if size == "small":
+        assert (states, caplog.messages) == ([[3] * count for count in range(1, 5)], [])
+    else:
+        assert ["evolve computes it again" in message for message in caplog.messages] == [True]
+
+
+@dataclass(frozen=True)
+class Hall:
+    sold: int = 0
+
+    @cached_property
+    def free(self):
+        return list(range(self.sold, 3))
+
+
+@pytest.mark.parametrize("holder", [tuple, list])
+async def test_a_caller_does_not_share_the_cached_property_of_a_frozen_object(repository_of, holder):
+    empty, seen = Hall(), []
+
+    def decide(command, state):
+        seen.append((state[0] is empty, list(state[0].free)))
+        return command
+
+    halls = repository_of(holder([empty]), lambda _, event: holder([Hall(event.item)]), decide)
+    for name, item in (("a", 1), ("a", 2), ("b", 1)):
+        (await halls.load(name, position=0)).state[0].free.clear()
+        (await halls.load(name)).state[0].free.clear()
+        await halls.execute(name, Added(item))
+    assert seen == [(True, [0, 1, 2]), (False, [1, 2]), (True, [0, 1, 2])]
+
+
+async def test_an_earlier_state_has_a_copy_of_a_constant(repository_of):
+    closed = Cart([0])
+    carts = repository_of(None, lambda *_: closed)
+    done = await carts.execute("a", Added(1))
+    (await carts.load("a", position=done.position)).state.items.clear()
+    assert (await carts.load("a")).state == Cart([0])

@@ -8,12 +8,15 @@ no digest if the code reaches something that cannot be described, such as a file
 import dis
 import re
 import sys
+import urllib
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from functools import cached_property, partial
 from hashlib import blake2b
+from os import PathLike
+from pathlib import Path, PurePath
 from types import BuiltinFunctionType, CodeType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, get_args, get_origin, get_type_hints
 
@@ -24,8 +27,9 @@ PARTS_MAX = 200_000
 """The maximum number of values in one digest."""
 
 _LIBRARIES = {"calliope", "msgspec", "pydantic", "pydantic_core", "attr", "annotated_types", "typing_extensions"}
-_STABLE = _LIBRARIES | sys.stdlib_module_names
+_STABLE = _LIBRARIES | sys.stdlib_module_names | {"urllib.parse"}
 _OUTSIDE = {"os", "posix", "nt", "sys", "io", "_io", "pathlib", "socket", "sqlite3", "importlib", "locale", "urllib"}
+_FILE_METHODS = set(dir(Path)) - set(dir(PurePath))
 _SHOWN_BY_REPR = _LIBRARIES | {
     "builtins",
     "typing",
@@ -64,6 +68,8 @@ def recipe_digest(event_class: type) -> bytes:
                 recipe.include(hook)
     except Exception as error:  # also a circle of containers, or a hint that cannot be resolved
         raise UndescribableError(str(error)) from error
+    if recipe.has_paths and (methods := recipe.names & _FILE_METHODS):
+        raise UndescribableError(f"Path.{min(methods)}()")
     return blake2b(repr(recipe.parts).encode(), digest_size=16).digest()
 
 
@@ -77,6 +83,7 @@ class _Recipe:
         self._needs_values = needs_values
         self.parts: list[str] = []
         self.names = set(names)
+        self.has_paths = False
         self._event_class = event_class
         self._seen: dict[int, object] = {}
         self._owners: list[tuple[dict[str, Any], set[str]]] = []  # attributes, and the names of the described ones
@@ -141,6 +148,12 @@ class _Recipe:
 
     def _definition(self, value: Any) -> object:
         package = _package_of(value)
+        if value is Path or value is PurePath or value is PathLike:
+            self.has_paths = True
+            return package
+        if value is urllib:  # it depends on the submodule that the code names
+            self._owners.append((vars(value), set()))
+            return package
         if package in _OUTSIDE:
             raise UndescribableError(f"the module {package}")
         if isinstance(value, (type, ModuleType)) and package in _STABLE:
@@ -194,6 +207,8 @@ def _package_of(value: Any) -> str:
         module = value.__name__
     else:
         module = (value if isinstance(value, (type, BuiltinFunctionType)) else type(value)).__module__
+    if module == "urllib.parse":  # unlike the rest of its package, it only computes
+        return "urllib.parse"
     package = str(module or "builtins").partition(".")[0]
     return "main" if package == "__main__" else package
 

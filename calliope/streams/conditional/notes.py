@@ -6,6 +6,7 @@ bytes, so the snapshot has no personal data.
     key     a digest of the type's name, of `recipe_digest`, and of the archive that was read
     anchor  a digest of the journal's id, its last restore, and the record at the position
 
+The record of an anchor can be deleted. So each note has a spare at an earlier position, under the digest of its key.
 A key without a position says that a warning was logged; see `Notes.is_first`.
 
 Invariant: the position counts only if key and anchor are the same now. A note that is lost only costs time.
@@ -30,8 +31,11 @@ from calliope.streams.conditional.whole_journal import WholeJournal
 
 NOTES_ID = "calliope:compared-tags"
 
-NOTES_MAX = 2_000
+NOTES_MAX = 4_000
 """The maximum number of notes. Those that were not renewed for the longest time are dropped."""
+
+SPARE_DISTANCE = 1_000
+"""The number of positions between a note and its spare."""
 
 SAVE_SECONDS_MAX = 1.0
 """How long a query waits for the journal to save notes."""
@@ -58,6 +62,12 @@ class Notes:
     async def load(self, keys: Mapping[str, bytes]) -> dict[str, tuple[int, int]]:
         """Return the compared position and the last untagged one, for those types that have a note."""
         notes = await self._stored()
+        found = await self._checked(notes, keys)
+        return found | await self._checked(notes, {name: _digest(keys[name]) for name in found if not found[name][0]})
+
+    async def _checked(
+        self, notes: Mapping[bytes, tuple[int, int, bytes]], keys: Mapping[str, bytes]
+    ) -> dict[str, tuple[int, int]]:
         found = {name: notes[key] for name, key in keys.items() if key in notes}
         anchors = {position: await self._anchor(position) for position in {note[0] for note in found.values()}}
         # An untagged position that is too high makes queries slower, never wrong.
@@ -75,9 +85,12 @@ class Notes:
     async def save(self, through: int, last_untagged: Mapping[bytes, int], setbacks: int) -> None:
         """Note that some types were compared through a position, unless the journal has had more setbacks since."""
         with _if_possible():
+            new, earlier = {}, max(through - SPARE_DISTANCE, 0)
+            if earlier and (anchor := await self._anchor(earlier)):
+                new = {_digest(key): (earlier, last, anchor) for key, last in last_untagged.items()}
             anchor = await self._anchor(through)
             if anchor is not None and setbacks == len(self._reader.tail.setbacks):
-                await self._add({key: (through, last, anchor) for key, last in last_untagged.items()})
+                await self._add(new | {key: (through, last, anchor) for key, last in last_untagged.items()})
 
     async def _add(self, new: Mapping[bytes, tuple[int, int, bytes]]) -> None:
         kept = [(key, note) for key, note in (await self._stored()).items() if key not in new]

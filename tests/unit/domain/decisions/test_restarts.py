@@ -8,7 +8,7 @@ from calliope import EventsRemovedError, Journal, Query, event, upcast
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import Attributes, NewEvent, StoredType, encode_plain
 from calliope.streams.conditional import untagged
-from calliope.streams.conditional.notes import NOTES_ID
+from calliope.streams.conditional.notes import NOTES_ID, SPARE_DISTANCE
 
 pytestmark = pytest.mark.anyio
 
@@ -162,3 +162,15 @@ async def test_deleted_events_without_tags_are_gone_before_a_restart_too(opened)
         assert await sold(journal, "old") == 2
         await journal.delete_events(stream_id="old")
         assert await sold(journal, "old", skip_removed=True) == 1
+
+
+async def test_a_start_compares_few_events_if_the_record_of_the_note_was_deleted(opened):
+    async with opened() as journal:
+        await journal.event_stream("many", Sold).persist([Sold("old")] * 2 * SPARE_DISTANCE)
+        await journal.event_stream("last", Sold).persist(Sold("old"))
+        await sold(journal, "new")
+        await journal.delete_stream("last")
+    decoded.clear()
+    async with opened() as journal:
+        assert await sold(journal, "new") == 0
+    assert len(decoded) <= SPARE_DISTANCE

@@ -8,7 +8,8 @@ import pytest
 from calliope.events.tag_recipe import UndescribableError, recipe_digest
 
 HEAD = """
-import enum, functools, logging, os, re, uuid, decimal, datetime, typing
+import enum, functools, logging, os, re, uuid, decimal, datetime, typing, urllib.parse, urllib.request
+from pathlib import Path
 from dataclasses import dataclass, field
 import attrs, msgspec, pydantic
 from calliope import event
@@ -26,6 +27,9 @@ CHANGES = {
     "helper": "@functools.cache\ndef f(x): return x in {'a', 'CHANGE'}" + PROPERTY + "f(self.x)",
     "table": "T = {'a': decimal.Decimal(1), 'b': 'CHANGE'}" + PROPERTY + "T[self.x]",
     "pattern": "P = re.compile('CHANGE')" + PROPERTY + "P.sub('', self.x)",
+    "quoted": PROPERTY + "urllib.parse.quote(self.x, 'CHANGE')",
+    "imported": "from urllib.parse import quote" + PROPERTY + "quote(self.x, 'CHANGE')",
+    "path": TAGGED + "class E(pydantic.BaseModel):\n    t: str = 'CHANGE'\n    file: Path | None = None",
     "bound": "find = {'a': 'CHANGE'}.get" + PROPERTY + "find(self.x)",
     "setting": "@dataclass\nclass S:\n    s: str\nS1 = S('CHANGE')" + PROPERTY + "S1.s",
     "text": "@dataclass\nclass Id:\n    n: int\n    def __str__(self): return f'CHANGE{self.n}'" + CLASS + "t: Id",
@@ -63,7 +67,10 @@ def test_unrelated_methods_and_fields_do_not_matter(digest):
     assert digest(CLASS + "t: int") == digest(CLASS + "t: int\n    u: int\n    def m(self): return os.environ")
 
 
-@pytest.mark.parametrize("value", ["os.environ['T']", "open('t').read()", "next(COUNTER)"])
+@pytest.mark.parametrize(
+    "value",
+    ["os.environ['T']", "open('t').read()", "next(COUNTER)", "Path(self.x).read_text()", "urllib.request.getproxies()"],
+)
 def test_tags_from_outside_the_program_have_no_digest(digest, value):
     with pytest.raises(UndescribableError):
         digest("import itertools\nCOUNTER = itertools.count()" + PROPERTY + value)

@@ -1,17 +1,14 @@
 """Finds the class of an event for a reader across streams that does not name its classes."""
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
-from msgspec import Struct, structs
-
-from calliope.errors import UnknownEventTypeError, UnreadableEventError
-from calliope.event import decorated_classes, definition_of, place_of
+from calliope.errors import UnknownEventTypeError
+from calliope.event import decorated_classes, place_of
 from calliope.events import document_part as document_part  # registers its class, which only an extra uses
+from calliope.events.bases import bases_of
 from calliope.events.codec import EventCodec
 from calliope.personal.keyring import Keyring
-from calliope.personal.payloads import as_forgotten
 from calliope.stores.record import StoredRecord, StoredType
 
 
@@ -63,10 +60,17 @@ class KnownTypes:
 
     def knows(self, name: str) -> bool:
         """Return whether a stored type has a class."""
+        return bool(self._any_classes_of(name))
+
+    def bases_of(self, name: str) -> set[str]:
+        """Return the stored names of the base classes that this program gives a stored type."""
+        return {base for each in self._any_classes_of(name) for base in bases_of(each)}
+
+    def _any_classes_of(self, name: str) -> list[type]:
         try:
-            return bool(self.classes_of(name))
+            return self.classes_of(name)
         except ValueError:  # a reader of these classes gets that error
-            return bool(decorated_classes(name))
+            return list(decorated_classes(name))
 
     def _codec_for(self, record: StoredRecord) -> EventCodec[Any]:
         try:
@@ -81,34 +85,3 @@ class KnownTypes:
             return classes[0]
         places = ", ".join(sorted(f"{found.__module__}.{found.__qualname__}" for found in classes))
         raise ValueError(f"could be any of {places}" if classes else "is of an unknown type")
-
-
-_HAVE_FIELDS = {"__dataclass_fields__", "__attrs_attrs__", "__pydantic_validator__"}
-_STRUCT = type(Struct)
-
-
-class AllClasses:
-    """All classes with fields that the program has now, also those that no journal was used with. Making it is slow."""
-
-    def __init__(self) -> None:
-        self._by_name: dict[str, list[type]] = {}
-        waiting, seen = [object], set[int]()  # a class need not be hashable
-        while waiting:
-            each = waiting.pop()
-            if id(each) in seen:
-                continue
-            seen.add(id(each))
-            waiting += type.__subclasses__(each)
-            if isinstance(each, _STRUCT) or any(not _HAVE_FIELDS.isdisjoint(vars(base)) for base in each.__mro__):
-                with suppress(ValueError):  # its name is too long
-                    for name in definition_of(each).names:
-                        self._by_name.setdefault(name, []).append(each)
-
-    def can_read(self, record: StoredRecord) -> bool:
-        """Return whether a class has the name of a record's type, and fits its payload."""
-        plain = structs.replace(record, payload=as_forgotten(record.payload))
-        for each in self._by_name.get(record.type.name, ()):
-            with suppress(TypeError, ValueError, UnreadableEventError):
-                EventCodec(each).decode(plain)
-                return True
-        return False

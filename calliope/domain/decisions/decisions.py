@@ -16,7 +16,7 @@ from calliope.domain.aggregates.instruction import Instruction
 from calliope.domain.aggregates.plain import PlainAggregate
 from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
 from calliope.domain.errors import ConflictError
-from calliope.errors import CalliopeError, ConditionFailedError, shortened
+from calliope.errors import CalliopeError, ConditionFailedError, EventsRemovedError, UnreadableEventError, shortened
 from calliope.events.codec import UntypedEvent, event_classes
 from calliope.journal import Journal
 from calliope.limits import checked_number
@@ -142,8 +142,10 @@ class Decisions(Generic[State, Command, Event]):
         while True:
             try:
                 state, seen = await self._caught_up(state, queries, position)
-            except Exception as error:  # an error of `evolve` must not look like the rejection of a stored command
-                if not isinstance(error, CalliopeError) and (earlier := await self._earlier(stream, instruction)):
+            except Exception as error:  # an error of `evolve` or of an event must not hide that the command is stored
+                is_of_event = isinstance(error, (UnreadableEventError, EventsRemovedError))
+                can_ask = is_of_event or not isinstance(error, CalliopeError)
+                if can_ask and (earlier := await self._earlier(stream, instruction)):
                     return earlier
                 raise
             position = seen.position

@@ -65,8 +65,8 @@ class Matcher:
                 head = min(head, page.head)
                 reached, through = page.through, _within(found, limit, min(through, head))
             if query.classes and self.untagged.names_in(selection):
-                await self.unknown.find_bases(through)
-            names = self.untagged.names_in(selection, query.ignore_unknown)
+                await self.unknown.list_through(through)
+            names = self.untagged.names_in(selection)
             last = min(await self.untagged.last(names, after, through), through)
             await self.untagged.check_removed(selection, names, after)
             if last > after:

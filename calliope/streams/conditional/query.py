@@ -29,7 +29,7 @@ class Query:
             raising `EventsRemovedError`.
         ignore_unknown: the stored names of types that have no class in this program, and do not concern the query; it
             may be empty. An event with the tags and any other type without a class then raises `UnknownEventTypeError`.
-            By default it is only logged, once for each type, unless it is a subclass of one of `types`.
+            By default it is only logged, once for each type. An unknown subclass of one of `types` always raises.
 
     Raises:
         TypeError, ValueError: an argument is invalid.

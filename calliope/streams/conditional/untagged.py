@@ -15,7 +15,7 @@ More such events can arrive while a write waits for the journal's lock. The stor
 
 import logging
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
@@ -120,7 +120,7 @@ class Untagged:
         self._scanning = anyio.Lock()
         self._compared: _Compared | None = None
 
-    def names_in(self, selection: Selection, ignored: Collection[str] | None = None) -> frozenset[str]:
+    def names_in(self, selection: Selection) -> frozenset[str]:
         """Return the types that a selection looks for by tag and that declare tags, with their unknown subclasses."""
         if not selection.tags:
             return frozenset()
@@ -128,8 +128,7 @@ class Untagged:
         if not names or not names <= known.names:  # the usual case needs no new set
             names = known.names & names if names else known.names
         if self._bases and selection.types:
-            wanted = self._bases.keys() - (ignored or ())
-            return names.union([name for name in wanted if self._stand_in(known, name) in names])
+            return names.union([name for name in self._bases if self._stand_in(known, name) in names])
         return names
 
     async def last(self, names: frozenset[str], after: int, through: int) -> int:

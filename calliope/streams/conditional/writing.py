@@ -112,11 +112,10 @@ class JointWriter:
         while True:
             version, hidden_through = self._ledger
             tagged = reduce(or_, map(untagged.names_in, selections))
-            if tagged and not unknown.has_bases_through(compared):
-                await unknown.find_bases(compared)
-            if tagged and unknown.bases:
-                ignored = [query.ignore_unknown for query in unless.queries]
-                tagged = reduce(or_, map(untagged.names_in, selections, ignored))
+            if tagged and not unknown.is_listed_through(compared):
+                await unknown.list_through(compared)
+                if unknown.bases:
+                    tagged = reduce(or_, map(untagged.names_in, selections))
             try:
                 last_untagged = await untagged.last(tagged, after, compared)
                 if compared < tail.position:  # that took time; the store would compare the new events under its lock

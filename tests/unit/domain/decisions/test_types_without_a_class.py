@@ -18,10 +18,13 @@ from calliope import (
     event,
 )
 from calliope.copying import copy_journal
+from calliope.domain import Decider, Decisions
 from calliope.event_log import import_rows
 from calliope.event_log.msgpack_records import export_msgpack, read_msgpack
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import NewEvent, StoredType, SubclassAttributes, encode_plain
+from calliope.streams.conditional.listing import NEWEST_RECORDS
+from tests.unit.calliope.sqlite.damaged_journals import execute
 
 pytestmark = pytest.mark.anyio
 
@@ -37,6 +40,7 @@ class BookedByPhone(Booked):
     pass
 
 
+@event("unknown.cleaned")
 @dataclass
 class SeatCleaned:
     seat: int
@@ -44,9 +48,9 @@ class SeatCleaned:
 
 @dataclass
 class SeatHeld:
-    """Only its name is that of the unknown type."""
+    """No event, though it has the name and the fields of the unknown type."""
 
-    until: int
+    seat: int
 
 
 @pytest.fixture(params=["memory", "sqlite"])
@@ -104,6 +108,7 @@ async def test_another_unknown_type_is_logged_once(journal, monkeypatch, caplog,
     assert (await journal.read(query)).events == [Booked(7)]
     (message,) = caplog.messages
     assert "unknown type 'SeatHeld'" in message
+    assert "@event('SeatHeld')" in message
 
 
 @at_any_time
@@ -114,7 +119,7 @@ async def test_the_option_makes_it_an_error(journal, monkeypatch, when):
 
 
 @at_any_time
-@pytest.mark.parametrize("name", ["Viewed", "SeatCleaned"])
+@pytest.mark.parametrize("name", ["Viewed", "unknown.cleaned"])
 async def test_ignored_types_and_those_with_a_class_pass_in_silence(journal, monkeypatch, caplog, when, name):
     await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
     await book(journal, monkeypatch, Query(tags="seat:7", types=Booked, ignore_unknown="Viewed"), when, name)
@@ -132,7 +137,8 @@ async def test_a_subclass_with_other_tags_than_its_base_declares_stops_the_write
     with pytest.raises(UnknownEventTypeError, match=r"position 2 .* subclass"):
         await journal.read(query)
     assert (await journal.read(Query(tags="seat:8", types=Booked))).events == []
-    assert (await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))).events == []
+    with pytest.raises(UnknownEventTypeError, match="subclass"):
+        await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))
 
 
 async def test_a_subclass_that_its_base_cannot_read_is_logged_once(journal, caplog):
@@ -151,7 +157,8 @@ async def test_a_deleted_subclass_stops_the_query(journal, tag):
     with pytest.raises(EventsRemovedError):
         await journal.read(Query(tags="seat:7", types=Booked))
     await journal.read(Query(tags="seat:7", types=Booked, skip_removed=True))
-    await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))
+    with pytest.raises(EventsRemovedError):
+        await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))
 
 
 @pytest.mark.parametrize(
@@ -160,7 +167,7 @@ async def test_a_deleted_subclass_stops_the_query(journal, tag):
         ("Reserved", "seat:{}", 1),
         ("Reserved", "click:{}", 0),
         ("SeatHeld", "seat:{}", 1),
-        ("SeatCleaned", "seat:{}", 0),
+        ("unknown.cleaned", "seat:{}", 0),
     ],
 )
 async def test_a_deleted_unknown_type_is_logged_once_if_it_may_have_had_the_tags(journal, caplog, name, tag, count):
@@ -227,3 +234,66 @@ async def test_the_bases_are_stored_unseen_and_stay_in_imports_copies_and_archiv
 def test_the_option_takes_only_names(names):
     with pytest.raises(TypeError, match="ignore_unknown"):
         Query(types=Booked, ignore_unknown=names)
+
+
+@pytest.mark.parametrize("when", ["before the read", "after the read", "without a read"])
+@pytest.mark.parametrize(("name", "ignored"), [("Gift", None), ("Gift", "Gift"), ("unknown.cleaned", ())])
+async def test_a_type_that_becomes_a_subclass_stops_the_write(journal, monkeypatch, when, name, ignored):
+    await another_program_writes(journal, name, seat=1)
+    await journal.read(Query(tags="seat:1", types=Booked, ignore_unknown=ignored))
+    query = Query(tags="seat:7", types=Booked, ignore_unknown=ignored)
+    with pytest.raises(UnknownEventTypeError, match="subclass"):
+        await book(journal, monkeypatch, query, when, name, "unknown.booked")
+    assert await journal.store.stream("hall") is None
+
+
+@pytest.mark.parametrize("later_count", [1, 2 * NEWEST_RECORDS])
+@pytest.mark.parametrize("has_read", [False, True])
+async def test_the_bases_are_found_among_the_events_of_older_programs(tmp_path, later_count, has_read):
+    async with Journal.open(tmp_path / "j.db") as journal, Journal.open(tmp_path / "j.db") as other:
+        await another_program_writes(other, "unknown.cleaned", seat=1)
+        if has_read:
+            await journal.read(Query(tags="seat:1", types=Booked))
+        await another_program_writes(other, "unknown.cleaned", "unknown.booked")
+        await another_program_writes(other, "unknown.cleaned", seat=2)
+        await other.event_stream("hall", Booked).persist([Booked(3)] * later_count)
+        with pytest.raises(UnknownEventTypeError, match="subclass"):
+            await journal.read(Query(tags="seat:7", types=Booked))
+        assert (await journal.read(Query(tags="seat:7", types=[Booked, SeatCleaned]))).events == [SeatCleaned(7)]
+
+
+@pytest.mark.parametrize("is_used_late", [False, True])
+async def test_a_known_class_may_have_another_base_of_the_same_name(journal, is_used_late):
+    of_hall, of_billing = (dataclass(type("Fact", (), {"__module__": module})) for module in ("hall", "billing"))
+    await another_program_writes(journal, "SeatBilled", "Fact")
+    if is_used_late:
+        await journal.read(Query(tags="seat:1", types=of_hall))
+    journal.event_stream("bills", dataclass(type("SeatBilled", (of_billing,), {})))
+    assert (await journal.read(Query(tags="seat:7", types=of_hall, ignore_unknown=()))).events == []
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_stored_command_is_a_duplicate_though_its_query_is_stopped(journal, is_deleted):
+    decider, query = Decider(0, lambda seat, _: Booked(seat), lambda *_: 0), Query(tags="seat:7", types=Booked)
+    decisions = Decisions(journal, decider, Booked, reads=lambda _: query, stream=lambda _: "hall")
+    await decisions.execute(7, command_id="first")
+    for _ in range(2):
+        await another_program_writes(journal, "BookedWithVoucher", "unknown.booked")
+    if is_deleted:
+        await journal.delete_events(stream_id="other")
+    assert (await decisions.execute(7, command_id="first")).duplicate
+    with pytest.raises(EventsRemovedError if is_deleted else UnknownEventTypeError):
+        await decisions.execute(7, command_id="second")
+
+
+async def test_a_damaged_event_of_another_type_stops_no_query(tmp_path):
+    path = tmp_path / "j.db"
+    async with Journal.open(path) as journal:
+        await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
+        await another_program_writes(journal, "unknown.cleaned", seat=1)
+        await journal.event_stream("hall", Booked).persist(Booked(7))
+    execute(path, "UPDATE event SET payload = x'80' WHERE position = 2")
+    async with Journal.open(path) as journal:
+        assert (await journal.read(Query(tags="seat:7", types=Booked))).events == [Booked(7)]
+        with pytest.raises(UnknownEventTypeError, match="subclass"):
+            await journal.read(Query(tags="seat:8", types=Booked))

@@ -39,10 +39,17 @@ class Listed(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         types: their names.
         through: every record up to this position has one of them.
+        lineages: each name with the base classes that the caller has seen stored with it.
     """
 
     types: frozenset[str]
     through: int
+    lineages: frozenset[tuple[str, tuple[str, ...]]] = frozenset()
+
+    def includes(self, record: StoredRecord) -> bool:
+        """Return whether the caller has considered the type of a record, and its base classes."""
+        name, bases = record.type.name, record.bases
+        return (name, bases) in self.lineages if bases else name in self.types
 
 
 class UnlistedTypeError(UnknownEventTypeError):
@@ -131,7 +138,7 @@ def check_among(request: JointAppend, records: Iterable[StoredRecord], head: int
         raise beyond_the_end(request.after, head)
     unchecked, listed = request.unchecked, request.listed
     for record in records:
-        if listed and record.position > listed.through and record.type.name not in listed.types:
+        if listed and record.position > listed.through and not listed.includes(record):
             raise UnlistedTypeError(record)
         may_lack_tags = unchecked and record.position > unchecked.after and record.type.name in unchecked.types
         tagged = unchecked.completed(record) if unchecked and may_lack_tags else record

@@ -73,10 +73,6 @@ class Tail:
         records = self._records_after(position) if stream_id is None else self._stream_after(position, stream_id)
         return [record for record in records if selection.matches(record)]
 
-    def type_names_after(self, position: int) -> set[str]:
-        """Return the type names of the records after a position. The tail must cover the position."""
-        return {record.type.name for record in self._records_after(position)}
-
     def publish(self, records: Sequence[StoredRecord]) -> None:
         """Add the records that directly follow `position`, and wake the readers that wait for them."""
         if not records:

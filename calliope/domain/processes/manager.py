@@ -57,7 +57,7 @@ from calliope.domain.errors import CommandExpiredError
 from calliope.domain.processes.events import CommandParked, CommandRetried
 from calliope.domain.processes.instance import INSTANCE
 from calliope.domain.processes.parts import PROCESS, ProcessParts
-from calliope.domain.processes.process import Process
+from calliope.domain.processes.process import Process, evolution_of
 from calliope.domain.processes.run import ProcessRun
 from calliope.domain.processes.snapshot import StateForm
 from calliope.domain.reacting.carried import Carrier
@@ -216,7 +216,8 @@ class ProcessManager(Generic[State, Event]):
         instance = self._parts.instance(process_id)
         await instance.load()
         deadlines = {record.data.name: record.data.due for record in instance.deadlines.values()}
-        return ProcessStatus(instance.state, instance.completed, deadlines, len(instance.undelivered), instance.parked)
+        state = evolution_of(self._parts.process).copy(instance.state)  # it may hold constants, as other states do
+        return ProcessStatus(state, instance.completed, deadlines, len(instance.undelivered), instance.parked)
 
     async def parked(self) -> dict[str, str]:
         """Return the ids of the processes whose next command is parked, and the error of each."""

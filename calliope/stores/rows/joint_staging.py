@@ -132,7 +132,7 @@ class JointStaging(Generic[S, R]):
         staged, after = self._staged.records, self._listed_through.get(listed, listed.through)
         stored_through = staged[0].position - 1 if staged else self._tables.head
         for record in chain(self._stored(frozenset(), after, stored_through), staged[max(after - stored_through, 0) :]):
-            if record.type.name not in listed.types:
+            if not listed.includes(record):
                 raise UnlistedTypeError(record)
         self._listed_through[listed] = stored_through + len(staged)
 

@@ -136,7 +136,7 @@ class UnknownTypes:
             types |= {name for name, _ in new}
             for name, bases in sorted(new):
                 self._classify(name, bases)
-        self.listed = Listed(types, max(through, self.listed.through))
+        self.listed = Listed(types, max(through, self.listed.through), self._lineages)
 
     def _classify(self, name: str, more_bases: tuple[str, ...] = ()) -> None:
         """Note what the program lacks of a type. It may have imported or used its class since the last call."""

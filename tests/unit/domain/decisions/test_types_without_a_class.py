@@ -236,7 +236,7 @@ def test_the_option_takes_only_names(names):
         Query(types=Booked, ignore_unknown=names)
 
 
-@pytest.mark.parametrize("when", ["before the read", "after the read", "without a read"])
+@at_any_time
 @pytest.mark.parametrize(("name", "ignored"), [("Gift", None), ("Gift", "Gift"), ("unknown.cleaned", ())])
 async def test_a_type_that_becomes_a_subclass_stops_the_write(journal, monkeypatch, when, name, ignored):
     await another_program_writes(journal, name, seat=1)

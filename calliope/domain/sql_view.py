@@ -168,6 +168,7 @@ class SqlView:
 
         Raises:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
+                Or a view in Django's test database in memory has changed meanwhile.
         """
         return one_moment(self._usable(self._reading), self._tables)
 

@@ -1,11 +1,16 @@
 """All queries of one read see the view at the same moment, also while a rebuild switches."""
 
+import sqlite3
+from contextlib import closing
+from uuid import uuid4
+
 import pytest
 from sqlalchemy import event, text
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.util import await_only
 
 from calliope import StorageError
+from calliope.domain.sql_view import SqlView
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.clubs import MEMBERS
 from tests.integration.domain.shop_classes import CLASSES, Order
@@ -116,3 +121,24 @@ async def test_a_reader_may_lack_a_table_and_catch_that_error(club):
         async with view.reading() as reader:
             with pytest.raises(Exception, match="does not exist"):
                 await reader.scalar(COUNT)
+
+
+async def test_a_read_in_shared_memory_is_repeated_or_refused_after_a_batch():
+    address = f"file:{uuid4().hex}?mode=memory&cache=shared"
+
+    async def add_member():
+        async with view.transaction("members", await view.offset("members")) as batch:
+            batch.reached += 1
+            batch.view.write("INSERT INTO member VALUES (:name, '')", name=str(batch.reached))
+
+    def count_twice(session):
+        if not (first := session.scalar(COUNT)):
+            await_only(add_member())
+        return first, session.scalar(COUNT)
+
+    with closing(sqlite3.connect(address, uri=True)):
+        async with SqlView(address, MEMBERS) as view:
+            assert await view._load(count_twice) == (1, 1)
+            with pytest.raises(StorageError, match="has changed during this block"):
+                async with view.reading():
+                    await add_member()

@@ -54,11 +54,12 @@ def for_one_query(engine: AsyncEngine) -> AbstractAsyncContextManager[AsyncConne
 
 
 async def read_at_one_moment(engine: AsyncEngine, read: Callable[[AsyncConnection], Awaitable[T]]) -> T:
-    """Return the result of a function whose queries all see one moment. Call it again if it meets a switch."""
+    """Return the result of a function whose queries all see one moment. Call it again if they did not."""
     while True:
         async with _snapshot(engine) as (connection, of_views):
+            offsets = await _offsets_without_snapshot(connection)
             result = await read(connection)
-            if not await _replaced(connection, of_views):
+            if not await _replaced(connection, of_views) and offsets == await _offsets_without_snapshot(connection):
                 return result
 
 
@@ -67,14 +68,21 @@ async def one_moment(engine: AsyncEngine, tables: Collection[str]) -> AsyncItera
     """Provide a connection whose queries all see one moment. A block cannot be repeated, so lock the tables first.
 
     Raises:
-        StorageError: the block has read a table of another view, which was replaced after that moment.
+        StorageError: the block has read a table of another view, which was replaced after that moment. Or a view
+            in shared memory has changed meanwhile.
     """
     while True:
         async with _snapshot(engine) as (connection, of_views):
             locked = await _lock(connection, tables) if is_postgres(engine) else ()
             if await _replaced(connection, locked):
                 continue
+            offsets = await _offsets_without_snapshot(connection)
             yield connection
+            if offsets != await _offsets_without_snapshot(connection):
+                raise StorageError(
+                    "a view in this database in memory has changed during this block, so its queries may not fit"
+                    " together; wait for the projections and read again, or use a file"
+                )
             if replaced := await _replaced(connection, of_views.difference(locked)):
                 raise StorageError(
                     f"a rebuild has replaced the table {replaced!r} during this block, so its queries may have missed"
@@ -114,6 +122,13 @@ async def _begun(connection: AsyncConnection) -> AsyncIterator[None]:
         if not (connection.closed or connection.invalidated) and driver.in_transaction:
             with anyio.CancelScope(shield=True):
                 await run_sql(connection, end)
+
+
+async def _offsets_without_snapshot(connection: AsyncConnection) -> object:
+    """Return a value that changes with each batch in shared memory, which has no snapshots; None elsewhere."""
+    if not is_shared_memory(connection.engine.url.database or ""):
+        return None
+    return (await connection.execute(select(OFFSETS))).all()
 
 
 async def _lock(connection: AsyncConnection, tables: Collection[str]) -> Collection[str]:

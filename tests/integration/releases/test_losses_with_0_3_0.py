@@ -6,6 +6,8 @@ from tests.integration.releases.driver import CommandError
 
 pytestmark = pytest.mark.slow
 
+UNCHECKED = "too few members have been there since its start"
+
 
 def test_a_node_that_has_lost_its_disk_does_not_count_for_a_read(old, new, site, tmp_path):
     anna = site.node("anna").start(new)
@@ -16,12 +18,14 @@ def test_a_node_that_has_lost_its_disk_does_not_count_for_a_read(old, new, site,
     anna.do("update", "cart", "ORSet", "add", "milk", replicas="majority")
     anna.stop()
     carla.start(new)
-    ben.restart(old)  # an ordinary restart changes nothing
+    site.expected_warnings.append(UNCHECKED)
+    ben.restart(old)  # after an ordinary restart, it still counts
     assert carla.do("get", "other", "ORSet", replicas="majority") == []
 
     ben.stop()
     for file in tmp_path.glob("ben.db*"):
         file.unlink()
+    site.expected_warnings.append("replica ben has lost its disk")
     ben.start(old)
     for _ in range(2):
         carla.do("get", "cart", "ORSet", replicas=2)
@@ -30,6 +34,7 @@ def test_a_node_that_has_lost_its_disk_does_not_count_for_a_read(old, new, site,
         carla.restart(new)
     anna.start(new)
     assert carla.do("get", "cart", "ORSet", replicas="majority") == ["milk", "tea"]
+    assert carla.has_logged(UNCHECKED)
 
 
 def test_a_read_that_relies_on_a_node_with_a_new_log_warns(old, new, site, tmp_path):
@@ -40,7 +45,7 @@ def test_a_read_that_relies_on_a_node_with_a_new_log_warns(old, new, site, tmp_p
     anna.stop()
     ben.restart(old)  # without its mark, like a copy
 
-    site.expected_warnings.append("relies on replica ben")
+    site.expected_warnings += ["relies on replica ben", UNCHECKED]
     for _ in range(2):
         carla.do("get", "cart", "ORSet", replicas="majority")
 

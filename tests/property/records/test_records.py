@@ -52,7 +52,7 @@ BUGS = {
     "a start trusts every row of the index": (key_changes, "_stamp_of", lambda _: b"same"),
     "the index misses snapshots": (Watches, "notify", notify_only_of_entries),
     "all that is written counts as confirmed": (Confirmations, "confirmed", lambda self: self._store.vector),
-    "what is compacted counts as confirmed": (unsynced, "_stored_beyond", no_keys),
+    "what is compacted counts as confirmed": (unsynced, "_stored_keys", no_keys),
 }
 
 

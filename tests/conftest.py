@@ -12,6 +12,7 @@ import pytest
 from hypothesis import find, settings, strategies
 
 from tests.folders import folder_in_memory
+from tests.hanging import Watchdog
 from tests.marks import noting_marks
 from tests.postgres import server
 
@@ -23,7 +24,7 @@ QUICK_ON_TRIO = [TESTS / name for name in ("unit/flow", "unit/calliope/stores", 
 SERVERS = ("postgres", "nats", "pgbouncer", "pooler")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """Let SIGINT interrupt child processes, even when the tests run as a background job of a shell.
 
     A shell makes its background jobs ignore SIGINT, and their children inherit that.
@@ -32,6 +33,8 @@ def pytest_configure() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if find_spec("click") and version("click").startswith("8.1."):
         _separate_streams_of_click()
+    if hasattr(config, "workerinput"):  # without pytest-xdist, somebody may be using a debugger
+        config.pluginmanager.register(Watchdog())
 
 
 def _separate_streams_of_click() -> None:

@@ -1,6 +1,6 @@
 """`Database`: the relay's own connection to the application's database.
 
-Each statement commits by itself. So a relay that stalls holds no lock, and a transaction pooler may lend any session.
+Each statement commits by itself. So a relay that stalls locks no row, and a transaction pooler may lend any session.
 """
 
 import os

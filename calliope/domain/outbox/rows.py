@@ -82,12 +82,16 @@ def definitions(table: str, dialect: Dialect) -> list[str]:
         "postgresql": ("BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", "BYTEA", "gen_random_uuid()::text"),
     }[dialect]
     index = f"{table.rpartition('.')[2]}_parked"
+    create_index = f"CREATE INDEX IF NOT EXISTS {index} ON {table} (stream_id) WHERE error IS NOT NULL"
+    if dialect == "postgresql":  # even if the index exists, that statement waits for all writers and blocks new ones
+        indexes = f"SELECT relname FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = '{table}'::regclass"
+        create_index = f"DO $$ BEGIN IF '{index}' NOT IN ({indexes}) THEN {create_index}; END IF; END $$"
     return [
         (
             f"CREATE TABLE IF NOT EXISTS {table} (id {key}, stream_id TEXT NOT NULL, event_id TEXT NOT NULL,"
             f" events {binary} NOT NULL, tried_after BIGINT, error TEXT)"
         ),
-        f"CREATE INDEX IF NOT EXISTS {index} ON {table} (stream_id) WHERE error IS NOT NULL",
+        create_index,
         (
             f"CREATE TABLE IF NOT EXISTS {table}_state (id INTEGER PRIMARY KEY CHECK (id = 1), format INTEGER NOT NULL,"
             " outbox_id TEXT NOT NULL, journal_id TEXT, restore TEXT NOT NULL, batches BIGINT NOT NULL,"

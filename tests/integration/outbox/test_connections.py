@@ -59,6 +59,18 @@ async def use_async(outbox, connection):
         outbox.add(connection, "order", Placed(9))
 
 
+def test_creating_an_existing_outbox_waits_for_no_writer(table, connect):
+    outbox = Outbox(Placed, table=table)
+    with closing(connect()) as writer, closing(connect(options="-c lock_timeout=1000")) as starting:
+        outbox.create_table(writer)
+        writer.commit()
+        outbox.add(writer, "order", Placed(1))
+        outbox.create_table(starting)
+        cursor = starting.cursor()
+        cursor.execute("SELECT to_regclass(%s)::text", [f"{table}_parked"])
+        assert cursor.fetchall() == [(f"{table}_parked",)]
+
+
 async def test_psycopg2(postgres_url, table, connect):
     outbox = Outbox(Placed, table=table)
     with closing(connect(cursor_factory=RealDictCursor)) as connection:

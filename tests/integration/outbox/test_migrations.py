@@ -51,7 +51,7 @@ class Project:
         script = self.config.output_buffer.getvalue()  # autogenerate has already made Alembic's own table
         with self.engine.begin() as connection:
             for statement in filter(
-                str.strip, re.sub(r"TABLE (?=\S*alembic)", "TABLE IF NOT EXISTS ", script).split(";")
+                str.strip, re.sub(r"TABLE (?=\S*alembic)", "TABLE IF NOT EXISTS ", script).split(";\n")
             ):
                 connection.exec_driver_sql(statement)
 

@@ -43,7 +43,8 @@ async def test_it_outlasts_lost_connections_a_read_only_spell_and_a_cancelled_st
 
         async with anyio.create_task_group() as tasks:
             with closing(psycopg2.connect(place.operators_url)) as blocking:
-                blocking.cursor().execute(f"LOCK {part.table} IN SHARE MODE")
+                # In a thread, because the part may need the event loop to release a lock of its own.
+                await anyio.to_thread.run_sync(blocking.cursor().execute, f"LOCK {part.table} IN SHARE MODE")
                 cancelled = place.logged("canceling statement")
                 tasks.start_soon(part.write, "4 cancelled")  # a statement timeout has the same code
                 await until(lambda: place.signal("pg_cancel_backend(pid)", "wait_event_type = 'Lock'"))

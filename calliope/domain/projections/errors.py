@@ -83,9 +83,14 @@ class ProjectionOrderError(ProjectionError):
 
 
 class OffsetMovedError(ProjectionError):
-    """The offset of a view has changed since this projection set it; nothing of the batch was written."""
+    """The offset of a view has changed since this projection set it; nothing of the batch was written.
 
-    def __init__(self, name: str, expected: int, actual: int) -> None:
+    Attributes:
+        lineage: what was saved with the actual offset, if the target tells that.
+    """
+
+    def __init__(self, name: str, expected: int, actual: int, lineage: str | None = None) -> None:
+        self.lineage = lineage
         self.expected = expected
         self.actual = actual
         moved = f"left its offset at {expected}, but it is now {actual}: another process runs it too"

@@ -1,21 +1,19 @@
 """`SqlTransaction`: lets a projection's handler change a SQL view."""
 
 import logging
-from collections.abc import Awaitable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Sequence
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
-from sqlalchemy import CursorResult, Executable, Table, text
+from sqlalchemy import CursorResult, Executable, Table
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
-from sqlalchemy.sql.elements import TextClause
 
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
+from calliope.domain.projections.sql.together import PlainText, Writes, can_send_together, send_together
 
 T = TypeVar("T")
-
-_Writes = tuple[Executable, list[Mapping[str, Any]]]
 
 _LOST_OBJECTS = (
     "changes of objects could not be stored, and the handler caught that error; the batch is rolled back."
@@ -33,9 +31,8 @@ _logger = logging.getLogger(__name__)
 class SqlTransaction:
     """The transaction of one batch. All its changes are committed together with the offset, or none are.
 
-    Use `write` for statements whose result is not needed. Consecutive writes with the same statement are sent together,
-    which is many times faster. `execute` first sends the earlier writes and then its own statement, so it sees their
-    effects.
+    Use `write` for statements whose result is not needed. Such writes are sent together, which is many times faster.
+    `execute` first sends the earlier writes and then its own statement, so it sees their effects.
 
     In a view of mapped classes, `add`, `get`, `fetch` and `delete` work with objects. Their changes are sent when the
     handler returns, at the latest. A change that cannot be stored raises SQLAlchemy's `InvalidRequestError`.
@@ -49,7 +46,7 @@ class SqlTransaction:
     def __init__(self, connection: AsyncConnection, tables: Collection[Table] = (), routines: str = "") -> None:
         self._connection = connection
         self._tables, self._routines = tables, routines
-        self._queue: list[_Writes | Changes] = []
+        self._queue: list[Writes | Changes] = []
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._failure: BaseException | None = None
@@ -60,8 +57,8 @@ class SqlTransaction:
         """Queue a statement. It is sent, in order, before the batch is committed.
 
         Args:
-            statement: SQL with `:names`, or a SQLAlchemy statement. Keep the latter in a constant: writes are sent
-                together only if their statement is the same object or the same text.
+            statement: SQL with `:names`, or a SQLAlchemy statement. Keep the latter in a constant: it is sent
+                together only with neighbouring writes of the same object.
             values: the values of the names.
         """
         executable = _text(statement) if isinstance(statement, str) else statement
@@ -136,7 +133,7 @@ class SqlTransaction:
                     self._dropped_after = step[0]
                 raise
 
-    async def _run(self, step: _Writes | Changes) -> None:
+    async def _run(self, step: Writes | Changes) -> None:
         if isinstance(step, Changes):
             await self._own_objects().store(step)
             return
@@ -155,6 +152,10 @@ class SqlTransaction:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
         if self._earlier_failure is not None:
             raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
+        if self._queue[1:] and self._objects is None and self._failure is None and can_send_together(self._connection):
+            writes = cast(list[Writes], self._queue)
+            if await send_together(self._connection, writes):
+                writes.clear()
         await self.flush()
 
     def _release(self) -> None:
@@ -171,5 +172,5 @@ class SqlTransaction:
 
 
 @lru_cache(maxsize=256)
-def _text(statement: str) -> TextClause:
-    return text(statement)
+def _text(statement: str) -> PlainText:
+    return PlainText(statement)

@@ -12,7 +12,7 @@ them. Readers in all processes see the old view until that transaction commits. 
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
@@ -31,7 +31,7 @@ from calliope.domain.projections.sql.engine import options_of, sqlite_engine, tr
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
 from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
-from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, identify, keep_offset
 from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.effects import routines_in
@@ -45,21 +45,26 @@ from calliope.domain.projections.sql.postgres import (
     until_planned_anew,
 )
 from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
+from calliope.domain.projections.sql.postgres_pool import READERS, SharedPool, holding_connection, join_pool
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
 from calliope.domain.projections.sql.sqlite_place import DjangoConnection, SqlitePlace, path_beside
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
+from calliope.domain.projections.sql.together import allow_sending_together, can_send_together
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.errors import StorageError
+from calliope.flow.arguments import check_count
 from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.stores.lanes.forks import fork_count
 from calliope.stores.sqlite.files.open_file import OpenFile
 
 T = TypeVar("T")
+
+_KEEP_OFFSET = f"UPDATE {OFFSETS.name} SET position = :position, lineage = :lineage WHERE name = :name"
 
 _open_views: "dict[SqlView, tuple[int, str | None]]" = {}
 """For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
@@ -79,6 +84,8 @@ class SqlView:
             you must dispose of. It can be the URL of the journal, once that exists. For "shop.db", the view is then in
             "shop.db-views". With "memory://" it is in a temporary file, which is deleted when the view is closed.
         definitions: the tables: each a mapped class, a `Table`, or SQL such as `CREATE TABLE IF NOT EXISTS …`.
+        readers: on PostgreSQL, how many queries run at once, and how many blocks of `reading`; others wait. This holds
+            for all views with the same `database` and `readers` together. An `AsyncEngine` has its own limits instead.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -93,15 +100,19 @@ class SqlView:
         self,
         database: str | os.PathLike[str] | AsyncEngine | Engine | DjangoConnection,
         *definitions: Definition | type[Any] | FromClause,
+        readers: int = READERS,
     ) -> None:
+        check_count("readers", readers)
+        self._readers = readers
         self._given = definitions
         self._definitions = mapped.definitions_in(definitions)
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._routines, self._options = routines_in(definitions), options_of(database)
-        self._given_engine = database if isinstance(database, AsyncEngine) else None
-        if needs_postgres_engine(database):
-            database = postgres_engine(database)
+        self._pooled = database if needs_postgres_engine(database) else None
+        self._pool: SharedPool | None = None
+        if self._pooled is not None:
+            database = postgres_engine(database)  # to check it now; the open view has the engine of its pool
         self._sqlite = None if isinstance(database, AsyncEngine) else SqlitePlace(database)
         self.path = None if self._sqlite is None else self._sqlite.path
         self._engine = database if isinstance(database, AsyncEngine) else None
@@ -122,6 +133,9 @@ class SqlView:
                 raise ValueError(f"a view would damage the journal or keys in {file}: give the path, not an engine")
             self._note_opening(_named_file(_opened(self._engine)))
             warn_of_one_connection(_opened(self._engine))
+            if self._pooled is not None:
+                self._pool = join_pool(self, self._pooled, self._readers)
+                self._engine = self._pool.engine
             self._writing = self._reading = self._engine
         else:
             self.path = self._sqlite.open()
@@ -129,6 +143,8 @@ class SqlView:
             self._writing = sqlite_engine(
                 self.path, begin="IMMEDIATE", foreign_keys=needs_enforcing(self._mapped_tables), **self._options
             )
+            if not is_shared_memory(self.path):  # there a step is repeated while a table is locked
+                allow_sending_together(self._writing)
             # In shared memory, a reader that waits within a transaction would keep a switch from ending.
             self._reading = sqlite_engine(
                 self.path, begin=None if is_shared_memory(self.path) else "DEFERRED", **self._options
@@ -161,8 +177,9 @@ class SqlView:
         """Whether this process is within the view's `async with` block."""
         return self in _open_views and _open_views[self][0] == fork_count()
 
-    def reading(self) -> AbstractAsyncContextManager[AsyncConnection]:
-        """Return a context manager with a connection for queries, which all see the view at the same moment.
+    @asynccontextmanager
+    async def reading(self) -> AsyncIterator[AsyncConnection]:
+        """Provide a connection for queries, which all see the view at the same moment.
 
         In other databases than SQLite and PostgreSQL, that depends on the engine's isolation level.
 
@@ -170,7 +187,8 @@ class SqlView:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
                 Or a view in Django's test database in memory has changed meanwhile.
         """
-        return one_moment(self._usable(self._reading), self._tables)
+        async with self._turn(is_block=True), one_moment(self._usable(self._reading), self._tables) as connection:
+            yield connection
 
     @overload
     async def fetch(self, query: str, /, **values: Any) -> Sequence[Row[Any]]: ...
@@ -185,9 +203,10 @@ class SqlView:
         if self._mapped_tables and not isinstance(query, str) and query.is_select:
             return await self._load(lambda session: mapped.fetch(session, query, values))
         executable = text(query) if isinstance(query, str) else query
+        is_select = query.lstrip()[:6].upper() == "SELECT" if isinstance(query, str) else query.is_select
 
         async def fetched() -> Sequence[Row[Any]]:
-            async with self._querying() as connection:
+            async with self._turn(), self._querying(is_select=is_select) as connection:
                 return (await connection.execute(executable, values)).fetchall()
 
         return await until_planned_anew(fetched)
@@ -242,21 +261,30 @@ class SqlView:
         """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
         async with transaction(self._usable(self._writing)) as connection:
             entry = await entry_of(connection, name, locked=True)
+            is_replaced = self._claim(name).is_replaced_in(entry)
             if entry.position != offset:
-                raise OffsetMovedError(name, offset, entry.position)
+                await connection.commit()  # nothing has changed, and psycopg forgets its statements at a rollback
+                raise OffsetMovedError(name, offset, entry.position, None if is_replaced else entry.lineage)
             rows = SqlTransaction(connection, self._mapped_tables, self._routines)
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
-            batch.saved, batch.is_replaced = entry.lineage, self._claim(name).is_replaced_in(entry)
+            batch.saved, batch.is_replaced = entry.lineage, is_replaced
+            queues_offset = entry.owned is not None and can_send_together(
+                connection
+            )  # without a claim, there may be no row
             task = asyncio.current_task()
             _in_batch[task] = self._mapped_tables
             try:
-                yield batch
+                with holding_connection():
+                    yield batch
+                if queues_offset:
+                    rows.write(_KEEP_OFFSET, name=name, position=batch.reached, lineage=batch.lineage or entry.lineage)
                 await rows._end()  # noqa: SLF001 - not for handlers
             finally:
                 _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
-            await keep_offset(connection, name, batch.reached, batch.lineage)
+            if not queues_offset:
+                await keep_offset(connection, name, batch.reached, batch.lineage)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":
@@ -355,8 +383,14 @@ class SqlView:
             self._open_file.check()
         return _opened(engine)
 
-    def _querying(self) -> AbstractAsyncContextManager[AsyncConnection]:
-        return for_one_query(self._usable(self._reading))
+    def _turn(self, *, is_block: bool = False) -> AbstractAsyncContextManager[None]:
+        return nullcontext() if self._pool is None else self._pool.turn(is_block=is_block)
+
+    def _querying(self, *, is_select: bool = False) -> AbstractAsyncContextManager[AsyncConnection]:
+        engine = self._usable(self._reading)
+        if is_select and self._pool is not None and self._pool.selects_without_transaction:
+            return transaction(engine, level="AUTOCOMMIT")
+        return for_one_query(engine)
 
     def _file(self) -> Path | None:
         """Return the SQLite file, even if the view was given an engine."""
@@ -379,10 +413,11 @@ class SqlView:
         async def loaded() -> T:
             return await read_at_one_moment(self._usable(self._reading), lambda connection: connection.run_sync(run))
 
-        return await until_planned_anew(loaded)
+        async with self._turn():
+            return await until_planned_anew(loaded)
 
     async def _entry(self, name: str) -> Entry:
-        async with self._querying() as connection:
+        async with self._turn(), self._querying(is_select=True) as connection:
             return await entry_of(connection, name)
 
     @asynccontextmanager
@@ -405,9 +440,12 @@ class SqlView:
     async def _dispose(self) -> None:
         self._open_file = None
         engines, self._writing, self._reading = (self._writing, self._reading), None, None
+        pool, self._pool = self._pool, None
         with anyio.CancelScope(shield=True):
+            if pool is not None:
+                await pool.leave(self)
             for engine in engines:
-                if engine is not None and engine is not self._given_engine:
+                if engine is not None and self._sqlite is not None:
                     await engine.dispose()
         if self._sqlite is not None and self.is_open:  # a forked process leaves the files of its parent alone
             self._sqlite.close()

@@ -5,7 +5,9 @@ that waits for the server runs in a worker thread, while SQLAlchemy's greenlet a
 """
 
 import asyncio
+import selectors
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
@@ -17,9 +19,13 @@ from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 from sqlalchemy.util import await_only
 
 from calliope.domain.projections.sql.engine import options_of
+from calliope.domain.projections.sql.together import allow_sending_together
 from calliope.stores.postgres.client.drivers import Route
 from calliope.stores.postgres.client.lent import connect_like, driver_of, is_of_django
 from calliope.stores.postgres.client.url import is_postgres_url
+
+TRUSTED_SECONDS = 1.0
+"""How long after its last use a connection needs no ping. Later a firewall may have dropped it without a word."""
 
 _WAITING = (
     *("do_execute", "do_executemany", "do_execute_no_params", "do_commit", "do_rollback", "do_ping"),
@@ -43,14 +49,25 @@ def needs_postgres_engine(database: object) -> bool:
     return getattr(database, "vendor", "") == "postgresql" if is_of_django(database) else is_postgres_url(database)
 
 
-def postgres_engine(database: Any) -> AsyncEngine:
+def postgres_engine(database: Any, *, kept: int = 5) -> AsyncEngine:
     """Return a new engine, which the caller must dispose of. It ignores a journal's parameters, such as `schema`.
+
+    It opens as many connections as are needed at once, and keeps `kept` of them.
 
     Raises:
         ValueError, ImportError: the URL is invalid, or the driver cannot be used.
     """
+    engine = _engine(database, pool_size=kept, max_overflow=-1, pool_use_lifo=True, pool_pre_ping=True)
+    if engine.dialect.driver != "asyncpg":  # it does not show its socket
+        _ping_only_in_doubt(engine.sync_engine)
+    if isinstance(database, str) or engine.dialect.driver == "psycopg2":  # no pipeline may run in an abandoned thread
+        allow_sending_together(engine)
+    return engine
+
+
+def _engine(database: Any, **options: Any) -> AsyncEngine:
     if not isinstance(database, str):
-        options = options_of(database)
+        options |= options_of(database)
         if isinstance(database, Engine):
             options["execution_options"] = database.get_execution_options()
         engine = _threaded_engine(driver_of(database), partial(connect_like, database), **options)
@@ -59,12 +76,30 @@ def postgres_engine(database: Any) -> AsyncEngine:
         return engine
     route = Route.to(database)
     if route.driver == "psycopg2":
-        return _threaded_engine(route.driver, route.connect)
+        return _threaded_engine(route.driver, route.connect, **options)
     arguments: dict[str, Any] = dict(route.settings)
     if route.driver == "asyncpg":  # a statement without a name leaves nothing in the session of a pooler
         unnamed = {"prepared_statement_cache_size": 0, "prepared_statement_name_func": str}
         arguments = {"async_creator_fn": route.connect_asyncpg, **unnamed}
-    return create_async_engine(f"postgresql+{route.driver}://", connect_args=arguments, pool_pre_ping=True)
+    return create_async_engine(f"postgresql+{route.driver}://", connect_args=arguments, **options)
+
+
+def _ping_only_in_doubt(engine: Engine) -> None:
+    """Save the ping before a connection is lent, if it was used just now and the server has sent nothing since."""
+    dialect: Any = engine.dialect
+    ping, returned = dialect.do_ping, dict[int, float]()
+    event.listen(engine, "checkin", lambda connection, _: returned.update({id(connection): time.monotonic()}))
+    event.listen(engine, "close", lambda connection, _: returned.pop(id(connection), None))
+
+    def is_trusted(connection: Any) -> bool:
+        driver, since = dialect.get_driver_connection(connection), returned.get(id(connection))
+        if since is None or time.monotonic() - since > TRUSTED_SECONDS or driver.closed:
+            return False
+        with selectors.DefaultSelector() as selector:
+            selector.register(driver.fileno(), selectors.EVENT_READ)
+            return not selector.select(0)
+
+    dialect.do_ping = lambda connection: is_trusted(connection) or ping(connection)
 
 
 def _begin_like(engine: Engine, connection: Connection) -> None:
@@ -83,7 +118,6 @@ def _threaded_engine(driver: str, connect: Callable[[], Any], **options: Any) ->
         f"postgresql+{driver}://",
         creator=partial(_in_thread, connect_for_transactions),
         poolclass=_Pool,
-        pool_pre_ping=True,
         **options,
     )
     dialect: Any = engine.dialect

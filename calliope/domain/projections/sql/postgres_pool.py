@@ -1,0 +1,95 @@
+"""`SharedPool`: the connections to one PostgreSQL database, for all views of an event loop.
+
+Only readers are limited, because only they come in crowds: a projection has one batch or rebuild at a time. A limit for
+all would let tasks that hold a connection wait for each other.
+"""
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
+
+import anyio
+from sqlalchemy import Engine
+
+from calliope.domain.projections.sql.postgres_engines import postgres_engine
+from calliope.stores.lanes.forks import fork_count
+
+READERS = 8
+"""How many queries run at once, by default."""
+
+QUIET_SECONDS = 10.0
+"""How long a reader waits for its turn before the log says so."""
+
+_ALL_BUSY = (
+    "a reader of a view has waited %g seconds, because %d others use the connections of this database; make them"
+    " shorter, or pass a higher number as SqlView(…, readers=…)"
+)
+
+_pools: "dict[object, SharedPool]" = {}
+
+_depth: ContextVar[int] = ContextVar("calliope_reading_depth", default=0)
+"""How many transactions surround this task, or the task that started it."""
+
+_logger = logging.getLogger(__name__)
+
+
+class SharedPool:
+    """An engine and the turns of its readers. Get one with `join_pool`."""
+
+    def __init__(self, key: object, database: object, readers: int) -> None:
+        self.engine = postgres_engine(database, kept=2 * readers)
+        # The listeners of an engine may set a role in each transaction, and asyncpg needs one behind a pooler.
+        self.selects_without_transaction = not isinstance(database, Engine) and self.engine.dialect.driver != "asyncpg"
+        self.users: set[object] = set()
+        self._key, self._readers = key, readers
+        self._turns = defaultdict[object, anyio.Semaphore](lambda: anyio.Semaphore(readers, fast_acquire=True))
+        self._has_warned = False
+
+    @asynccontextmanager
+    async def turn(self, *, is_block: bool) -> AsyncIterator[None]:
+        """Wait for a turn to read. Long blocks do not delay single queries."""
+        turns = self._turns[_depth.get(), is_block]
+        warning = asyncio.get_running_loop().call_later(QUIET_SECONDS, self._warn)
+        try:
+            await turns.acquire()
+        finally:
+            warning.cancel()
+        try:
+            with holding_connection():
+                yield
+        finally:
+            turns.release()
+
+    async def leave(self, user: object) -> None:
+        """Close the connections if no other view uses them."""
+        self.users.discard(user)
+        if not self.users:
+            del _pools[self._key]
+            await self.engine.dispose()
+
+    def _warn(self) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            _logger.warning(_ALL_BUSY, QUIET_SECONDS, self._readers)
+
+
+@contextmanager
+def holding_connection() -> Iterator[None]:
+    """Give the readers within a block turns of their own, because those outside may be waiting for its end."""
+    depth = _depth.get()
+    _depth.set(depth + 1)
+    try:
+        yield
+    finally:
+        _depth.set(depth)  # `reset` fails if another task ends the block
+
+
+def join_pool(user: object, database: object, readers: int) -> SharedPool:
+    """Return the pool for a URL, a synchronous engine or a connection of Django. The user must leave it."""
+    key = fork_count(), asyncio.get_running_loop(), database if isinstance(database, str) else id(database), readers
+    pool = _pools.get(key) or _pools.setdefault(key, SharedPool(key, database, readers))
+    pool.users.add(user)
+    return pool

@@ -1,0 +1,216 @@
+"""What views cost in round trips and connections, and what must hold although they save them."""
+
+import asyncio
+import math
+from contextlib import AsyncExitStack
+from dataclasses import replace
+
+import anyio
+import pytest
+from sqlalchemy import text
+from sqlalchemy.exc import ResourceClosedError
+
+from calliope import Journal
+from calliope.domain import Projection, ProjectionParkedError
+from calliope.domain.projections.lineage import Lineage
+from calliope.domain.projections.sql import postgres_engines, postgres_pool
+from calliope.domain.projections.stored_view import StoredView
+from calliope.domain.sql_view import SqlView
+from tests.counting_proxy import counting_proxy
+from tests.integration.reaching.parts import DRIVERS
+from tests.integration.reaching.places import PATIENCE_SECONDS, Place, until
+from tests.outboxes import Placed
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+each_driver = pytest.mark.parametrize("driver", DRIVERS)
+with_libpq = pytest.mark.parametrize("driver", [each for each in DRIVERS if each != "asyncpg"])
+everywhere = pytest.mark.parametrize("driver", [*DRIVERS, "sqlite"])
+
+SOLD = "CREATE TABLE IF NOT EXISTS sold (n INTEGER PRIMARY KEY, note TEXT)"
+INSERT = "INSERT INTO sold VALUES (:n, '100%') -- a comment"
+UPDATE = "UPDATE sold SET note = note || :more WHERE n = :n;"
+
+
+@pytest.fixture
+def place(pair):
+    return Place(pair)
+
+
+@pytest.fixture
+def database(place, driver, tmp_path):
+    return tmp_path / "view.db" if driver == "sqlite" else place.url(driver)
+
+
+@pytest.fixture
+def proxy(database, monkeypatch):
+    monkeypatch.setattr(postgres_engines, "TRUSTED_SECONDS", math.inf)
+    with counting_proxy(database) as running:
+        yield running
+
+
+@pytest.fixture
+async def journal():
+    async with Journal.open("memory://") as opened:
+        yield opened
+
+
+@pytest.fixture
+def openings(monkeypatch):
+    """Gets an item whenever a projection opens its view."""
+    views, open_view = [], StoredView.open
+    monkeypatch.setattr(StoredView, "open", lambda view: views.append(view) or open_view(view))
+    return views
+
+
+def sell(record, rows):
+    rows.write(INSERT, n=record.data.number)
+    rows.write(UPDATE, n=record.data.number, more=" '%s", unused=object())
+
+
+def sales(journal, view, handler=sell):
+    projection = Projection("sold", journal, view, attempts=1)
+    projection.on(Placed)(handler)
+    return projection
+
+
+async def order(journal, numbers, *projections):
+    await journal.event_stream("orders", Placed).persist([Placed(each) for each in numbers])
+    for projection in projections:
+        await projection.wait_for(await journal.head(), timeout=PATIENCE_SECONDS)
+
+
+@with_libpq
+@pytest.mark.parametrize("workers", [1, 4])
+async def test_a_request_takes_five_round_trips_and_three_for_each_further_worker(journal, proxy, workers, driver):
+    async with AsyncExitStack() as stack:
+        view = await stack.enter_async_context(SqlView(proxy.url, SOLD))
+        projections = [sales(journal, view) for _ in range(workers)]
+        for projection in projections:
+            await stack.enter_async_context(projection.running())
+        costs = []
+        for number in range(40):
+            proxy.reset()
+            await order(journal, [number], *projections)
+            assert await view.fetch("SELECT count(*) FROM sold") == [(number + 1,)]
+            costs.append(proxy.round_trips)
+    # Some requests also connect, prepare, or meet a report. psycopg2 sends a statement when it leaves autocommit mode.
+    assert min(costs[20:]) == 5 + 3 * (workers - 1) + (driver == "psycopg2")
+
+
+@with_libpq
+async def test_alternating_statements_share_a_round_trip(journal, proxy):
+    await order(journal, range(40))
+    async with SqlView(proxy.url, SOLD) as view:
+        await sales(journal, view).catch_up()
+    assert [trip.count("INTO sold") for trip in proxy.trips if "INTO sold" in trip] == [40]
+
+
+@everywhere
+async def test_a_failing_write_among_others_parks_its_own_event(journal, database, caplog):
+    await order(journal, [*range(70), 3, *range(70, 500)])
+    async with SqlView(database, SOLD) as view:
+        with pytest.raises(ProjectionParkedError, match=r"(?s)IntegrityError.*INSERT INTO sold"):
+            await sales(journal, view).catch_up()
+        assert await view.offset("sold") == 70
+        assert await view.fetch("SELECT * FROM sold ORDER BY n") == [(each, "100% '%s") for each in range(70)]
+    assert not [each for each in caplog.records if each.name.startswith("psycopg")]
+
+
+@everywhere
+async def test_a_missing_value_is_named(journal, database):
+    await order(journal, [1])
+    async with SqlView(database, SOLD) as view:
+        with pytest.raises(ProjectionParkedError, match="value is required for bind parameter 'n'"):
+            await sales(journal, view, lambda _, rows: rows.write(INSERT)).catch_up()
+
+
+@with_libpq
+async def test_one_write_may_have_several_statements(journal, database):
+    await order(journal, [1])
+    async with SqlView(database, SOLD) as view:
+        await sales(journal, view, lambda _, rows: rows.write("TABLE sold; INSERT INTO sold VALUES (1)")).catch_up()
+        assert await view.fetch("SELECT n FROM sold") == [(1,)]
+
+
+@everywhere
+@pytest.mark.parametrize("change", ["offset", "event", "order"])
+async def test_a_slower_worker_opens_its_view_again_unless_only_the_offset_has_changed(
+    journal, database, openings, change
+):
+    async with SqlView(database, SOLD) as view, (projection := sales(journal, view)).running():
+        await order(journal, [1], projection)
+        async with view.transaction("sold", 1) as faster:
+            await order(journal, [2])
+            record = await journal.records(1).run_first()
+            sell(record, faster.view)
+            anchor = f"{journal.id} 2 {record.checksum + (change == 'event')}"
+            faster.reached = 2
+            faster.reflected = replace(Lineage.parse(faster.saved), anchor=anchor, is_disordered=change == "order")
+        await order(journal, [3], projection)
+        assert await view.fetch("SELECT n FROM sold ORDER BY n") == [(1,), (2,), (3,)]
+    assert (len(openings) == 1) == (change == "offset")
+
+
+@each_driver
+async def test_a_lost_connection_is_replaced_before_a_query(place, database):
+    async with SqlView(database, SOLD) as view:
+        assert place.signal("pg_terminate_backend(pid, 30000)")
+        assert await view.fetch("SELECT n FROM sold") == []
+
+
+@with_libpq
+async def test_a_connection_that_a_firewall_has_dropped_is_replaced_too(proxy, monkeypatch):
+    async with SqlView(proxy.url, SOLD) as view:
+        proxy.break_silently()
+        monkeypatch.setattr(postgres_engines, "TRUSTED_SECONDS", -1)
+        assert await view.fetch("SELECT n FROM sold") == []
+
+
+@each_driver
+async def test_a_fetch_that_fails_writes_nothing(database):
+    async with SqlView(database, SOLD) as view:
+        assert await view.fetch("SELECT n FROM sold") == []
+        with pytest.raises(ResourceClosedError):
+            await view.fetch(INSERT, n=1)
+        assert await view.fetch("SELECT n FROM sold") == []
+
+
+@each_driver
+async def test_views_share_their_connections_until_the_last_one_is_closed(proxy):
+    async def read(view):
+        async with view.reading() as reader:
+            await reader.execute(text("TABLE sold"))
+
+    async with SqlView(proxy.url, SOLD, readers=3) as last:
+        async with AsyncExitStack() as stack:
+            views = [await stack.enter_async_context(SqlView(proxy.url, SOLD, readers=3)) for _ in range(6)]
+            await asyncio.gather(*[view.fetch("TABLE sold") for view in views * 10])
+            await asyncio.gather(*map(read, views * 10))
+        assert await last.fetch("TABLE sold") == []
+    assert proxy.most_connections == 3
+    await until(lambda: not proxy.connections)
+
+
+@each_driver
+async def test_readers_within_a_transaction_do_not_wait_for_those_outside(place, database, monkeypatch, caplog):
+    async def read(depth):
+        async with view.reading():
+            await asyncio.create_task(read(depth - 1) if depth else view.fetch("TABLE sold"))
+
+    async def read_outside():
+        await is_locked.wait()
+        await view.fetch("TABLE sold")
+
+    is_locked = anyio.Event()
+    with anyio.fail_after(PATIENCE_SECONDS):
+        async with SqlView(database, SOLD, readers=1) as view, anyio.create_task_group() as tasks:
+            await asyncio.gather(read(2), read(2))
+            monkeypatch.setattr(postgres_pool, "QUIET_SECONDS", 0)
+            for _ in range(2):
+                tasks.start_soon(read_outside)
+            async with view.transaction("sold", 0) as batch:
+                await batch.view.execute("LOCK sold")
+                is_locked.set()
+                await until(lambda: "readers=…" in caplog.text)
+                assert await view.fetch("SELECT 1") == [(1,)]

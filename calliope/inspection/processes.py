@@ -5,6 +5,7 @@ from datetime import datetime
 
 from calliope.domain.processes import events as recorded
 from calliope.domain.processes.events import ProcessEvent
+from calliope.domain.processes.open_work import OpenWork
 from calliope.domain.processes.parts import PROCESS
 from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.own_streams import OwnStreams
@@ -61,26 +62,8 @@ async def _waiting(journal: Journal, manager: Follower) -> list[WaitingProcess]:
 
 
 async def _loaded(journal: Journal, kind: str, process_id: str, stream_id: str) -> WaitingProcess:
-    process, deadlines = WaitingProcess(kind, process_id), dict[str, recorded.DeadlineSet]()
-    stream = own_stream(journal, stream_id, ProcessEvent)
-    async for event in stream.query(skip_removed=True):  # retention removes only processes that no longer wait
-        match event:
-            case recorded.DeadlineSet(deadline_id, name):
-                deadlines = _without(deadlines, name) | {deadline_id: event}
-            case recorded.DeadlineCancelled(name):
-                deadlines = _without(deadlines, name)
-            case recorded.EventReceived(deadline_id=str(deadline_id)):
-                deadlines.pop(deadline_id, None)
-            case recorded.ProcessCompleted():
-                deadlines.clear()
-            case recorded.CommandDecided():
-                process.commands += 1
-            case recorded.CommandDelivered() | recorded.CommandRejected() | recorded.CommandSkipped():
-                process.commands -= 1
-    process.deadlines = {deadline.name: deadline.due for deadline in deadlines.values()}
-    return process
-
-
-def _without(deadlines: dict[str, recorded.DeadlineSet], name: str) -> dict[str, recorded.DeadlineSet]:
-    """Return the deadlines without that of a name: a process has one deadline of each name."""
-    return {deadline_id: deadline for deadline_id, deadline in deadlines.items() if deadline.name != name}
+    work, stream = OpenWork(), own_stream(journal, stream_id, ProcessEvent)
+    async for record in stream.records(skip_removed=True):  # retention removes only processes that no longer wait
+        work.note(record)
+    deadlines = {record.data.name: record.data.due for record in work.deadlines.values()}
+    return WaitingProcess(kind, process_id, deadlines, len(work.undelivered))

@@ -2,7 +2,6 @@
 
 import warnings
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from functools import singledispatchmethod
 from typing import Any, Generic, TypeVar
 
 import anyio
@@ -10,6 +9,7 @@ import anyio
 from calliope.domain.errors import UnsavedSnapshotWarning
 from calliope.domain.processes import events as recorded
 from calliope.domain.processes.events import ProcessEvent
+from calliope.domain.processes.open_work import OpenWork
 from calliope.domain.processes.process import Process, evolution_of
 from calliope.domain.processes.snapshot import ProcessSnapshot, StateForm
 from calliope.domain.reacting.carried import Carrier
@@ -32,7 +32,7 @@ REJECTED_IN = "rejected_in"
 """The metadata key for the full id of the stream that rejected a command, if that is not the command's `to`."""
 
 
-class ProcessInstance(Generic[State, Event]):
+class ProcessInstance(OpenWork, Generic[State, Event]):
     """The current state of a process. Records are applied in order, each once, whichever manager wrote them.
 
     Args:
@@ -47,10 +47,6 @@ class ProcessInstance(Generic[State, Event]):
     Attributes:
         state: the state of the process.
         through: the position of the last event that it received.
-        completed: whether it has ended.
-        undelivered: the commands that wait for an answer, by id, in order.
-        deadlines: the deadlines that it waits for, by id.
-        parked: the reason why its next command is not delivered, or None.
         owner: the manager that wrote the last reaction or outcome, and that delivers the next commands.
         has_failed: whether a record could not be applied. The process must then be loaded again before it reacts.
         sequence_number: the last record of the stream that was applied.
@@ -66,17 +62,13 @@ class ProcessInstance(Generic[State, Event]):
         "_hide",
         "_loading",
         "_snapshots",
-        "completed",
-        "deadlines",
         "has_failed",
         "owner",
-        "parked",
         "sequence_number",
         "snapshot_number",
         "state",
         "stream",
         "through",
-        "undelivered",
     )
 
     def __init__(
@@ -104,18 +96,10 @@ class ProcessInstance(Generic[State, Event]):
     def _clear(self) -> None:
         self.state = self._evolution.new_state()
         self.through = 0
-        self.completed = False
-        self.undelivered: dict[str, RecordedEvent[recorded.CommandDecided]] = {}
-        self.deadlines: dict[str, RecordedEvent[recorded.DeadlineSet]] = {}
-        self.parked: str | None = None
+        super().__init__()
         self.owner: str | None = None
         self.sequence_number = 0
         self.snapshot_number = 0
-
-    @property
-    def is_open(self) -> bool:
-        """Whether it has commands or deadlines left, so that it continues without a further event."""
-        return bool(self.undelivered or self.deadlines)
 
     async def load(self) -> None:
         """Load the newest snapshot, if there is one, and apply the events after it."""
@@ -233,7 +217,7 @@ class ProcessInstance(Generic[State, Event]):
         for record in records:
             if record.sequence_number > self.sequence_number:
                 try:
-                    self._note(record.data, record)
+                    self.note(record)
                 except Exception:
                     self._clear()  # the state lacks this record, or has a part of it
                     self.has_failed = True
@@ -241,58 +225,13 @@ class ProcessInstance(Generic[State, Event]):
                 self.sequence_number = record.sequence_number
                 self.owner = record.metadata.get(INSTANCE, self.owner)
 
-    @singledispatchmethod
-    def _note(self, event: Any, record: RecordedEvent[Any]) -> None:
-        """Apply a record. A reached deadline only has an effect when its event is received."""
-
-    @_note.register
-    def _(self, event: recorded.EventReceived, record: RecordedEvent[Any]) -> None:
-        if event.position < record.position:  # else the journal is a copy with lower positions
-            self.through = max(self.through, event.position)  # a parked event may be received late
-        self.state = self._evolution.state_after([self._events.value_of(event.event, record)], self.state)
-        if event.deadline_id is not None:
-            self.deadlines.pop(event.deadline_id, None)
-
-    @_note.register
-    def _(self, event: recorded.CommandDecided, record: RecordedEvent[Any]) -> None:
-        self.undelivered[event.command_id] = record
-
-    @_note.register
-    def _(self, event: recorded.DeadlineSet, record: RecordedEvent[Any]) -> None:
-        self._forget_deadline(event.name)
-        self.deadlines[event.deadline_id] = record
-
-    @_note.register
-    def _(self, event: recorded.DeadlineCancelled, record: RecordedEvent[Any]) -> None:
-        self._forget_deadline(event.name)
-
-    @_note.register
-    def _(self, event: recorded.ProcessCompleted, record: RecordedEvent[Any]) -> None:
-        self.completed = True
-        self.deadlines.clear()
-
-    @_note.register(recorded.CommandDelivered)
-    @_note.register(recorded.CommandRejected)
-    @_note.register(recorded.CommandSkipped)
-    def _(
-        self,
-        event: recorded.CommandDelivered | recorded.CommandRejected | recorded.CommandSkipped,
-        record: RecordedEvent[Any],
-    ) -> None:
-        self.undelivered.pop(event.command_id, None)
-        self.parked = None
-
-    @_note.register
-    def _(self, event: recorded.CommandParked, record: RecordedEvent[Any]) -> None:
-        if event.command_id in self.undelivered:
-            self.parked = event.error
-
-    @_note.register
-    def _(self, event: recorded.CommandRetried, record: RecordedEvent[Any]) -> None:
-        self.parked = None
-
-    def _forget_deadline(self, name: str) -> None:
-        self.deadlines = {key: record for key, record in self.deadlines.items() if record.data.name != name}
+    def note(self, record: RecordedEvent[Any]) -> None:
+        """Apply the next record, also to the state."""
+        if isinstance(event := record.data, recorded.EventReceived):
+            if event.position < record.position:  # else the journal is a copy with lower positions
+                self.through = max(self.through, event.position)  # a parked event may be received late
+            self.state = self._evolution.state_after([self._events.value_of(event.event, record)], self.state)
+        super().note(record)
 
 
 def _numbers(records: Mapping[str, RecordedEvent[Any]]) -> tuple[int, ...]:

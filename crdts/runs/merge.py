@@ -45,7 +45,7 @@ def merge_runs(mine: RunSequence, other: RunSequence, join: Join, covers: Covers
     for run in fresh:
         if not run.clock:  # a version was declared stable too early
             mine.append(run)
-    returned = [(run.start, run.end - run.step) for run in fresh if run.visible and is_returned(run.start)]
+    returned = [Range(run.start, run.step, run.length) for run in fresh if run.visible and is_returned(run.start)]
     integrate_all(mine, (run for run in fresh if run.clock))
     warn_of_swaps(mine, returned, lambda dot: not join.unseen_there(dot))
 

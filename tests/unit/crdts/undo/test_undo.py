@@ -186,7 +186,7 @@ def test_cursors_follow_an_undo_on_every_replica_and_in_a_saved_text(is_tidied):
 
 
 def test_cursors_follow_an_undo_in_a_stored_text():
-    sample = json.loads((Path(__file__).parents[2] / "data" / "stored" / "returned-text-1.json").read_text())
+    sample = json.loads((Path(__file__).parents[3] / "data" / "stored" / "returned-text-1.json").read_text())
     text = Text.from_bytes(bytes.fromhex(sample["text"]), "ben")
     assert text.value == "send the invoice today"
     assert [text.index_of(cursor) for cursor in sample["cursors"]] == [9, 10, 11, 12, 16]

@@ -43,6 +43,16 @@ def test_0_3_0_gets_the_same_values_from_undos_and_can_store_them(old):
     history.undo()  # it creates the order of the list by an operation of its own
     stories.append(("ORList", log))
     expected.append((["a"], ["a"]))
+    cart, counts = crdts.ORMap("ana"), []
+    cart.listen(lambda operation: counts.append(operation.to_bytes()))
+    history = crdts.UndoHistory(cart)
+    for change in (lambda count: count.increment(2**63 - 2), crdts.PNCounter.increment, crdts.PNCounter.clear):
+        with history.step():
+            cart.update("n", crdts.PNCounter, change)
+    history.undo()
+    history.undo()
+    stories.append(("ORMap", counts))
+    expected.append(({"n": 2**63 - 2},) * 2)
     command = [sys.executable, "-c", APPLY]
     done = subprocess.run(command, input=pickle.dumps(stories), cwd=old, stdout=subprocess.PIPE, check=True)
     source, states = pickle.loads(done.stdout)

@@ -1,8 +1,8 @@
-"""Neighbouring deletions and cursors with the keys of two nodes."""
+"""Neighbouring deletions, cursors and counters with the keys of two nodes."""
 
 import pytest
 
-from crdts import Text
+from crdts import ORMap, PNCounter, Text
 from replication import KeyHistory
 from tests.unit.replication.keys.replicators import exchange, two_replicas
 
@@ -46,3 +46,20 @@ async def test_a_node_warns_when_concurrent_undos_swap(caplog):
         await exchange(a, b)
         assert {(await each.replicator.get("note", Text)).value for each in (a, b)} == {">>>pay Ana Bennot "}
         assert "have brought neighbouring deletions back in the wrong order, at index 14" in caplog.text
+
+
+@pytest.mark.parametrize("are_concurrent", [False, True])
+async def test_a_counter_that_two_nodes_bring_back_counts_once_or_warns(are_concurrent, caplog):
+    async with two_replicas() as (a, b):
+        await a.replicator.update("cart", ORMap, lambda cart: cart.update("milk", PNCounter, lambda n: n.increment(5)))
+        await exchange(a, b)
+        anas, bens = (KeyHistory(each.replicator, "cart", ORMap) for each in (a, b))
+        for history in (anas, bens):
+            await history.update(lambda cart: cart.remove("milk"))
+        await anas.undo()
+        if not are_concurrent:
+            await exchange(a, b)
+        await bens.undo()
+        await exchange(a, b)
+        assert {(await each.replicator.get("cart", ORMap))["milk"] for each in (a, b)} == {10 if are_concurrent else 5}
+        assert ("may count twice" in caplog.text) == are_concurrent

@@ -49,6 +49,7 @@ class SqlTransaction:
         self._queue: list[Writes | Changes] = []
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
+        self._handled = 0
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
         self._dropped_after: Executable | None = None
@@ -142,6 +143,7 @@ class SqlTransaction:
 
     def _after_handler(self) -> Awaitable[None] | None:
         self._earlier = len(self._queue)
+        self._handled += 1
         return None if self._objects is None else self._finish()
 
     async def _finish(self) -> None:
@@ -152,7 +154,9 @@ class SqlTransaction:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
         if self._earlier_failure is not None:
             raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
-        if self._queue[1:] and self._objects is None and self._failure is None and can_send_together(self._connection):
+        # An event that fails is tried alone in the end, and its error must name the statement and the values.
+        has_several = self._handled > 1 and len(self._queue) > 1
+        if has_several and self._objects is None and self._failure is None and can_send_together(self._connection):
             writes = cast(list[Writes], self._queue)
             if await send_together(self._connection, writes):
                 writes.clear()

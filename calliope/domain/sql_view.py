@@ -31,7 +31,7 @@ from calliope.domain.projections.sql.engine import options_of, sqlite_engine, tr
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
 from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
-from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, identify, keep_offset
+from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
 from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.effects import routines_in
@@ -45,14 +45,14 @@ from calliope.domain.projections.sql.postgres import (
     until_planned_anew,
 )
 from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
-from calliope.domain.projections.sql.postgres_pool import READERS, SharedPool, holding_connection, join_pool
+from calliope.domain.projections.sql.postgres_pool import READERS, Kind, SharedPool, holding_connection, join_pool
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
 from calliope.domain.projections.sql.sqlite_place import DjangoConnection, SqlitePlace, path_beside
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
-from calliope.domain.projections.sql.together import allow_sending_together, can_send_together
+from calliope.domain.projections.sql.together import allow_sending_together
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sqlite_files import is_journal_or_keys
@@ -63,8 +63,6 @@ from calliope.stores.lanes.forks import fork_count
 from calliope.stores.sqlite.files.open_file import OpenFile
 
 T = TypeVar("T")
-
-_KEEP_OFFSET = f"UPDATE {OFFSETS.name} SET position = :position, lineage = :lineage WHERE name = :name"
 
 _open_views: "dict[SqlView, tuple[int, str | None]]" = {}
 """For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
@@ -187,7 +185,7 @@ class SqlView:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
                 Or a view in Django's test database in memory has changed meanwhile.
         """
-        async with self._turn(is_block=True), one_moment(self._usable(self._reading), self._tables) as connection:
+        async with self._turn("block"), one_moment(self._usable(self._reading), self._tables) as connection:
             yield connection
 
     @overload
@@ -203,10 +201,11 @@ class SqlView:
         if self._mapped_tables and not isinstance(query, str) and query.is_select:
             return await self._load(lambda session: mapped.fetch(session, query, values))
         executable = text(query) if isinstance(query, str) else query
-        is_select = query.lstrip()[:6].upper() == "SELECT" if isinstance(query, str) else query.is_select
+        is_select = iter([query.lstrip()[:6].upper() == "SELECT" if isinstance(query, str) else query.is_select])
 
         async def fetched() -> Sequence[Row[Any]]:
-            async with self._turn(), self._querying(is_select=is_select) as connection:
+            # Only a rollback makes psycopg forget an outdated plan, so further attempts have a transaction.
+            async with self._turn("query"), self._querying(is_select=next(is_select, False)) as connection:
                 return (await connection.execute(executable, values)).fetchall()
 
         return await until_planned_anew(fetched)
@@ -269,22 +268,16 @@ class SqlView:
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, is_replaced
-            queues_offset = entry.owned is not None and can_send_together(
-                connection
-            )  # without a claim, there may be no row
             task = asyncio.current_task()
             _in_batch[task] = self._mapped_tables
             try:
                 with holding_connection():
                     yield batch
-                if queues_offset:
-                    rows.write(_KEEP_OFFSET, name=name, position=batch.reached, lineage=batch.lineage or entry.lineage)
                 await rows._end()  # noqa: SLF001 - not for handlers
             finally:
                 _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
-            if not queues_offset:
-                await keep_offset(connection, name, batch.reached, batch.lineage)
+            await keep_offset(connection, name, batch.reached, batch.lineage)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":
@@ -383,8 +376,8 @@ class SqlView:
             self._open_file.check()
         return _opened(engine)
 
-    def _turn(self, *, is_block: bool = False) -> AbstractAsyncContextManager[None]:
-        return nullcontext() if self._pool is None else self._pool.turn(is_block=is_block)
+    def _turn(self, kind: Kind) -> AbstractAsyncContextManager[None]:
+        return nullcontext() if self._pool is None else self._pool.turn(self, kind)
 
     def _querying(self, *, is_select: bool = False) -> AbstractAsyncContextManager[AsyncConnection]:
         engine = self._usable(self._reading)
@@ -413,11 +406,11 @@ class SqlView:
         async def loaded() -> T:
             return await read_at_one_moment(self._usable(self._reading), lambda connection: connection.run_sync(run))
 
-        async with self._turn():
+        async with self._turn("query"):
             return await until_planned_anew(loaded)
 
     async def _entry(self, name: str) -> Entry:
-        async with self._turn(), self._querying(is_select=True) as connection:
+        async with self._turn("offset"), self._querying(is_select=True) as connection:
             return await entry_of(connection, name)
 
     @asynccontextmanager

@@ -2,10 +2,11 @@
 
 import asyncio
 import math
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 
 import anyio
+import psycopg2
 import pytest
 from sqlalchemy import text
 from sqlalchemy.exc import ResourceClosedError
@@ -63,8 +64,12 @@ def openings(monkeypatch):
     return views
 
 
-def sell(record, rows):
+def insert(record, rows):
     rows.write(INSERT, n=record.data.number)
+
+
+def sell(record, rows):
+    insert(record, rows)
     rows.write(UPDATE, n=record.data.number, more=" '%s", unused=object())
 
 
@@ -82,10 +87,10 @@ async def order(journal, numbers, *projections):
 
 @with_libpq
 @pytest.mark.parametrize("workers", [1, 4])
-async def test_a_request_takes_five_round_trips_and_three_for_each_further_worker(journal, proxy, workers, driver):
+async def test_a_request_takes_six_round_trips_and_three_for_each_further_worker(journal, proxy, workers, driver):
     async with AsyncExitStack() as stack:
         view = await stack.enter_async_context(SqlView(proxy.url, SOLD))
-        projections = [sales(journal, view) for _ in range(workers)]
+        projections = [sales(journal, view, insert) for _ in range(workers)]
         for projection in projections:
             await stack.enter_async_context(projection.running())
         costs = []
@@ -95,7 +100,7 @@ async def test_a_request_takes_five_round_trips_and_three_for_each_further_worke
             assert await view.fetch("SELECT count(*) FROM sold") == [(number + 1,)]
             costs.append(proxy.round_trips)
     # Some requests also connect, prepare, or meet a report. psycopg2 sends a statement when it leaves autocommit mode.
-    assert min(costs[20:]) == 5 + 3 * (workers - 1) + (driver == "psycopg2")
+    assert min(costs[20:]) == 6 + 3 * (workers - 1) + (driver == "psycopg2")
 
 
 @with_libpq
@@ -110,7 +115,7 @@ async def test_alternating_statements_share_a_round_trip(journal, proxy):
 async def test_a_failing_write_among_others_parks_its_own_event(journal, database, caplog):
     await order(journal, [*range(70), 3, *range(70, 500)])
     async with SqlView(database, SOLD) as view:
-        with pytest.raises(ProjectionParkedError, match=r"(?s)IntegrityError.*INSERT INTO sold"):
+        with pytest.raises(ProjectionParkedError, match=r"(?s)IntegrityError.*a comment\]\s+\[parameters: \D*3"):
             await sales(journal, view).catch_up()
         assert await view.offset("sold") == 70
         assert await view.fetch("SELECT * FROM sold ORDER BY n") == [(each, "100% '%s") for each in range(70)]
@@ -119,18 +124,44 @@ async def test_a_failing_write_among_others_parks_its_own_event(journal, databas
 
 @everywhere
 async def test_a_missing_value_is_named(journal, database):
-    await order(journal, [1])
+    await order(journal, [1, 2])
     async with SqlView(database, SOLD) as view:
         with pytest.raises(ProjectionParkedError, match="value is required for bind parameter 'n'"):
-            await sales(journal, view, lambda _, rows: rows.write(INSERT)).catch_up()
+            await sales(journal, view, lambda record, rows: sell(record, rows) or rows.write(INSERT)).catch_up()
 
 
 @with_libpq
 async def test_one_write_may_have_several_statements(journal, database):
-    await order(journal, [1])
+    def replace_all(record, rows):
+        handled.append(record.position)
+        rows.write("TABLE sold; DELETE FROM sold")
+        insert(record, rows)
+
+    handled = []
+    await order(journal, [1, 2])
     async with SqlView(database, SOLD) as view:
-        await sales(journal, view, lambda _, rows: rows.write("TABLE sold; INSERT INTO sold VALUES (1)")).catch_up()
-        assert await view.fetch("SELECT n FROM sold") == [(1,)]
+        await sales(journal, view, replace_all).catch_up()
+        assert (await view.fetch("SELECT n FROM sold"), handled) == ([(2,)], [1, 2])
+
+
+@each_driver
+async def test_a_prepared_query_outlasts_a_change_of_its_columns(place, database):
+    async with SqlView(database, SOLD) as view:
+        for _ in range(20):
+            await view.fetch("SELECT * FROM sold")
+        place.sql("ALTER TABLE sold ADD more INTEGER; INSERT INTO sold VALUES (1)")
+        assert await view.fetch("SELECT * FROM sold") == [(1, None, None)]
+
+
+@each_driver
+async def test_the_readers_of_a_locked_view_hold_up_no_other_view(place, database):
+    async with SqlView(database, SOLD) as locked, SqlView(database) as other, anyio.create_task_group() as tasks:
+        with closing(psycopg2.connect(place.operators_url)) as migration, anyio.fail_after(PATIENCE_SECONDS):
+            migration.cursor().execute("LOCK sold")
+            for _ in range(20):
+                tasks.start_soon(locked.fetch, "TABLE sold")
+            await until(lambda: place.signal("pid", "wait_event_type = 'Lock'"))
+            assert (await other.fetch("SELECT 1"), await locked.offset("sold")) == ([(1,)], 0)
 
 
 @everywhere

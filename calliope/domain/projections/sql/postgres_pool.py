@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
+from typing import Literal
 
 import anyio
 from sqlalchemy import Engine
@@ -24,9 +25,12 @@ QUIET_SECONDS = 10.0
 """How long a reader waits for its turn before the log says so."""
 
 _ALL_BUSY = (
-    "a reader of a view has waited %g seconds, because %d others use the connections of this database; make them"
-    " shorter, or pass a higher number as SqlView(…, readers=…)"
+    "a reader of a view has waited %g seconds, because others use the connections to this database; make them"
+    " shorter, or pass more than %d as SqlView(…, readers=…)"
 )
+
+Kind = Literal["query", "block", "offset"]
+"""Each kind of reader has its own turns, so that long blocks delay no query, and slow queries no projection."""
 
 _pools: "dict[object, SharedPool]" = {}
 
@@ -43,29 +47,28 @@ class SharedPool:
         self.engine = postgres_engine(database, kept=2 * readers)
         # The listeners of an engine may set a role in each transaction, and asyncpg needs one behind a pooler.
         self.selects_without_transaction = not isinstance(database, Engine) and self.engine.dialect.driver != "asyncpg"
-        self.users: set[object] = set()
+        self.users: dict[object, defaultdict[object, anyio.Semaphore]] = {}
         self._key, self._readers = key, readers
-        self._turns = defaultdict[object, anyio.Semaphore](lambda: anyio.Semaphore(readers, fast_acquire=True))
+        self._turns = _turns(readers)
+        self._turns[0, "offset"] = anyio.Semaphore(1, fast_acquire=True)  # these reads are short
         self._has_warned = False
 
     @asynccontextmanager
-    async def turn(self, *, is_block: bool) -> AsyncIterator[None]:
-        """Wait for a turn to read. Long blocks do not delay single queries."""
-        turns = self._turns[_depth.get(), is_block]
+    async def turn(self, user: object, kind: Kind) -> AsyncIterator[None]:
+        """Wait for a turn to read."""
+        queue = _depth.get(), kind
         warning = asyncio.get_running_loop().call_later(QUIET_SECONDS, self._warn)
         try:
-            await turns.acquire()
+            async with self.users[user][queue], self._turns[queue]:
+                warning.cancel()
+                with holding_connection():
+                    yield
         finally:
             warning.cancel()
-        try:
-            with holding_connection():
-                yield
-        finally:
-            turns.release()
 
     async def leave(self, user: object) -> None:
         """Close the connections if no other view uses them."""
-        self.users.discard(user)
+        del self.users[user]
         if not self.users:
             del _pools[self._key]
             await self.engine.dispose()
@@ -91,5 +94,9 @@ def join_pool(user: object, database: object, readers: int) -> SharedPool:
     """Return the pool for a URL, a synchronous engine or a connection of Django. The user must leave it."""
     key = fork_count(), asyncio.get_running_loop(), database if isinstance(database, str) else id(database), readers
     pool = _pools.get(key) or _pools.setdefault(key, SharedPool(key, database, readers))
-    pool.users.add(user)
+    pool.users[user] = _turns(max(1, readers * 3 // 4))  # so a view whose table is locked leaves turns to the others
     return pool
+
+
+def _turns(count: int) -> defaultdict[object, anyio.Semaphore]:
+    return defaultdict(lambda: anyio.Semaphore(count, fast_acquire=True))

@@ -13,6 +13,8 @@ from sqlalchemy import Dialect, Executable, TextClause, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.util import await_only
 
+from calliope.stores.postgres.client.drivers import check_version
+
 Writes = tuple[Executable, list[Mapping[str, Any]]]
 """A statement, with the values for each time that it runs."""
 
@@ -20,6 +22,9 @@ _Compiled = list[tuple[str, list[Any]]]
 
 JOINED_MAX = 100
 """How many statements psycopg2 gets in one text."""
+
+PIPELINE_VERSION_MIN = "3.2.13"
+"""A cancelled pipeline of psycopg 3.2.4 can continue, or keep its locks. This is the next version that was tried."""
 
 _COMPILER, _WRITES = "calliope_compiler", "calliope_writes"
 
@@ -40,6 +45,11 @@ def allow_sending_together(engine: AsyncEngine) -> None:
     }
     if (send := senders.get(dialect.driver)) is None or engine.echo:
         return
+    if dialect.driver == "psycopg":
+        try:
+            check_version("psycopg", PIPELINE_VERSION_MIN, "a pipeline")
+        except ImportError:
+            return
     engine.update_execution_options(**{_COMPILER: lru_cache(256)(partial(_compile, dialect))})
 
     @event.listens_for(engine.sync_engine, "do_execute_no_params")
@@ -50,9 +60,8 @@ def allow_sending_together(engine: AsyncEngine) -> None:
 
 
 def can_send_together(connection: AsyncConnection) -> bool:
-    """Return whether `send_together` can use a connection, and plain SQL finds the same tables there as a `Table`."""
-    options = connection.sync_engine.get_execution_options()
-    return _COMPILER in options and not options.get("schema_translate_map")
+    """Return whether `send_together` can use a connection."""
+    return _COMPILER in connection.sync_engine.get_execution_options()
 
 
 async def send_together(connection: AsyncConnection, queue: Sequence[Writes]) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
+from calliope.retention.checksums import Checksums
 from calliope.retention.closed import set_closed
 from calliope.retention.deleted import note_deletions
 from calliope.retention.ledger import Deletion, Gap, Ledger, change_ledger
@@ -18,7 +19,7 @@ from calliope.stores.removing import RemovingStore
 
 
 async def delete_streams(
-    store: RemovingStore, reader: WholeReader, deletions: Sequence[Deletion], timestamp: int
+    store: RemovingStore, reader: WholeReader, deletions: Sequence[Deletion], timestamp: int, leaving: Checksums = ()
 ) -> list[str]:
     """Delete streams in a journal and in its archive; return the ids of those that got no newer event and are gone."""
     archive, deleted, gaps = reader.archive, list[str](), list[Gap]()
@@ -44,7 +45,7 @@ async def delete_streams(
             gaps.append(replace(Gap.reported_by(error), archive_id=deletion.archive_id))
 
     await note_deletions(store, deletions, timestamp)
-    await change_ledger(store, begun, timestamp, always=True)
+    await change_ledger(store, begun, timestamp, always=True, leaving=leaving)
     await submitted_in_order([partial(delete, deletion) for deletion in deletions])
     await change_ledger(store, ended, timestamp, always=True)
     reader.removals.expire()

@@ -33,6 +33,7 @@ class Kind(NamedTuple):
 
 KINDS = {
     "calliope:answered:": Kind(is_plain=True),
+    "calliope:checksums:": Kind(),
     "calliope:closed:": Kind("always"),
     "calliope:compared-tags": Kind(),
     "calliope:copy": Kind("never"),

@@ -8,14 +8,13 @@ import re
 from typing import Any, NamedTuple, Self
 
 from calliope.domain.derived.stream import DerivedStream
-from calliope.errors import CorruptRecordError
+from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import POSITION_MAX
-from calliope.retention.ledger import may_be_removed
-from calliope.stores.protocol import EventStore
+from calliope.retention.reader import WholeReader
+from calliope.retention.same_event import checksum_at, is_same_event
 from calliope.stores.record import Selection, StreamKind
-from calliope.stores.restoring import last_restore
 from calliope.streams.event_stream import EventStream
 from calliope.streams.reading import UNDECODED, stored_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
@@ -54,15 +53,17 @@ async def id_at(events: Numbered, number: int) -> FeedId:
     if isinstance(events, DerivedStream):
         entry = await events.query(number - 1, number).run_first(None)
         return FeedId(number, None if entry is None else entry.record.checksum)
-    reader: EventStore
     if isinstance(events, Journal):
-        reader, selection = events.reader, Selection(skip_removed=True)
-    else:
-        kind: StreamKind = "plain" if isinstance(events, EventStream) else "replicated"
-        # `records` would decode the event, which needs its class and its keys.
-        reader, selection = events._reader, Selection(events.stream_id, kind=kind, skip_removed=True)  # noqa: SLF001
+        return FeedId(number, await checksum_at(events.reader, number))
+    kind: StreamKind = "plain" if isinstance(events, EventStream) else "replicated"
+    # `records` would decode the event, which needs its class and its keys.
+    reader, selection = events._reader, Selection(events.stream_id, kind=kind)  # noqa: SLF001
     try:
         record = await stored_source(reader, selection, number - 1, number, UNDECODED).run_first(None)
+    except EventsRemovedError as error:  # only the position of a stream's last removed event is known
+        if error.through != number or not isinstance(reader, WholeReader):
+            return FeedId(number)
+        return FeedId(number, await checksum_at(reader, error.position or 0))
     except CorruptRecordError:  # a client may begin after a damaged event
         return FeedId(number)
     return FeedId(number, None if record is None else RecordedEvent(record, None, reader.journal_id).checksum)
@@ -84,11 +85,9 @@ async def why_stale(events: Numbered, seen: FeedId) -> str:
         return "" if seen.checksum in (None, found.checksum) else REPLACED
     if seen.number > await last_number(events):
         return BEYOND_THE_END
-    if seen.checksum is None or (found := await id_at(events, seen.number)) == seen:
+    if seen.checksum is None:
         return ""
-    if found.checksum is not None:
-        return REPLACED
-    if not isinstance(events, Journal):  # a stream loses its first events first, so it has no earlier one to miss
-        return ""
-    is_removed = await may_be_removed(events.store, seen.number)
-    return "" if is_removed and (await last_restore(events.store)).has_kept(seen.number, "") else REPLACED
+    if isinstance(events, Journal):
+        return "" if await is_same_event(events.reader, seen.number, seen.checksum, "a feed's client") else REPLACED
+    # A stream loses its first events first, so before an unknown one it has none that the client could miss.
+    return "" if (await id_at(events, seen.number)).checksum in (None, seen.checksum) else REPLACED

@@ -9,6 +9,7 @@ from datetime import datetime
 
 from calliope.domain.projections.erasure_reports import (
     ErasureReport,
+    adopt_views,
     delete_view_reports,
     erasure_reports,
     save_erasure_report,
@@ -61,6 +62,7 @@ async def give_up_view(journal: Journal, name: str) -> None:
     Raises:
         LookupError: no projection of this name has used the journal; nothing was written.
     """
+    await adopt_views(journal)
     divisions = await Divisions.of(journal)
     reported = {divisions.whole("projection", each) for each in await erasure_reports(journal)}
     names = sorted(await projection_names(journal) | reported)

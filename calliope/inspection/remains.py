@@ -11,6 +11,7 @@ from uuid import UUID
 
 import anyio
 
+from calliope.domain.projections.erasure_reports import adopt_views
 from calliope.errors import CalliopeError, JournalBusyError
 from calliope.inspection.erasures import UnfinishedView, checked_erasures, personal_views, views_behind
 from calliope.inspection.lost_keys import lost_keys
@@ -102,6 +103,7 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
         raise ValueError(f"name at least one person, not {subjects!r}")
     key_ids = await _keys_of(names, journal, erasures)
     replicas, removed = _replicas(journal, names, has_keys=bool(key_ids))
+    await adopt_views(journal)
     reports = await personal_views(journal)
     recorded = await erasures.after(0)
     theirs = [each for each in recorded if each.subjects is None or not names.isdisjoint(each.subjects)]

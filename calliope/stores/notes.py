@@ -32,6 +32,7 @@ class Kind(NamedTuple):
 
 
 KINDS = {
+    "calliope:adopted-view:": Kind(),
     "calliope:answered:": Kind(is_plain=True),
     "calliope:checksums:": Kind(),
     "calliope:closed:": Kind("always"),

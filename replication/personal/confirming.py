@@ -4,6 +4,7 @@ import logging
 
 import anyio
 
+from calliope.domain.projections.erasure_reports import adopt_views
 from calliope.domain.reacting.parked import in_words
 from calliope.errors import JournalClosedError
 from calliope.inspection.erasures import personal_views, views_behind
@@ -70,6 +71,7 @@ class Confirming:
         return through
 
     async def _are_views_done(self) -> bool:
+        await adopt_views(self._journal)
         reports = await personal_views(self._journal)
         erasures = await self._erasures.after(min([self._needed, *[each.erasures for each in reports.values()]]))
         needed = [each for each in erasures if each.number <= self._needed and each.subjects != frozenset()]

@@ -20,6 +20,8 @@ from calliope.domain.projections.erasure_reports import (
     ViewReport,
     delete_database_report,
     erasure_report,
+    list_view,
+    own_report,
     save_database_report,
     save_erasure_report,
     save_worker_report,
@@ -33,6 +35,7 @@ from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
+from calliope.personal.view_list import ListedView
 
 View = TypeVar("View")
 
@@ -247,11 +250,13 @@ class Erasing(Generic[View]):
             return
         has_own = report.has_personal_data and await self._report_own(report)
         shared = await erasure_report(journal, name)
+        if report.has_personal_data and not isinstance(target, Claimable):
+            await list_view(journal, ListedView(name), is_new=shared is None or not shared.has_personal_data)
         # A view that is behind holds erasures up with its own report, and only for as long as it exists.
         if report != shared and not (has_own and shared is not None and shared.erasures > report.erasures):
             await save_erasure_report(journal, name, report)
         if not report.has_personal_data and isinstance(target, Claimable) and (view_id := await target.view_id(name)):
-            await delete_database_report(journal, view_id)
+            await delete_database_report(journal, (await own_report(journal, view_id, target.place()))[0])
 
     async def _report_own(self, report: ErasureReport) -> bool:
         """Save the report of this view apart from that of its projection; return False if it can have none."""
@@ -259,7 +264,8 @@ class Erasing(Generic[View]):
         if isinstance(target, InMemory):
             await save_worker_report(journal, name, target, report)
         elif isinstance(target, Claimable):
-            view_id, saved = await target.view_id(name, create=True), await self._view.report() or report
+            view_id, own = await own_report(journal, await target.view_id(name, create=True), target.place())
+            saved = report if own is None else own.report
             # A higher number is that of a faster worker, unless the view has gone back to a backup.
             if not report.erasures < saved.erasures <= (await self._view.read())[1].erasures:
                 await save_database_report(journal, view_id, ViewReport(name, "", report, target.place()))

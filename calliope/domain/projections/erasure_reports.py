@@ -6,6 +6,9 @@ progress, which every worker replaces every few seconds.
 A projection can have several views: in several databases, or in the memory of workers. So each of these also has a
 report of its own, and the one that is furthest behind counts. That of a worker is deleted when the worker closes its
 journal or is known to have ended. Only a running worker renews its report, so only that report can expire.
+
+A restore takes the reports back, but not the views. So a view enters the `ViewList` before it gets personal data. The
+journal *adopts* each entry once: it saves the reports that it lacks, and then a note that it knows the entry.
 """
 
 import logging
@@ -13,17 +16,22 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from hashlib import blake2b
 from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import anyio
 
+from calliope.domain.projections.sql.places import has_file
 from calliope.domain.reacting.program import is_gone, this_program
 from calliope.errors import JournalError, ReadOnlyJournalError
 from calliope.event import event
 from calliope.journal import Journal
 from calliope.personal.snapshots import ERASURE_REPORT_PREFIX, VIEW_REPORT_PREFIX
+from calliope.personal.view_list import ListedView, ViewList
 from calliope.stores.notes import ids_with
+from calliope.stores.protocol import StoredSnapshot
+from calliope.stores.record import StoredType, encode_plain
 
 WORKER_RENEW_SECONDS = 15.0
 """How often a running worker renews its report."""
@@ -33,6 +41,9 @@ WORKER_LOST_SECONDS = 120.0
 
 LEAVE_SECONDS_MAX = 1.0
 """How long a worker that stops waits for the journal. A longer wait would delay a stop during an outage."""
+
+_ADOPTED_PREFIX = "calliope:adopted-view:"
+_ADOPTED = StoredType("calliope.adopted-view", 1)
 
 _logger = logging.getLogger(__name__)
 
@@ -105,6 +116,9 @@ class _Worker:
 _workers: dict[Journal, WeakKeyDictionary[object, _Worker]] = {}
 """The views in the memory of this process, for each open journal."""
 
+_listed = WeakKeyDictionary[Journal, set[tuple[str, str]]]()
+"""The names and ids of the views that this process has found in the list of a journal."""
+
 
 def report_id(name: str) -> str:
     """Return the id of the snapshot that has the report of a projection."""
@@ -139,12 +153,56 @@ async def database_report(journal: Journal, view_id: str) -> ViewReport | None:
     return None if saved is None else saved.state
 
 
+async def own_report(journal: Journal, view_id: str, place: str) -> tuple[str, ViewReport | None]:
+    """Return the id under which a view in a database reports, and its report.
+
+    A copy of a file contains the id of its original. It gets another one if the original is still in its place.
+    """
+    saved = await database_report(journal, view_id)
+    if not place or (saved is not None and saved.place == place):
+        return view_id, saved
+    copy_id = blake2b(f"{view_id} {place}".encode(), digest_size=16).hexdigest()
+    of_copy = await database_report(journal, copy_id)
+    return (copy_id, of_copy) if of_copy or (saved and has_file(saved.place)) else (view_id, saved)
+
+
+async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None:
+    """Make sure that a view is in the list. If it is new to the journal, an earlier entry may have been given up."""
+    known, key = _listed.setdefault(journal, set()), view[:2]
+    if journal.keyring is None or (key in known and not is_new):
+        return
+    listed = ViewList(journal.keyring, journal.id)
+    if is_new or key not in [each[:2] for each in await listed.views(await listed.entries())]:
+        await listed.add(view)
+    await adopt_views(journal)
+    known.add(key)
+
+
+async def adopt_views(journal: Journal) -> None:
+    """Let the listed views that the journal does not know count as views that reflect no erasure."""
+    if journal.keyring is None or journal.keyring.read_only:
+        return
+    listed, behind = ViewList(journal.keyring, journal.id), ErasureReport(0)
+    entries = {_ADOPTED_PREFIX + entry[-16:].hex(): entry for entry in await listed.entries()}
+    async for note_id in ids_with(journal.store, _ADOPTED_PREFIX):
+        entries.pop(note_id, None)
+    for note_id, (name, view_id, place) in zip(entries, await listed.views([*entries.values()]), strict=True):
+        if view_id and await database_report(journal, view_id) is None:
+            own = ViewReport(name, "", behind, place)
+            await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, own, sequence_number=1)
+        if (shared := await erasure_report(journal, name)) is None or not shared.has_personal_data:
+            await save_erasure_report(journal, name, behind)
+        await journal.store.save_snapshot(StoredSnapshot(note_id, 0, _ADOPTED, journal.now(), encode_plain(None)))
+
+
 async def save_database_report(journal: Journal, view_id: str, report: ViewReport) -> None:
     """Replace the report of a view in a database, and those of deleted files that were in its place."""
     before = await database_report(journal, view_id)
+    await list_view(journal, ListedView(report.name, view_id, report.place), is_new=before is None)
     if report != before:
         await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, report, sequence_number=1)
-    if before is None and report.place:
+    # A report without erasures may have been adopted together with that of a deleted file.
+    if report.place and (before is None or before.report.erasures == 0 < report.report.erasures):
         async for snapshot_id, other, _ in _stored_views(journal):
             is_here = isinstance(other, ViewReport) and (other.name, other.place) == (report.name, report.place)
             if is_here and snapshot_id != VIEW_REPORT_PREFIX + view_id:

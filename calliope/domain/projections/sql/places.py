@@ -2,6 +2,7 @@
 
 import os
 import platform
+from ast import literal_eval
 from pathlib import Path
 
 from calliope.domain.sqlite_files import is_journal_or_keys
@@ -17,3 +18,12 @@ def place_of(path: Path) -> str:
     real = Path(os.path.realpath(path))
     folder = real.parent.stat()
     return ascii((platform.node(), folder.st_dev, folder.st_ino, str(real)))
+
+
+def has_file(place: str) -> bool:
+    """Return whether a text of `place_of` names a file that exists on this machine."""
+    try:
+        _, _, _, name = literal_eval(place)
+        return Path(name).exists() and place_of(Path(name)) == place
+    except (OSError, SyntaxError, TypeError, ValueError):  # a target of the user's has other texts
+        return False

@@ -1,0 +1,104 @@
+"""`remains_of` counts the views that a restored journal has never seen, and the copies of a view."""
+
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+import anyio
+import pytest
+
+from calliope import Journal
+from calliope.copying import back_up
+from calliope.domain import AtLeastOnce, JournalOffsets, Projection
+from calliope.domain.sql_view import SqlView
+from calliope.inspection import give_up_view, remains_of
+from calliope.personal import Personal
+from calliope.personal.key_store import Key
+from calliope.personal.view_list import ListedView, ViewList
+from tests.integration.backups.test_plain_copies import SAMPLE, restore_unnoted
+
+pytestmark = pytest.mark.anyio
+
+
+@dataclass
+class SignedUpLate:
+    member_id: str
+    email: Annotated[str, Personal("member_id")]
+
+
+async def sign_up(journal: Journal) -> None:
+    await journal.event_stream("people", SignedUpLate).persist(SignedUpLate("17", "ada@example.org"))
+
+
+async def project(journal: Journal, path: Path) -> None:
+    async with SqlView(path, "CREATE TABLE IF NOT EXISTS member (email TEXT)") as view:
+        members = Projection("members", journal, view)
+        members.on(SignedUpLate)(lambda record, rows: rows.write("INSERT INTO member VALUES (:e)", e=record.data.email))
+        await members.catch_up()
+
+
+async def views_left(journal: Journal) -> list[str]:
+    return [each.name for each in (await remains_of(journal, "17")).views]
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres", "nats"])
+@pytest.mark.parametrize("story", ["new", "given up before the backup", "deleted"])
+async def test_views_from_after_the_backup_count_until_they_are_done(new_url, store, story, tmp_path):
+    first, second, keys = new_url(store), new_url(store), new_url("postgres" if store == "postgres" else "sqlite")
+    async with Journal.open(first, keys=keys) as journal:
+        await sign_up(journal)
+        if story == "given up before the backup":
+            await project(journal, tmp_path / "late.db")
+            await give_up_view(journal, "members")
+        await project(journal, tmp_path / "early.db")
+        await back_up(first, tmp_path / "backup")
+        await project(journal, tmp_path / "late.db")
+        mails = Projection("mails", journal, AtLeastOnce([], JournalOffsets(journal)))
+        mails.on(SignedUpLate)(lambda record, sent: sent.append(record.data.email))
+        await mails.catch_up()
+    await restore_unnoted(tmp_path / "backup", second)
+    async with Journal.open(second, keys=keys) as journal:
+        await journal.forget("17")
+        assert await views_left(journal) == ["mails", "members"]
+        await give_up_view(journal, "mails")
+        await project(journal, tmp_path / "early.db")
+        assert await views_left(journal) == ["members"]
+        if story == "deleted":
+            (tmp_path / "late.db").unlink()
+        await project(journal, tmp_path / "late.db")
+        assert not await remains_of(journal, "17")
+
+
+@pytest.mark.parametrize("order", [("view.db", "copy.db"), ("copy.db", "view.db")])
+async def test_a_copy_of_a_view_counts_apart_from_its_original(order, tmp_path):
+    async with Journal.open("memory://", keys=tmp_path / "keys.db") as journal:
+        await sign_up(journal)
+        await project(journal, tmp_path / "view.db")
+        shutil.copy(tmp_path / "view.db", tmp_path / "copy.db")
+        await project(journal, tmp_path / "copy.db")
+        await journal.forget("17")
+        for name in order:
+            assert await views_left(journal) == ["members"]
+            await project(journal, tmp_path / name)
+        assert not await remains_of(journal, "17")
+
+
+async def test_a_moved_view_stays_one_view(tmp_path):
+    async with Journal.open("memory://", keys=tmp_path / "keys.db") as journal:
+        await sign_up(journal)
+        await project(journal, tmp_path / "view.db")
+        await journal.forget("17")
+        await project(journal, (tmp_path / "view.db").rename(tmp_path / "moved.db"))
+        assert not await remains_of(journal, "17")
+
+
+async def test_concurrent_writers_extend_a_stored_list():
+    async with Journal.open("memory://", keys="memory://") as journal:
+        await journal.keyring.add([Key(*map(bytes.fromhex, pair)) for pair in SAMPLE["views"]])
+        listed, new = ViewList(journal.keyring, "0123456789abcdef"), [ListedView("x" * size) for size in range(40)]
+        async with anyio.create_task_group() as tasks:
+            for view in new:
+                tasks.start_soon(listed.add, view)
+        first, *others = await listed.views(await listed.entries())
+        assert (first, sorted(others)) == (ListedView("members", "0f" * 16, "here"), new)

@@ -4,6 +4,7 @@ import os
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import AsyncExitStack
 from datetime import datetime, timedelta
+from functools import partial
 from types import TracebackType
 from typing import Any, Self
 from uuid import UUID
@@ -25,6 +26,7 @@ from calliope.retention.closed import set_closed
 from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
+from calliope.retention.same_event import is_same_event
 from calliope.retention.stream_ends import last_record
 from calliope.runtime.shown_url import without_password
 from calliope.shared_keys.opening import open_keys
@@ -155,9 +157,8 @@ class Journal:
             raise
         self._stores.push_async_callback(self._opened.aclose)
         self._reader = WholeReader(self._opened)
-        self._joint = JointWriter(
-            self._opened, Matcher(self._reader, self._codecs), self.keyring, LEDGER_ID, last_record
-        )
+        matcher, same = Matcher(self._reader, self._codecs), partial(is_same_event, self._reader, title="a condition")
+        self._joint = JointWriter(self._opened, matcher, self.keyring, LEDGER_ID, last_record, same)
         try:
             if self._open_archive is not None:
                 store = await self._open_archive()

@@ -5,12 +5,13 @@ Each query is a read of its own. If they ended at different positions, no positi
 
 from collections.abc import Sequence
 from contextlib import aclosing
+from secrets import token_bytes
 from typing import Any, NamedTuple
 
 from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.codecs import Codecs
-from calliope.streams.conditional.query import Condition, Query, Seen, checked_queries
+from calliope.streams.conditional.query import Bookmark, Condition, Query, Seen, checked_queries
 from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
@@ -32,11 +33,13 @@ class Matcher:
         codecs: the codecs of the journal.
 
     Attributes:
+        id: differs for each opening of a journal.
         untagged: finds the events that lack declared tags.
         unknown: finds the events whose types have no class.
     """
 
     def __init__(self, reader: WholeJournal, codecs: Codecs) -> None:
+        self.id = token_bytes(8)
         self._reader = reader
         self._codecs = codecs
         self.unknown = UnknownTypes(reader, codecs.known)
@@ -50,8 +53,11 @@ class Matcher:
         setbacks = len(self._reader.tail.setbacks)
         records, through, head = await self.matches(checked_queries(queries), after, count)
         changed = Condition(*queries, after=through)
-        changed.setbacks = setbacks
-        return Seen(await decoded(decoder, records), through, through >= head, changed)
+        changed.setbacks, changed.read_by = setbacks, self.id
+        found = await decoded(decoder, records)
+        # No event matches between the last record and `through`, so a condition may begin at either.
+        changed.bookmark = Bookmark(found[-1].position, found[-1].checksum) if found else Bookmark(after)
+        return Seen(found, through, through >= head, changed)
 
     async def matches(self, queries: Sequence[Query], after: int, limit: int) -> Matches:
         """Return the first matching records after a position."""

@@ -1,9 +1,10 @@
 """`Query`, `Condition` and `Seen`: what a decision reads, and what must not have changed when it writes."""
 
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import NoneType
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from calliope.errors import shortened
 from calliope.event import definition_of
@@ -15,6 +16,8 @@ from calliope.stores.record import Selection
 from calliope.streams.selecting import each_type, selection_of
 
 E = TypeVar("E")
+
+_BOOKMARK = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8}))?")
 
 
 class Query:
@@ -75,23 +78,45 @@ class Query:
         return f"Query(tags={sorted(self.selection.tags)}, types={sorted(self.selection.types)})"
 
 
+class Bookmark(NamedTuple):
+    """The position of the last event that a reader has seen, and its checksum if that is known."""
+
+    position: int
+    checksum: int | None = None
+
+    @classmethod
+    def of(cls, after: int | str) -> Self:
+        """Return the bookmark for an argument `after`; raise `TypeError` or `ValueError` if it is invalid."""
+        if not isinstance(after, str):
+            return cls(checked_number("after", after))
+        if (found := _BOOKMARK.fullmatch(after)) is None:
+            raise ValueError(f"after must be a position or the bookmark of a read, not {shortened(after)}")
+        return cls(checked_number("after", int(found[1])), int(found[2], 16) if found[2] else None)
+
+    def __str__(self) -> str:
+        return str(self.position) if self.checksum is None else f"{self.position}-{self.checksum:08x}"
+
+
 class Condition:
     """Rules out a write if the journal has an event that matches one of some queries. Pass it as `unless`.
 
     Args:
         queries: one or more queries.
         after: only events after this position count. Without it, any matching event rules out the write. A write
-            raises `ValueError` if the journal ends before this position.
+            raises `ValueError` if the journal ends before this position. Between requests, keep `Seen.bookmark` instead
+            of a number: only that stays right across a restore.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
     """
 
-    __slots__ = ("after", "queries", "setbacks")
+    __slots__ = ("after", "bookmark", "queries", "read_by", "setbacks")
 
-    def __init__(self, *queries: Query, after: int | None = None) -> None:
+    def __init__(self, *queries: Query, after: int | str | None = None) -> None:
         self.queries = checked_queries(queries)
-        self.after = 0 if after is None else checked_number("after", after)
+        self.bookmark = Bookmark.of(0 if after is None else after)
+        self.after = self.bookmark.position
+        self.read_by = b""  # set by a read; any other open journal uses the bookmark instead of `after`
         self.setbacks: int | None = None  # set by a read; see `JointAppend.setbacks`
 
     def __repr__(self) -> str:
@@ -113,6 +138,14 @@ class Seen(Generic[E]):
     position: int
     complete: bool
     changed: Condition
+
+    @property
+    def bookmark(self) -> str:
+        """A text for `after` of a later condition with the same queries. Unlike `position`, it notices a restore.
+
+        It names the last of the records. Without records, it is the position after which the read began.
+        """
+        return str(self.changed.bookmark)
 
     @property
     def events(self) -> list[E]:

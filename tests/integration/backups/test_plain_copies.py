@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from calliope import Journal
+from calliope import Condition, ConditionFailedError, Journal, Query
 from calliope.copying import back_up, restore
 from calliope.domain import InMemory
 from calliope.retention import checksums
@@ -92,3 +92,51 @@ async def test_stored_checksums_are_read():
         note = StoredSnapshot(note_id, 0, StoredType("calliope.checksums", 1), 0, bytes.fromhex(payload))
         await journal.store.save_snapshot(note)
         assert [await checksum_at(journal.reader, position) for position in (7, 8, 9)] == [1, None, 2]
+
+
+SEAT = Query(tags="seat:7")
+
+
+async def book(journal: Journal, name: str, unless: Condition | None = None) -> None:
+    await journal.event_stream("seats", Bought).persist(Bought(name), tags="seat:7", unless=unless, event_id=name)
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+@pytest.mark.parametrize("as_text", [True, False])
+@pytest.mark.parametrize("booked", ["never", "before the backup", "and lost", "after the restore"])
+async def test_a_kept_condition_fails_if_a_restore_has_changed_its_events(new_url, store, as_text, booked, tmp_path):
+    first, second = new_url(store), new_url(store)
+    async with Journal.open(first) as journal:
+        await (book if booked == "before the backup" else buy)(journal, "Eve")
+        await back_up(first, tmp_path / "backup")
+        await (book if booked == "and lost" else buy)(journal, "Kim")
+        seen = await journal.read(SEAT, event_type=Bought)
+    unless = Condition(SEAT, after=seen.bookmark) if as_text else seen.changed
+    await restore_unnoted(tmp_path / "backup", second)
+    async with Journal.open(second) as journal:
+        await (book if booked == "after the restore" else buy)(journal, "Ben")
+        if booked in ("and lost", "after the restore"):
+            with pytest.raises(ConditionFailedError):
+                await book(journal, "Ada", unless)
+            unless = Condition(SEAT, after=(await journal.read(SEAT, event_type=Bought)).bookmark)
+        await book(journal, "Ada", unless)
+        await book(journal, "Ada", seen.changed)  # a repeated event id is recognised first
+
+
+async def test_numbers_still_work_after_a_restore_with_one_warning(new_url, tmp_path, caplog):
+    first, second = new_url("sqlite"), new_url("sqlite")
+    async with Journal.open(first) as journal:
+        await buy(journal, "tea")
+        await book(journal, "Eve", Condition(SEAT, after=1))
+        await back_up(first, tmp_path / "backup")
+    await restore(tmp_path / "backup", second)
+    async with Journal.open(second) as journal:
+        for name, warnings in [("Ada", 0), ("Ben", 1), ("Kim", 1)]:
+            await book(journal, name, Condition(SEAT, after=await journal.head()))
+            assert caplog.text.count("Keep seen.bookmark") == warnings
+
+
+@pytest.mark.parametrize("text", ["", "-1", "7-xyz", "9" * 19])
+def test_an_invalid_bookmark_is_refused(text):
+    with pytest.raises(ValueError, match="after must be"):
+        Condition(SEAT, after=text)

@@ -32,7 +32,9 @@ class Kind(NamedTuple):
 
 
 KINDS = {
+    "calliope:adopted-view:": Kind(),
     "calliope:answered:": Kind(is_plain=True),
+    "calliope:checksums:": Kind(),
     "calliope:closed:": Kind("always"),
     "calliope:compared-tags": Kind(),
     "calliope:copy": Kind("never"),

@@ -45,6 +45,7 @@ KINDS = {
     "calliope:has-keys": Kind("always"),
     "calliope:job:": Kind(),
     "calliope:lineage:": Kind(is_plain=True),
+    "calliope:listed-types": Kind(),
     "calliope:outbox:": Kind(),
     "calliope:place": Kind("never"),
     "calliope:process:": Kind(is_place=True),

@@ -69,7 +69,7 @@ class Notes:
         self, notes: Mapping[bytes, tuple[int, int, bytes]], keys: Mapping[str, bytes]
     ) -> dict[str, tuple[int, int]]:
         found = {name: notes[key] for name, key in keys.items() if key in notes}
-        anchors = {position: await self._anchor(position) for position in {note[0] for note in found.values()}}
+        anchors = {position: await self.anchor(position) for position in {note[0] for note in found.values()}}
         # An untagged position that is too high makes queries slower, never wrong.
         return {name: (at if anchors[at] == anchor else 0, last) for name, (at, last, anchor) in found.items()}
 
@@ -79,16 +79,16 @@ class Notes:
 
     async def note_warning(self, *about: str) -> None:
         """Note that a warning was logged."""
-        with _if_possible():
+        with if_possible():
             await self._add({_digest(*about): (0, 0, b"")})
 
     async def save(self, through: int, last_untagged: Mapping[bytes, int], setbacks: int) -> None:
         """Note that some types were compared through a position, unless the journal has had more setbacks since."""
-        with _if_possible():
+        with if_possible():
             new, earlier = {}, max(through - SPARE_DISTANCE, 0)
-            if earlier and (anchor := await self._anchor(earlier)):
+            if earlier and (anchor := await self.anchor(earlier)):
                 new = {_digest(key): (earlier, last, anchor) for key, last in last_untagged.items()}
-            anchor = await self._anchor(through)
+            anchor = await self.anchor(through)
             if anchor is not None and setbacks == len(self._reader.tail.setbacks):
                 await self._add(new | {key: (through, last, anchor) for key, last in last_untagged.items()})
 
@@ -101,7 +101,7 @@ class Notes:
         found = await self._reader.load_snapshot(NOTES_ID, through=0)
         return {} if found is None or found.payload is None or found.type != _TYPE else _decode(found.payload)
 
-    async def _anchor(self, position: int) -> bytes | None:
+    async def anchor(self, position: int) -> bytes | None:
         """Return the anchor of the first record from a position on, or None if there is none."""
         page = await self._reader.read_all(Selection(skip_removed=True), after=max(position - 1, 0), limit=1)
         if not page.records:
@@ -121,7 +121,8 @@ def recipe_of(classes: Iterable[type]) -> str:
 
 
 @contextmanager
-def _if_possible() -> Iterator[None]:
+def if_possible() -> Iterator[None]:
+    """Give up saving a note if the journal fails or takes long."""
     try:
         with anyio.move_on_after(SAVE_SECONDS_MAX):
             yield

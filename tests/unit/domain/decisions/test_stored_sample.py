@@ -8,6 +8,7 @@ import pytest
 from calliope import EventsRemovedError, Journal, Query, UnknownEventTypeError
 from calliope.retention.ledger import ledger_of
 from calliope.stores.record import decode_plain
+from calliope.streams.conditional import listing
 from calliope.streams.conditional.notes import NOTES_ID, Notes
 from tests.data.stored import write_decisions
 from tests.data.stored.write_decisions import Booked
@@ -36,3 +37,13 @@ async def test_the_second_sample_describes_its_removed_events(tmp_path):
         booked, at_the_door = (await ledger_of(journal.store)).gaps
         assert (len(booked.tag_recipe), at_the_door.bases) == (16, ("sample.booked",))
         assert [booked.may_have_kinds_of([tag]) for tag in ("seat:8", "hall:8")] == [True, False]
+
+
+@pytest.mark.anyio
+async def test_the_third_sample_has_a_listing_of_its_types(tmp_path, monkeypatch):
+    path, sample = tmp_path / "j.db", Path(write_decisions.__file__).with_name("decisions-3.db.gz")
+    path.write_bytes(gzip.decompress(sample.read_bytes()))
+    monkeypatch.delattr(listing, "lineages_of")  # so that no event can supply them
+    async with Journal.open(path) as journal:
+        found = await listing.Listing(journal.reader).between(0, await journal.head())
+        assert ("BookedAtTheDoor", ("sample.booked",)) in found

@@ -22,8 +22,9 @@ from calliope.domain import Decider, Decisions
 from calliope.event_log import import_rows
 from calliope.event_log.msgpack_records import export_msgpack, read_msgpack
 from calliope.stores.protocol import AppendRequest
-from calliope.stores.record import NewEvent, StoredType, SubclassAttributes, encode_plain
-from calliope.streams.conditional.listing import NEWEST_RECORDS
+from calliope.stores.record import Attributes, NewEvent, StoredType, SubclassAttributes, encode_plain
+from calliope.streams.conditional import listing
+from calliope.streams.conditional.untagged import NOTE_POSITIONS
 from tests.unit.calliope.sqlite.damaged_journals import execute
 
 pytestmark = pytest.mark.anyio
@@ -247,7 +248,7 @@ async def test_a_type_that_becomes_a_subclass_stops_the_write(journal, monkeypat
     assert await journal.store.stream("hall") is None
 
 
-@pytest.mark.parametrize("later_count", [1, 2 * NEWEST_RECORDS])
+@pytest.mark.parametrize("later_count", [1, NOTE_POSITIONS])
 @pytest.mark.parametrize("has_read", [False, True])
 async def test_the_bases_are_found_among_the_events_of_older_programs(tmp_path, later_count, has_read):
     async with Journal.open(tmp_path / "j.db") as journal, Journal.open(tmp_path / "j.db") as other:
@@ -297,3 +298,45 @@ async def test_a_damaged_event_of_another_type_stops_no_query(tmp_path):
         assert (await journal.read(Query(tags="seat:7", types=Booked))).events == [Booked(7)]
         with pytest.raises(UnknownEventTypeError, match="subclass"):
             await journal.read(Query(tags="seat:8", types=Booked))
+
+
+@pytest.mark.parametrize("name", ["Gift", "unknown.cleaned"])
+async def test_bases_that_only_an_old_event_has_are_found_and_noted(tmp_path, monkeypatch, name):
+    async with Journal.open(tmp_path / "j.db") as journal:
+        await another_program_writes(journal, name, "unknown.booked")
+        newer = NewEvent(StoredType(name, 1), encode_plain({"seat": 1}), Attributes(tags=("seat:1",)))
+        await journal.store.append(AppendRequest("other", "plain", [newer] * NOTE_POSITIONS, 0))
+    for _ in range(2):
+        async with Journal.open(tmp_path / "j.db") as journal:
+            with pytest.raises(UnknownEventTypeError, match="subclass"):
+                await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown=name))
+        monkeypatch.delattr(listing, "lineages_of", raising=False)  # the second start reads only the note
+
+
+async def test_a_listing_of_other_events_does_not_count(tmp_path):
+    async with Journal.open("memory://") as first, Journal.open(tmp_path / "j.db") as restored:
+        await restored.store.take_id(first.store.journal_id)
+        await another_program_writes(restored, "unknown.cleaned", "unknown.booked")
+        for journal in (first, restored):
+            await journal.event_stream("hall", Booked).persist([Booked(3)] * NOTE_POSITIONS)
+        await first.read(Query(tags="seat:7", types=Booked))
+        await restored.store.save_snapshot(await first.store.load_snapshot(listing.LISTING_ID, through=0))
+    async with Journal.open(tmp_path / "j.db") as restored:
+        with pytest.raises(UnknownEventTypeError, match="subclass"):
+            await restored.read(Query(tags="seat:7", types=Booked))
+
+
+@pytest.mark.parametrize("when", ["before the read", "after the read", "without a read"])
+async def test_the_option_logs_a_class_that_was_renamed_with_its_tag(journal, monkeypatch, caplog, when):
+    query = Query(tags="seat:7", types=Booked, ignore_unknown=())
+    await book(journal, monkeypatch, query, when, "PlaceTaken", tag="place:{}", field="place")
+    await journal.read(query)
+    assert ["unknown types ['PlaceTaken']" in message for message in caplog.messages] == [True]
+
+
+async def test_a_class_that_cannot_read_the_old_events_of_its_name_is_logged_once(journal, caplog):
+    await another_program_writes(journal, "unknown.cleaned", field="place")
+    await another_program_writes(journal, "unknown.cleaned")
+    for _ in range(2):
+        await journal.read(Query(tags="seat:7", types=Booked))
+    assert ["'unknown.cleaned' cannot read the first event" in message for message in caplog.messages] == [True]

@@ -200,6 +200,7 @@ class PostgresKeys:
         pauses = Pauses(self._address.timeout)  # the wait for the lock counts, so that callers do not wait in turn
         may_wait, has_failed = not ON_EVENT_LOOP.get(), False
         with self._turn(may_wait=may_wait):
+            address = self._address
             while True:
                 try:
                     self._connection = self._connection or self._address.connect()
@@ -220,6 +221,7 @@ class PostgresKeys:
                             pauses.allows_another() if is_read_only(error) else may_repeat(error, self._address, pauses)
                         )
                     ):
+                        self._address = address  # a server that has refused a write still answers reads
                         raise translated(error, self._address.shown) from error
 
     @contextmanager

@@ -18,6 +18,7 @@ from calliope.domain.projections.erasure_reports import (
     WORKER_RENEW_SECONDS,
     ErasureReport,
     ViewReport,
+    adopt_views,
     delete_database_report,
     erasure_report,
     list_view,
@@ -250,11 +251,11 @@ class Erasing(Generic[View]):
             return
         has_own = report.has_personal_data and await self._report_own(report)
         shared = await erasure_report(journal, name)
-        if report.has_personal_data and not isinstance(target, Claimable):
-            await list_view(journal, ListedView(name), is_new=shared is None or not shared.has_personal_data)
         # A view that is behind holds erasures up with its own report, and only for as long as it exists.
         if report != shared and not (has_own and shared is not None and shared.erasures > report.erasures):
             await save_erasure_report(journal, name, report)
+        if report.has_personal_data and not isinstance(target, Claimable):
+            await list_view(journal, ListedView(name), is_new=shared is None or not shared.has_personal_data)
         if not report.has_personal_data and isinstance(target, Claimable) and (view_id := await target.view_id(name)):
             await delete_database_report(journal, (await own_report(journal, view_id, target.place()))[0])
 
@@ -264,9 +265,13 @@ class Erasing(Generic[View]):
         if isinstance(target, InMemory):
             await save_worker_report(journal, name, target, report)
         elif isinstance(target, Claimable):
-            view_id, own = await own_report(journal, await target.view_id(name, create=True), target.place())
+            original_id, place = await target.view_id(name, create=True), target.place()
+            view_id, own = await own_report(journal, original_id, place)
+            if own is None:  # after a restore, only the list tells a copy from its original
+                await adopt_views(journal)
+                view_id, own = await own_report(journal, original_id, place)
             saved = report if own is None else own.report
             # A higher number is that of a faster worker, unless the view has gone back to a backup.
             if not report.erasures < saved.erasures <= (await self._view.read())[1].erasures:
-                await save_database_report(journal, view_id, ViewReport(name, "", report, target.place()))
+                await save_database_report(journal, view_id, ViewReport(name, "", report, place), original_id)
         return isinstance(target, InMemory | Claimable)

@@ -9,6 +9,9 @@ journal or is known to have ended. Only a running worker renews its report, so o
 
 A restore takes the reports back, but not the views. So a view enters the `ViewList` before it gets personal data. The
 journal *adopts* each entry once: it saves the reports that it lacks, and then a note that it knows the entry.
+
+Any process may adopt while a view reports. So an adopted report has the sequence number 0, and the view's own, with the
+number 1, hides it. A view reports before it enters the list, so without a restore no report is adopted.
 """
 
 import logging
@@ -44,6 +47,21 @@ LEAVE_SECONDS_MAX = 1.0
 
 _ADOPTED_PREFIX = "calliope:adopted-view:"
 _ADOPTED = StoredType("calliope.adopted-view", 1)
+
+_CANNOT_LIST = (
+    "projection %r cannot list its view in the store of keys (%r). Start it once with the right to add keys. Until"
+    " then, run it after each restore of the journal, or `remains_of` may overlook its view"
+)
+
+_UNKNOWN_VIEW = (
+    "erasures now wait for a view of projection %r (%s), which has run after this journal's backup or on a copy of this"
+    " journal. Run the projection on that view, or delete the view and call give_up_view"
+)
+
+_GONE_COPY = (
+    "erasures no longer wait for a copy of the view of projection %r, because its file is not found (%s). If it exists"
+    " elsewhere, delete it or run the projection on it"
+)
 
 _logger = logging.getLogger(__name__)
 
@@ -117,7 +135,7 @@ _workers: dict[Journal, WeakKeyDictionary[object, _Worker]] = {}
 """The views in the memory of this process, for each open journal."""
 
 _listed = WeakKeyDictionary[Journal, set[tuple[str, str]]]()
-"""The names and ids of the views that this process has found in the list of a journal."""
+"""The names and ids of the views that this process has listed for a journal, or has failed to list."""
 
 
 def report_id(name: str) -> str:
@@ -161,9 +179,13 @@ async def own_report(journal: Journal, view_id: str, place: str) -> tuple[str, V
     saved = await database_report(journal, view_id)
     if not place or (saved is not None and saved.place == place):
         return view_id, saved
-    copy_id = blake2b(f"{view_id} {place}".encode(), digest_size=16).hexdigest()
+    copy_id = _copy_id(view_id, place)
     of_copy = await database_report(journal, copy_id)
     return (copy_id, of_copy) if of_copy or (saved and has_file(saved.place)) else (view_id, saved)
+
+
+def _copy_id(view_id: str, place: str) -> str:
+    return blake2b(f"{view_id} {place}".encode(), digest_size=16).hexdigest()
 
 
 async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None:
@@ -173,7 +195,10 @@ async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None
         return
     listed = ViewList(journal.keyring, journal.id)
     if is_new or key not in [each[:2] for each in await listed.views(await listed.entries())]:
-        await listed.add(view)
+        try:
+            await listed.add(view)
+        except Exception as error:  # a projection needs only to read keys, and a program's own store raises any error
+            _logger.warning(_CANNOT_LIST, view.name, error)
     await adopt_views(journal)
     known.add(key)
 
@@ -183,30 +208,47 @@ async def adopt_views(journal: Journal) -> None:
     if journal.keyring is None or journal.keyring.read_only:
         return
     listed, behind = ViewList(journal.keyring, journal.id), ErasureReport(0)
+    save = partial(journal.snapshots.save_snapshot, sequence_number=0)
     entries = {_ADOPTED_PREFIX + entry[-16:].hex(): entry for entry in await listed.entries()}
     async for note_id in ids_with(journal.store, _ADOPTED_PREFIX):
         entries.pop(note_id, None)
     for note_id, (name, view_id, place) in zip(entries, await listed.views([*entries.values()]), strict=True):
-        if view_id and await database_report(journal, view_id) is None:
-            own = ViewReport(name, "", behind, place)
-            await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, own, sequence_number=1)
-        if (shared := await erasure_report(journal, name)) is None or not shared.has_personal_data:
-            await save_erasure_report(journal, name, behind)
+        own, shared = view_id and await database_report(journal, view_id), await erasure_report(journal, name)
+        if not (own if view_id else shared and shared.has_personal_data):
+            _logger.warning(_UNKNOWN_VIEW, name, place or "no file")
+            if view_id:
+                await save(VIEW_REPORT_PREFIX + view_id, ViewReport(name, "", behind, place))
+            elif shared is not None:  # it says that there is no personal data, and would hide an adopted report
+                await save_erasure_report(journal, name, behind)
+        if shared is None:
+            await save(report_id(name), behind)
         await journal.store.save_snapshot(StoredSnapshot(note_id, 0, _ADOPTED, journal.now(), encode_plain(None)))
 
 
-async def save_database_report(journal: Journal, view_id: str, report: ViewReport) -> None:
-    """Replace the report of a view in a database, and those of deleted files that were in its place."""
-    before = await database_report(journal, view_id)
-    await list_view(journal, ListedView(report.name, view_id, report.place), is_new=before is None)
+async def save_database_report(journal: Journal, view_id: str, report: ViewReport, original_id: str) -> None:
+    """Replace the report of a view in a database. Delete those of files that it has replaced, and of its lost copies.
+
+    Args:
+        journal: the journal.
+        view_id: the id under which the view reports; see `own_report`.
+        report: what it reflects.
+        original_id: the id in its database, which all its copies have too.
+    """
+    before, is_first = await database_report(journal, view_id), (report.name, view_id) not in _listed.get(journal, ())
     if report != before:
         await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, report, sequence_number=1)
-    # A report without erasures may have been adopted together with that of a deleted file.
-    if report.place and (before is None or before.report.erasures == 0 < report.report.erasures):
-        async for snapshot_id, other, _ in _stored_views(journal):
-            is_here = isinstance(other, ViewReport) and (other.name, other.place) == (report.name, report.place)
-            if is_here and snapshot_id != VIEW_REPORT_PREFIX + view_id:
-                await journal.snapshots.delete_snapshots(snapshot_id)
+    await list_view(journal, ListedView(report.name, view_id, report.place), is_new=before is None)
+    if not report.place or (report == before and not is_first):
+        return
+    async for snapshot_id, other, _ in _stored_views(journal):
+        other_id = snapshot_id.removeprefix(VIEW_REPORT_PREFIX)
+        if not isinstance(other, ViewReport) or other.name != report.name or other_id == view_id:
+            continue
+        if other.place == report.place:
+            await delete_database_report(journal, other_id)
+        elif other_id in (original_id, _copy_id(original_id, other.place)) and not has_file(other.place):
+            _logger.warning(_GONE_COPY, other.name, other.place)
+            await delete_database_report(journal, other_id)
 
 
 async def delete_database_report(journal: Journal, view_id: str) -> None:

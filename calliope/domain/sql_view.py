@@ -58,8 +58,8 @@ from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.errors import StorageError
 from calliope.flow.arguments import check_count
+from calliope.runtime.forks import fork_count
 from calliope.runtime.needs_asyncio import check_asyncio
-from calliope.stores.lanes.forks import fork_count
 from calliope.stores.sqlite.files.open_file import OpenFile
 
 T = TypeVar("T")

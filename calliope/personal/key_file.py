@@ -23,7 +23,7 @@ import apsw
 
 from calliope.errors import JournalBusyError, KeyStoreError
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key, forked_error
-from calliope.stores.lanes.forks import fork_count
+from calliope.runtime.forks import fork_count
 from calliope.stores.sqlite.connection import leave_log_alone
 from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.open_file import OpenFile

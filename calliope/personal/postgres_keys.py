@@ -20,7 +20,7 @@ from psycopg.sql import SQL, Identifier
 
 from calliope.errors import CalliopeError, KeyStoreError, StorageError
 from calliope.personal.key_store import KEY_ID_BYTES, ON_EVENT_LOOP, SECRET_BYTES, Key, forked_error
-from calliope.stores.lanes.forks import fork_count
+from calliope.runtime.forks import fork_count
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_read_only, translated
 from calliope.stores.postgres.client.rows import Connection

@@ -1,1 +1,1 @@
-"""Small parts that several folders use: owned tasks, bounded caches, times, spans, type hints, URLs without secrets."""
+"""Small parts that several folders use: tasks, wake-ups, forks, caches, times, spans, type hints, shown URLs."""

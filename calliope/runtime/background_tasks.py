@@ -27,6 +27,18 @@ def single_error() -> Iterator[None]:
         raise error from error.__cause__
 
 
+@contextmanager
+def first_error() -> Iterator[None]:
+    """Raise the first error of a task group without the group. One fault usually ends all partitions at once."""
+    try:
+        yield
+    except ExceptionGroup as group:
+        error: Exception = group
+        while isinstance(error, ExceptionGroup):
+            error = error.exceptions[0]
+        raise error from error.__cause__
+
+
 def _single(error: BaseException) -> BaseException:
     """Return the only error in nested groups of one error; otherwise return the error unchanged."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:

@@ -17,7 +17,7 @@ import anyio.from_thread
 from anyio.lowlevel import EventLoopToken, current_token
 
 from calliope.flow import Source
-from calliope.stores.lanes.forks import fork_count
+from calliope.runtime.forks import fork_count
 from calliope.synchronous.greenlets import has_gevent_threads, start_real_thread, wait_in_greenlet, warn_of_eventlet
 
 T = TypeVar("T")

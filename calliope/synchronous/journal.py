@@ -14,7 +14,7 @@ from calliope.domain import Decider, Decisions, Projection, Repository
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.key_store import KeyStore
-from calliope.stores.lanes.event_loop import EventLoop
+from calliope.runtime.event_loop import EventLoop
 from calliope.stores.opening import Durability, path_of
 from calliope.streams.conditional.query import Query
 from calliope.streams.event_stream import MicrosecondClock, system_clock

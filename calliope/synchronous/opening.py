@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 from calliope.domain import Projection
 from calliope.errors import JournalClosedError
 from calliope.journal import Journal
-from calliope.stores.lanes.forks import fork_count
+from calliope.runtime.forks import fork_count
 from calliope.stores.memory import MemoryStore
 from calliope.synchronous.bridge import ThreadBridge
 

@@ -15,7 +15,7 @@ import msgpack  # type: ignore[import-untyped]
 from anyio.abc import ByteStream, SocketAttribute
 from anyio.streams.buffered import BufferedByteReceiveStream
 
-from calliope.stores.lanes.forks import keep_from_children
+from calliope.runtime.forks import keep_from_children
 from replication.asgi.connecting import CutOffError, NotServedError
 
 _LOST = (anyio.BrokenResourceError, anyio.IncompleteRead, ConnectionError)

@@ -13,7 +13,7 @@ import anyio
 from aiohttp import web
 from yarl import URL
 
-from calliope.stores.lanes.forks import keep_from_children
+from calliope.runtime.forks import keep_from_children
 from calliope.web.protocol import Scope, as_url_text
 
 T = TypeVar("T")

@@ -20,7 +20,7 @@ import anyio
 from aiohttp import web
 
 from calliope import JournalBusyError
-from calliope.stores.lanes.forks import keep_from_children
+from calliope.runtime.forks import keep_from_children
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, as_sent_by_client
 from replication.http_api.server import ENDING_SECONDS
 from replication.restarts.node_lock import try_lock

@@ -20,7 +20,7 @@ import anyio
 from anyio.abc import ByteStream, SocketAttribute, SocketListener
 
 from calliope.runtime.background_tasks import owned, single_error
-from calliope.stores.lanes.forks import keep_from_children
+from calliope.runtime.forks import keep_from_children
 from crdts import Crdt, Operation
 from replication.asgi.channel import Channel
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, CutOffError

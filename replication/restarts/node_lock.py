@@ -13,8 +13,8 @@ from typing import Any
 from anyio import sleep_forever
 
 from calliope import JournalBusyError
+from calliope.runtime.forks import keep_from_children
 from calliope.stores.files import open_beside, open_to_read
-from calliope.stores.lanes.forks import keep_from_children
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import SharedReplicaStore
 from calliope.stores.sqlite import SqliteStore

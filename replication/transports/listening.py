@@ -4,8 +4,8 @@ import asyncio
 import socket
 from typing import Any
 
+from calliope.runtime.forks import keep_from_children
 from calliope.runtime.needs_asyncio import check_asyncio
-from calliope.stores.lanes.forks import keep_from_children
 from replication.addresses import joined
 from replication.errors import ListenError
 

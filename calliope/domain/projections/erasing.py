@@ -29,7 +29,6 @@ from calliope.domain.projections.erasure_reports import (
 )
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.progress import first_of
 from calliope.domain.projections.rebuild import Rebuild
 from calliope.domain.projections.target import Claimable, Erasable, InMemory, can_rebuild
 from calliope.domain.reacting.parked import in_words
@@ -37,6 +36,7 @@ from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
 from calliope.personal.view_list import ListedView
+from calliope.runtime.waking import first_of
 
 View = TypeVar("View")
 

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.projections.batches import Batches
-from calliope.domain.projections.progress import first_of
 from calliope.domain.projections.selection import ProjectionSelection, Record
 from calliope.domain.reacting.parked import Parked, parked_unread
 from calliope.domain.reacting.partitions import Partition
@@ -20,6 +19,7 @@ from calliope.domain.reacting.stop import Stop
 from calliope.flow import Inlet, Source
 from calliope.flow.running.closing import opened
 from calliope.personal.forgetting import Erasure, Erasures
+from calliope.runtime.waking import first_of
 from calliope.streams.reading import PAGE_RECORDS_MIN
 
 View = TypeVar("View")

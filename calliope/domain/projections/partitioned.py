@@ -20,9 +20,10 @@ from calliope.domain.projections.target import AtLeastOnce
 from calliope.domain.projections.waiting import Waiting
 from calliope.domain.reacting.leader_election import Turn
 from calliope.domain.reacting.partitions import Division, Partition
-from calliope.domain.reacting.sharing import first_error, run_share
+from calliope.domain.reacting.sharing import run_share
 from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
+from calliope.runtime.background_tasks import first_error
 
 View = TypeVar("View")
 

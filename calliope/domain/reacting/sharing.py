@@ -4,8 +4,7 @@ The processes stand in one queue. Of n processes, the one at place k runs the pa
 Two processes may disagree about the queue for a moment. That only delays a partition, because its `Turn` decides.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import anyio
@@ -15,6 +14,7 @@ from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.partitions import Division, Partition
 from calliope.domain.reacting.stop import Stop
 from calliope.flow import Clock
+from calliope.runtime.background_tasks import first_error
 
 
 async def run_share(
@@ -52,15 +52,3 @@ async def run_share(
     with first_error():
         async with division.members() as member, anyio.create_task_group() as tasks:
             await follow_queue(member)
-
-
-@contextmanager
-def first_error() -> Iterator[None]:
-    """Raise the first error of a task group without the group. One fault usually ends all partitions at once."""
-    try:
-        yield
-    except ExceptionGroup as group:
-        error: Exception = group
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
-        raise error from error.__cause__

@@ -39,7 +39,7 @@ import anyio
 import msgspec
 
 from calliope.errors import JournalClosedError, StorageError
-from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
+from calliope.runtime.event_loop import EventLoop, EventLoopEndedError, Waiter
 from calliope.stores.lanes.queues import new_queue
 from calliope.stores.lanes.turns import TURN_REQUESTS_MIN, Turns
 

@@ -21,7 +21,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Generic, TypeVar, cast
 
 from calliope.errors import JournalClosedError
-from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
+from calliope.runtime.event_loop import EventLoop, EventLoopEndedError, Waiter
 from calliope.stores.lanes.queues import new_queue
 
 R = TypeVar("R")

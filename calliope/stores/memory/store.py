@@ -17,8 +17,8 @@ from calliope.errors import (
     StreamKindError,
 )
 from calliope.limits import POSITION_MAX, checked_number
+from calliope.runtime.event_loop import EventLoop
 from calliope.stores.conditions import JointAppend, check_among, repeated
-from calliope.stores.lanes.event_loop import EventLoop
 from calliope.stores.log_tail import LogTail
 from calliope.stores.memory.log import GatheredOperations, MemoryLog
 from calliope.stores.memory.snapshots import MemorySnapshots

@@ -35,7 +35,7 @@ import anyio.to_thread
 
 from calliope.errors import CalliopeError, EventsRemovedError, JournalClosedError
 from calliope.limits import POSITION_MAX, checked_number
-from calliope.stores.lanes.forks import fork_count
+from calliope.runtime.forks import fork_count
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims
 from calliope.stores.nats.client.address import NatsAddress

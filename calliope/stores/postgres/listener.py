@@ -18,7 +18,7 @@ import psycopg
 from psycopg.sql import SQL, Identifier
 
 from calliope.errors import CalliopeError
-from calliope.stores.lanes.event_loop import EventLoopEndedError
+from calliope.runtime.event_loop import EventLoopEndedError
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.reading.reader import Connection, PostgresReader
 from calliope.stores.retry import Pauses

@@ -20,9 +20,9 @@ import apsw
 
 from calliope.errors import JournalClosedError
 from calliope.limits import POSITION_MAX
+from calliope.runtime.forks import fork_count
 from calliope.stores.conditions import JointAppend
 from calliope.stores.lanes.commit_lane import CommitLane
-from calliope.stores.lanes.forks import fork_count
 from calliope.stores.lanes.read_lane import ReadLane
 from calliope.stores.log_tail import LogTail
 from calliope.stores.protocol import AppendRequest, StoredSnapshot

@@ -16,7 +16,7 @@ import anyio
 from sqlalchemy import Engine
 
 from calliope.domain.projections.sql.postgres_engines import postgres_engine
-from calliope.stores.lanes.forks import fork_count
+from calliope.runtime.forks import fork_count
 
 READERS = 8
 """How many queries run at once, by default."""

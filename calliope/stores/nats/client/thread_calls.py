@@ -19,7 +19,7 @@ from typing import Any, Generic, TypeVar, cast
 import anyio
 
 from calliope.errors import JournalClosedError
-from calliope.stores.lanes.event_loop import EventLoop, EventLoopEndedError, Waiter
+from calliope.runtime.event_loop import EventLoop, EventLoopEndedError, Waiter
 from calliope.stores.nats.client.one_connection_loop import OneConnectionLoop
 
 T = TypeVar("T")

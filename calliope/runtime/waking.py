@@ -1,0 +1,41 @@
+"""Waiting for changes and for several things at once.
+
+To wake a single task, use `Signal` of `calliope.flow.running.pump`. It is there because this folder depends on flows.
+"""
+
+from collections.abc import Awaitable, Callable
+
+import anyio
+
+
+class Changes:
+    """Wakes all tasks that wait for the next change of something."""
+
+    def __init__(self) -> None:
+        self._next: anyio.Event | None = None
+
+    def next(self) -> anyio.Event:
+        """Return an event that the next change sets. Get it before you look, so that no change is missed."""
+        self._next = self._next or anyio.Event()
+        return self._next
+
+    def announce(self) -> None:
+        """Note a change."""
+        if self._next is not None:
+            self._next.set()
+            self._next = None
+
+
+async def first_of(*waits: Callable[[], Awaitable[object]]) -> None:
+    """Return when the first of several waits has ended, and cancel the others."""
+
+    async def end_all(wait: Callable[[], Awaitable[object]]) -> None:
+        await wait()
+        tasks.cancel_scope.cancel()
+
+    try:
+        async with anyio.create_task_group() as tasks:
+            for wait in waits:
+                tasks.start_soon(end_all, wait)
+    except ExceptionGroup as errors:  # a closed journal ends all waits, and callers expect its error without a group
+        raise errors.exceptions[0] from errors.exceptions[0].__cause__

@@ -33,7 +33,7 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if find_spec("click") and version("click").startswith("8.1."):
         _separate_streams_of_click()
-    if hasattr(config, "workerinput"):  # without pytest-xdist, somebody may be using a debugger
+    if hasattr(config, "workerinput"):  # a run without pytest-xdist may pause in a debugger
         config.pluginmanager.register(Watchdog())
 
 

@@ -197,6 +197,8 @@ class SqlView:
 
         In a view of mapped classes, `select(Order)` returns objects, which refuse assignments. Their own relationships
         are loaded, unless the query has options.
+
+        After an error or a cancellation, a `SELECT` that writes, for example through a function, may have committed.
         """
         if self._mapped_tables and not isinstance(query, str) and query.is_select:
             return await self._load(lambda session: mapped.fetch(session, query, values))

@@ -24,7 +24,7 @@ class Undo(NamedTuple):
     """What an undo did to a counter.
 
     Attributes:
-        taken: The number of the operation, of the same replica, whose amount it took back; 0 if there is none.
+        taken: The number of the replica's own operation that it reversed; 0 if there is none.
         restores: Whether it brought removed amounts back.
     """
 

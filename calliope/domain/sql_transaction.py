@@ -11,6 +11,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
+from calliope.domain.projections.sql.orm.routines import Routines
 from calliope.domain.projections.sql.together import PlainText, Writes, can_send_together, send_together
 
 T = TypeVar("T")
@@ -40,12 +41,14 @@ class SqlTransaction:
     Args:
         connection: a connection with an open transaction.
         tables: the tables of a view of mapped classes.
-        routines: the SQL of its triggers and functions.
+        routines: what its database does by itself.
     """
 
-    def __init__(self, connection: AsyncConnection, tables: Collection[Table] = (), routines: str = "") -> None:
+    def __init__(
+        self, connection: AsyncConnection, tables: Collection[Table] = (), routines: Routines | None = None
+    ) -> None:
         self._connection = connection
-        self._tables, self._routines = tables, routines
+        self._tables, self._routines = tables, routines or Routines()
         self._queue: list[Writes | Changes] = []
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
@@ -147,6 +150,7 @@ class SqlTransaction:
         return None if self._objects is None else self._finish()
 
     async def _finish(self) -> None:
+        self._own_objects().is_handled = True
         await self.flush()
         self._release()
 

@@ -34,8 +34,8 @@ from calliope.domain.projections.sql.moments import for_one_query, one_moment, r
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
 from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
-from calliope.domain.projections.sql.orm.effects import routines_in
 from calliope.domain.projections.sql.orm.guards import reading_session
+from calliope.domain.projections.sql.orm.routines import Routines
 from calliope.domain.projections.sql.places import place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,
@@ -106,7 +106,7 @@ class SqlView:
         self._definitions = mapped.definitions_in(definitions)
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
-        self._routines, self._options = routines_in(definitions), options_of(database)
+        self._routines, self._options = Routines(), options_of(database)
         self._pooled = database if needs_postgres_engine(database) else None
         self._pool: SharedPool | None = None
         if self._pooled is not None:
@@ -266,6 +266,8 @@ class SqlView:
             if entry.position != offset:
                 await connection.commit()  # nothing has changed, and psycopg forgets its statements at a rollback
                 raise OffsetMovedError(name, offset, entry.position, None if is_replaced else entry.lineage)
+            if self._mapped_tables:
+                self._routines = await connection.run_sync(self._routines.current)
             rows = SqlTransaction(connection, self._mapped_tables, self._routines)
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers

@@ -19,14 +19,15 @@ from sqlalchemy.exc import InvalidRequestError, MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.orm import ColumnProperty, MapperProperty, ORMExecuteState, RelationshipProperty, Session
 from sqlalchemy.orm.attributes import flag_modified
-from sqlalchemy.orm.base import NO_VALUE
 from sqlalchemy.util import await_only
 
 from calliope.domain.outbox.connections import STORES_VIEW
-from calliope.domain.projections.sql.orm.effects import Effects
+from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
 from calliope.domain.projections.sql.orm.read_only import seal
+from calliope.domain.projections.sql.orm.relationships import outdated
+from calliope.domain.projections.sql.orm.routines import Routines
 
 T = TypeVar("T")
 
@@ -56,16 +57,19 @@ class Objects:
     Args:
         connection: the connection of the batch.
         tables: the tables of the view.
-        routines: the SQL of its triggers and functions.
+        routines: what its database does by itself.
         queue: the queue of the transaction.
         flush: sends that queue.
+
+    Attributes:
+        is_handled: whether the handler has returned, so that nobody reads the objects any more.
     """
 
     def __init__(
         self,
         connection: AsyncConnection,
         tables: Collection[Table],
-        routines: str,
+        routines: Routines,
         queue: list[Any],
         flush: Callable[[], Awaitable[None]],
     ) -> None:
@@ -73,10 +77,11 @@ class Objects:
         self._routines = routines
         self._session = _Session(connection.sync_connection, autoflush=False, join_transaction_mode="rollback_only")
         self._held: dict[State, object] = {}  # SQLAlchemy would let go of an object that was changed only in place
-        self._withheld: dict[tuple[State, str], object] = {}
+        self._withheld: dict[tuple[State, str], tuple[object, object]] = {}
+        self._started: set[Change] = set()  # what routines have done because of SQLAlchemy's own statements
         self._in_place = InPlace()
         self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
-        self._may_be_stale = self._has_deleted = self._has_queued_deletion = False
+        self.is_handled = self._may_be_stale = self._has_deleted = self._has_queued_deletion = False
         event.listen(connection.sync_connection, "before_cursor_execute", self._before_sql)
         event.listen(self._session, "loaded_as_persistent", lambda _, loaded: self._hold(inspect(loaded)))
         event.listen(self._session, "before_attach", lambda _, new: self._accept(inspect(new)))
@@ -110,13 +115,17 @@ class Objects:
 
         def flush() -> None:
             self._session.add_all([*changes.added.values(), *changes.linked.values()])
+            stored = {inspect(each) for each in (*self._session.new, *self._session.dirty, *self._session.deleted)}
             self._session.flush()
+            if not self.is_handled:
+                for state, key in outdated(self._held, stored):
+                    self._unload(state, [key])
 
         self._check_outside_savepoint()
         self._may_be_stale = True
         while self._withheld:
-            (state, key), value = self._withheld.popitem()
-            state.dict[key] = value
+            (state, key), values = self._withheld.popitem()
+            state.dict[key], state.committed_state[key] = values
             state.callables.pop(key, None)
         info = self._connection.info
         info[STORES_VIEW] = True
@@ -129,9 +138,11 @@ class Objects:
         """Queue the changes that precede a statement, and unload the attributes that it may change."""
         self.notice_changes_in_place()
         if self._held:
-            columns = {"column_keys": list(names)} if statement.is_dml else {}
-            sql = str(statement.compile(dialect=self._connection.dialect, **columns))
-            effects = Effects(sql, self._routines, after_deletion=self._has_deleted or self._has_queued_deletion)
+            options: dict[str, Any] = {"column_keys": list(names)} if statement.is_dml else {}
+            if schemas := self._connection.sync_engine.get_execution_options().get("schema_translate_map"):
+                options |= {"schema_translate_map": schemas, "render_schema_translate": True}
+            sql = str(statement.compile(dialect=self._connection.dialect, **options))
+            effects = Effects(changes_by(sql, self._routines), self._has_deleted or self._has_queued_deletion)
             self._has_queued_deletion = effects.has_deleted
             for state, keys in self._expire(effects).items():
                 self._withhold(state, keys)
@@ -150,7 +161,12 @@ class Objects:
 
     async def _work(self, work: Callable[[], T]) -> T:
         with self._working():
-            return await self._connection.run_sync(lambda _: work())
+            result = await self._connection.run_sync(lambda _: work())
+            if self._started and not self.is_handled:
+                self._may_be_stale = True
+                self._expire(Effects(tuple(self._started)))
+            self._started.clear()
+            return result
 
     @contextmanager
     def _working(self) -> Iterator[None]:
@@ -171,35 +187,53 @@ class Objects:
         for state in self._held:
             self._in_place.note(state)
 
-    def _before_sql(self, _connection: object, _cursor: object, sql: str, *_: object) -> None:
+    def _before_sql(self, _connection: object, _cursor: object, sql: str, *rest: object) -> None:
         """Keep the objects in step with each statement, also with one that the handler sends on the connection."""
         if not self._is_working:
             self._may_be_stale = True
-            if self._held and Effects(sql, self._routines, after_deletion=False):
+            if self._held and (changes := changes_by(sql, self._routines)):
                 await_only(self._flush())  # the queue may have a deletion
-                effects = Effects(sql, self._routines, after_deletion=self._has_deleted)
+                effects = Effects(changes, self._has_deleted)
                 self._has_deleted = effects.has_deleted
                 self._expire(effects)
+        elif self._routines.all:
+            changes, has_many_rows = changes_by(sql, self._routines), rest[-1]
+            started = {each for each in changes if each.routine is not None}
+            self._check_overwriting(changes, self._started | started if has_many_rows else self._started)
+            self._started |= started
+
+    def _check_overwriting(self, changes: Collection[Change], started: Collection[Change]) -> None:
+        """Refuse to store a value that the handler has computed before a trigger has changed it."""
+        earlier = Effects(tuple(each for each in started if (by := each.routine) and not (by.is_in_row or by.through)))
+        for change in changes if earlier else ():
+            for column in (each for table in self._tables if change.concerns(table.name) for each in table.columns):
+                if change.routine is None and words(column.name) <= change.assigned and earlier.may_change(column):
+                    raise InvalidRequestError(
+                        f"a change of {column} could undo the trigger of another object's change; call"
+                        " `await rows.flush()` between the two changes"
+                    )
 
     def _expire(self, effects: Effects) -> dict[State, set[str]]:
         """Unload what a statement may change, or `+= 1` would undo it. Return what must stay, because it is unsent."""
         keys = {mapper: effects.attributes_of(mapper) for mapper in {state.mapper for state in self._held} if effects}
         unsent = {}
-        for state, held in self._held.items():
+        for state in self._held:
             loaded = state.dict.keys() & keys.get(state.mapper, ())
             if state.persistent and (unchanged := state.unmodified_intersection(loaded)):
-                self._in_place.note(state)
-                self._session.expire(held, unchanged)
-                self._in_place.note(state)
+                self._unload(state, unchanged)
             unsent[state] = loaded & state.dict.keys()
         return unsent
 
+    def _unload(self, state: State, keys: Collection[str]) -> None:
+        self._in_place.note(state)
+        self._session.expire(self._held[state], keys)
+        self._in_place.note(state)
+
     def _withhold(self, state: State, keys: Collection[str]) -> None:
-        """Keep the handler from reading the unsent values of some columns. `store` puts them back."""
+        """Keep the handler from reading the unsent values of some attributes. `store` puts them back."""
         for key in keys:
-            # SQLAlchemy asks for a missing value only if it has kept no earlier one.
-            if key in state.mapper.column_attrs and state.committed_state.get(key) is NO_VALUE:
-                self._withheld[state, key] = state.dict.pop(key)
+            if key in state.committed_state:  # SQLAlchemy asks for a missing value only if it has kept no earlier one
+                self._withheld[state, key] = state.dict.pop(key), state.committed_state.pop(key)
                 state.expired_attributes.discard(key)
                 state.callables = {**(state.callables or {}), key: partial(_refuse_reading, key)}
                 self._in_place.note(state)

@@ -1,0 +1,169 @@
+"""A handler's objects show no old value after what the database does by itself, whoever has set that up."""
+
+import pytest
+from sqlalchemy import select
+from sqlalchemy.exc import InvalidRequestError
+
+from calliope.domain import ProjectionParkedError
+from tests.integration.domain import test_view_changes
+from tests.integration.domain.test_view_changes import RAISE, TRIGGER, Box, Stamp, pack
+from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+anyio_backend, server = test_view_changes.anyio_backend, test_view_changes.server
+club, view = test_view_changes.club, test_view_changes.view
+
+NOTE = "INSERT INTO log VALUES (1)"
+
+
+def trigger(when, body):
+    return [
+        f"CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$",
+        f"CREATE TRIGGER fired {when} FOR EACH ROW EXECUTE FUNCTION fired()",
+    ]
+
+
+def after(server, when, body):
+    return trigger(f"AFTER {when}", body) if server else [f"CREATE TRIGGER fired AFTER {when} BEGIN {body}; END"]
+
+
+async def run_with(club, view, definitions, *steps):
+    """Create things of which the view was not told, after its first batch."""
+
+    async def define(rows):
+        for each in definitions:
+            await (await rows.connection()).exec_driver_sql(each)
+
+    await run(club, view, pack, define, *steps, batch=1)
+
+
+def assert_refused(held, attribute):
+    with pytest.raises(InvalidRequestError, match=r"load it with `rows\.get`"):
+        getattr(held, attribute)
+
+
+async def assert_both_count(club, view, definitions, statement):
+    async def count(rows):
+        box = await rows.get(Box, 1)
+        rows.write(statement)
+        assert_refused(box, "n")
+        (await rows.get(Box, 1)).n += 1
+
+    await run_with(club, view, definitions, count)
+    assert (await view.get(Box, 1)).n == 11
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    ("definitions", "statement"),
+    [
+        ([TRIGGER], NOTE),
+        ([TRIGGER, f"CREATE TRIGGER t AFTER DELETE ON stamp BEGIN {NOTE}; END"], "DELETE FROM stamp WHERE id = 1"),
+        (
+            ["CREATE VIEW v AS SELECT 1 m", f"CREATE TRIGGER t INSTEAD OF UPDATE ON v BEGIN {RAISE}; END"],
+            "UPDATE v SET m = 2",
+        ),
+        (
+            [
+                "DELETE FROM stamp",
+                "DROP TABLE box",
+                "CREATE TABLE box (id INT PRIMARY KEY ON CONFLICT REPLACE, outer_id, n, twice, tags, notes)",
+                "INSERT INTO box (id, n) VALUES (1, 0)",
+            ],
+            "INSERT INTO box (id, n) VALUES (1, 10)",
+        ),
+    ],
+    ids=["trigger", "chain", "view", "replace"],
+)
+async def test_the_routines_of_sqlite_count(club, view, definitions, statement):
+    await assert_both_count(club, view, definitions, statement)
+
+
+@on_postgres
+@pytest.mark.parametrize(
+    ("definitions", "statement"),
+    [
+        (trigger("AFTER INSERT ON log", RAISE), NOTE),
+        (trigger("AFTER INSERT ON log", "EXECUTE 'UPD' || 'ATE box SET n = 10'"), NOTE),
+        (trigger("BEFORE UPDATE OF tags ON box", "SELECT 10 INTO NEW.n"), "UPDATE box SET tags = '[]'"),
+        ([f"CREATE FUNCTION up() RETURNS void LANGUAGE sql AS '{RAISE}'"], "SELECT up()"),
+        (["CREATE VIEW v AS SELECT n AS m FROM box"], "UPDATE v SET m = 10"),
+        ([f"CREATE RULE r AS ON INSERT TO log DO ALSO {RAISE}"], NOTE),
+        (["ALTER TABLE box INHERIT log"], "UPDATE log SET n = 10"),
+        (
+            [
+                "ALTER TABLE log ADD FOREIGN KEY (n) REFERENCES stamp ON DELETE CASCADE",
+                NOTE,
+                *trigger("AFTER DELETE ON log", RAISE),
+            ],
+            "DELETE FROM stamp",
+        ),
+    ],
+    ids=["trigger", "dynamic", "own row", "function", "view", "rule", "inherited", "cascade"],
+)
+async def test_the_routines_of_postgres_count(club, view, definitions, statement):
+    await assert_both_count(club, view, definitions, statement)
+
+
+async def test_the_trigger_of_an_object_counts_and_leaves_other_columns_loaded(club, server, view):
+    async def stamp(rows):
+        box = await rows.get(Box, 1)
+        box.stamps.append(Stamp())
+        await rows.flush()
+        assert_refused(box, "n")
+        assert (box.tags, len(box.stamps)) == ([], 1)
+        (await rows.get(Box, 1)).n += 1
+
+    await run_with(club, view, after(server, "INSERT ON stamp", RAISE), stamp)
+    assert (await view.get(Box, 1)).n == 11
+
+
+async def test_an_object_does_not_overwrite_the_trigger_of_another(club, server, view):
+    async def both(rows):
+        outer, inner = await rows.get(Box, 1), await rows.get(Box, 2)
+        outer.tags = ["fires"]
+        inner.n += 1
+
+    with pytest.raises(ProjectionParkedError, match=r"box\.n could undo the trigger"):
+        await run_with(club, view, after(server, "UPDATE OF tags ON box", RAISE), both)
+
+
+@on_postgres
+async def test_a_trigger_that_corrects_its_own_row_allows_many_changes(club, view):
+    async def change_all(rows):
+        for box in await rows.fetch(select(Box)):
+            box.n = -box.id
+
+    await run_with(club, view, trigger("BEFORE UPDATE ON box", "NEW.n := abs(NEW.n)"), change_all)
+    assert await view.fetch("SELECT n FROM box ORDER BY id") == [(1,), (2,), (3,)]
+
+
+async def test_a_changed_relationship_does_not_miss_a_statement(club, view):
+    async def stamp(rows):
+        box = await rows.get(Box, 1)
+        box.stamps.append(Stamp(id=7))
+        rows.write("INSERT INTO stamp VALUES (8, 1)")
+        assert_refused(box, "stamps")
+
+    await run(club, view, pack, stamp)
+    assert {each.id for each in (await view.get(Box, 1)).stamps} == {7, 8}
+
+
+@on_sqlite
+@pytest.mark.parametrize("change", ["added", "moved", "deleted"])
+async def test_only_a_relationship_that_sent_objects_contradict_is_unloaded(club, view, change):
+    async def step(rows):
+        box, other = await rows.get(Box, 3), await rows.get(Box, 1)
+        if change == "added":
+            rows.add(Stamp(box_id=3))
+        elif change == "moved":
+            box.stamps[0].box_id = 2
+        else:
+            await rows.delete(box.stamps[0])
+        await rows.flush()
+        assert_refused(box, "stamps")
+        other.n = 5 + len(other.stamps)
+
+    await run(club, view, pack, step)
+    assert (await view.get(Box, 1)).n == 5

@@ -4,6 +4,7 @@ import enum
 from contextlib import suppress
 from dataclasses import dataclass
 
+import anyio
 import pytest
 from sqlalchemy import ARRAY, Column, Enum, ForeignKey, Integer, MetaData, Table, func, insert, select
 from sqlalchemy.exc import IntegrityError, InvalidRequestError
@@ -111,6 +112,13 @@ async def test_objects_and_statements_keep_their_order(club, view):
 
     await run(club, view, place, replace, look)
     assert await view.fetch("SELECT total, sku FROM orders, line") == [(20, '["first"]')]
+
+
+@on_sqlite
+async def test_a_failing_write_is_blamed_on_its_event_although_a_later_one_has_sent_it(club, view):
+    steps = place, lambda rows: rows.write("DELETE FROM missing"), lambda rows: rows.execute("SELECT 1")
+    with anyio.fail_after(20), pytest.raises(ProjectionParkedError, match="parked at position 2"):
+        await run(club, view, *steps)
 
 
 async def test_a_deletion_cascades(club, view):

@@ -24,6 +24,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
+from calliope.domain.projections.replay_trial import Step
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
@@ -34,6 +35,7 @@ from calliope.domain.projections.sql.moments import for_one_query, one_moment, r
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
 from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
+from calliope.domain.projections.sql.orm.effects import uncleared_tables
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.orm.routines import Routines
 from calliope.domain.projections.sql.places import place_of
@@ -282,6 +284,21 @@ class SqlView:
                 _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
             await keep_offset(connection, name, batch.reached, batch.lineage)
+
+    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step]) -> str:
+        """Try a replay, and roll it back; see `Triable`."""
+        if not self.can_rebuild:  # there, the user's own engine may commit each statement
+            return ""
+        async with transaction(self._usable(self._writing)) as connection:
+            await entry_of(connection, name, locked=True)
+            self._routines = await connection.run_sync(self._routines.current)
+            rows = SqlTransaction(connection, self._mapped_tables, self._routines)
+            with holding_connection():
+                cleared, handled = [await rows._statements_of(each) for each in (clearing, handling)]  # noqa: SLF001
+            await connection.rollback()
+        return " and ".join(
+            f"table {each!r}" for each in uncleared_tables(self._tables, cleared, handled, self._routines)
+        )
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":

@@ -5,7 +5,7 @@ counts exactly once. `AtLeastOnce` first calls the handlers and then saves the o
 them.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from copy import copy
 from typing import Any, Generic, Protocol, Self, TypeVar, runtime_checkable
@@ -15,7 +15,9 @@ import anyio
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import Lineage, anchor_of
 from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queueing
+from calliope.domain.projections.replay_trial import Step, holds_more
 from calliope.domain.reacting.leader_election import Turn
+from calliope.domain.reacting.user_calls import finish
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
 
@@ -203,6 +205,13 @@ class InMemory(Generic[View]):
             yield transaction
         finally:
             self._offset, self._lineage = transaction.reached, transaction.lineage or self._lineage
+
+    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step]) -> str:
+        """Try a replay in a new view; see `Triable`."""
+        view, new = self._make(), self._make()
+        for step in (*handling, *clearing) if view is not new else ():
+            await finish(step(view))
+        return "all that the handlers store" if holds_more(view, new) else ""
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[InMemory[View]]":

@@ -5,7 +5,7 @@ counts as changed: that costs the handler a `rows.get`, while an old value could
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -125,6 +125,15 @@ def changes_by(sql: str, routines: Routines) -> tuple[Change, ...]:
             idle -= started
             pending += [(each.sql, each) for each in started]
     return tuple(found)
+
+
+def uncleared_tables(tables: Collection[str], clearing: set[str], handling: set[str], routines: Routines) -> list[str]:
+    """Return the tables that the statements of a replay fill, while none of them clears these."""
+    filling = [each for sql in handling for each in changes_by(sql, routines) if each.tables is not None]
+    emptying = [each for sql in clearing for each in changes_by(sql, routines)]
+    emptying += [each for each in filling if each.verb == "DELETE"]  # then there may have been nothing to clear
+    filled = [table for table in tables if any(each.concerns(table) for each in filling)]
+    return sorted(table for table in filled if not any(each.concerns(table) for each in emptying))
 
 
 def words(names: str) -> Words:

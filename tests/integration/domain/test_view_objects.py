@@ -16,7 +16,7 @@ from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import Joined, opened_club
 from tests.integration.domain.shop_classes import CLASSES, Account, Label, Line, Order, Status
-from tests.integration.domain.view_engines import DRIVERS, with_driver
+from tests.integration.domain.view_engines import DRIVERS, new_database, with_driver
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -314,3 +314,14 @@ async def test_an_enum_with_the_stored_comment_belongs_to_views(club):
 def test_a_base_class_is_no_definition():
     with pytest.raises(TypeError, match="a class that is mapped to a table"):
         SqlView("view.db", Order.__base__)
+
+
+@on_postgres
+@pytest.mark.parametrize("sql", ["SET TIME ZONE 'Asia/Tokyo'", "SELECT set_config('timezone', 'Asia/Tokyo', false)"])
+async def test_a_setting_of_one_view_does_not_reach_another(server, sql):
+    url = await new_database(server)
+    async with SqlView(url, *CLASSES) as view, SqlView(url, "CREATE TABLE IF NOT EXISTS other (n INT)") as other:
+        before = await other.fetch("SHOW timezone")
+        async with view.reading() as connection:
+            await connection.exec_driver_sql(sql)
+        assert await other.fetch("SHOW timezone") == before

@@ -6,6 +6,7 @@ all would let tasks that hold a connection wait for each other.
 
 import asyncio
 import logging
+import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -13,7 +14,8 @@ from contextvars import ContextVar
 from typing import Literal
 
 import anyio
-from sqlalchemy import Engine
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.pool import ConnectionPoolEntry
 
 from calliope.domain.projections.sql.postgres_engines import postgres_engine
 from calliope.runtime.forks import fork_count
@@ -28,6 +30,12 @@ _ALL_BUSY = (
     "a reader of a view has waited %g seconds, because others use the connections to this database; make them"
     " shorter, or pass more than %d as SqlView(…, readers=…)"
 )
+
+_SETS_SESSION = re.compile(
+    r"(?is)(?:^|;|\*/)(?:\s|--[^\n]*\n)*SET\s+(?!\s|LOCAL\b|TRANSACTION\b|CONSTRAINTS\b)"
+    r"|\bset_config\b(?!.*\btrue\s*\))"
+)
+_HAS_SETTINGS = "calliope_has_settings"
 
 Kind = Literal["query", "block", "offset"]
 """Each kind of reader has its own turns, so that long blocks delay no query, and slow queries no projection."""
@@ -47,6 +55,8 @@ class SharedPool:
         self.engine = postgres_engine(database, kept=2 * readers)
         # The listeners of an engine may set a role in each transaction, and asyncpg needs one behind a pooler.
         self.selects_without_transaction = not isinstance(database, Engine) and self.engine.dialect.driver != "asyncpg"
+        event.listen(self.engine.sync_engine, "before_cursor_execute", _note_settings)
+        event.listen(self.engine.sync_engine, "checkin", _retire_with_settings)
         self.users: dict[object, defaultdict[object, anyio.Semaphore]] = {}
         self._key, self._readers = key, readers
         self._turns = _turns(readers)
@@ -96,6 +106,18 @@ def join_pool(user: object, database: object, readers: int) -> SharedPool:
     pool = _pools.get(key) or _pools.setdefault(key, SharedPool(key, database, readers))
     pool.users[user] = _turns(max(1, readers * 3 // 4))  # so a view whose table is locked leaves turns to the others
     return pool
+
+
+def _note_settings(connection: Connection, _cursor: object, sql: str, *_: object) -> None:
+    # The listeners of "begin" run before the transaction, and set the same for all views.
+    if connection.in_transaction() and _SETS_SESSION.search(sql):
+        connection.info[_HAS_SETTINGS] = True
+
+
+def _retire_with_settings(_connection: object, entry: ConnectionPoolEntry) -> None:
+    """Keep one view's time zone, role or search path from the next user of its connection."""
+    if entry.info.pop(_HAS_SETTINGS, False):
+        entry.invalidate(soft=True)
 
 
 def _turns(count: int) -> defaultdict[object, anyio.Semaphore]:

@@ -12,6 +12,9 @@ join.
 
 from __future__ import annotations
 
+from copy import copy
+from itertools import pairwise, starmap
+
 from crdts.dots import Join
 from crdts.runs.decoder import find_origins
 from crdts.runs.reset import integrate_all, move_to_start
@@ -36,10 +39,17 @@ def merge_runs(mine: RunSequence, other: RunSequence, join: Join, covers: Covers
         is_folded: whether either side may have settled runs; see `crdts.runs.tidying.forget`.
     """
     runs = [_translated(run, join) for run in other.runs()]
-    if mine.is_empty and all(join.unseen_here(dot_of(run.start)) for run in runs):
+    if mine.is_empty and all(_is_new_with_its_parent(run, join) for run in runs):
         mine.rebuild(runs)
         return
     theirs = RunSequence(mine.replica_ids, runs)
+    if is_folded and not _has_settled_order(mine, theirs):
+        # A reset there has moved runs, and only their order there still says where to. So join in the other direction.
+        # That reset has seen all that is settled here, so the other direction has no such runs.
+        theirs = RunSequence(mine.replica_ids, [run.part(0, run.length) for run in mine.runs()])
+        mine.rebuild([run.part(0, run.length) for run in runs])
+        join = copy(join)
+        join.here, join.there = join.there, join.here
     _take_over_resets(mine, theirs, join, covers, is_folded=is_folded)
     fresh = _take_over_deletions(mine, theirs, join)
     for run in fresh:
@@ -48,6 +58,18 @@ def merge_runs(mine: RunSequence, other: RunSequence, join: Join, covers: Covers
     returned = [Range(run.start, run.step, run.length) for run in fresh if run.visible and is_returned(run.start)]
     integrate_all(mine, (run for run in fresh if run.clock))
     warn_of_swaps(mine, returned, lambda dot: not join.unseen_there(dot))
+
+
+def _is_new_with_its_parent(run: Run, join: Join) -> bool:
+    """Return whether no reset here can have forgotten a run or its parent, which `settle` may have dropped there."""
+    return join.unseen_here(dot_of(run.start)) and (run.parent < 0 or join.unseen_here(dot_of(run.parent)))
+
+
+def _has_settled_order(mine: RunSequence, theirs: RunSequence) -> bool:
+    """Return whether the elements that are settled there have the same order here."""
+    settled = (Range(run.start, run.step, run.length) for run in theirs.runs() if not run.clock)
+    firsts = (run.start + start * run.step for each in settled for run, start, _ in mine.parts_of(each))
+    return all(starmap(mine.has_in_order, pairwise(firsts)))
 
 
 def _take_over_resets(mine: RunSequence, theirs: RunSequence, join: Join, covers: Covers, *, is_folded: bool) -> None:
@@ -145,13 +167,13 @@ def _delete(mine: RunSequence, elements: Range, deletions: tuple[Deletion, ...])
 
 
 def _translated(run: Run, join: Join) -> Run:
-    copy = run.part(0, run.length)
-    copy.start = _translate(run.start, join)
-    copy.left_origin = _translate(run.left_origin, join)
-    copy.right_origin = _translate(run.right_origin, join)
+    twin = run.part(0, run.length)
+    twin.start = _translate(run.start, join)
+    twin.left_origin = _translate(run.left_origin, join)
+    twin.right_origin = _translate(run.right_origin, join)
     if run.deletions:
-        copy.deletions = tuple(sorted([(join.dot(first), growth) for first, growth in run.deletions], key=by_replica))
-    return copy
+        twin.deletions = tuple(sorted([(join.dot(first), growth) for first, growth in run.deletions], key=by_replica))
+    return twin
 
 
 def _translate(element: int, join: Join) -> int:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from crdts import Crdt
+from crdts import Crdt, Text
 from crdts.counters import embedded
 from crdts.maps import ORMap
 from crdts.testing import Cluster
@@ -43,6 +43,30 @@ def test_replicas_agree_with_stored_removals_that_keep_no_places(name: str, exam
     check_plans(
         replace(subject, commands=one_of(*[subject.commands] * 8, *stored), specification=None), examples=examples
     )
+
+
+@pytest.mark.parametrize("settled", ["parents", "children"])
+def test_merges_agree_on_text_that_a_stored_removal_has_moved(settled: str):
+    def insert(value: ORMap, index: int, letters: str):
+        return value.update("t", Text, lambda text: text.insert(index, letters))
+
+    a, b = ORMap("a"), ORMap("b")
+    b.apply(insert(a, 0, "xy"))
+    insert(b, 1, "P")
+    insert(b, 3, "Q")
+    if settled == "parents":
+        b.apply(a.clear())
+        b.stabilize(a.version)
+    a._prepare("clear", None)
+    if settled == "children":
+        a.merge(b)
+        a.stabilize(b.version)
+    insert(b, len(b["t"]), "!")
+    earlier = a.copy()
+    a.merge(b)
+    b.merge(earlier)
+    assert a["t"] == b["t"] == "Q!P"
+    assert a == b
 
 
 @every_type

@@ -9,11 +9,9 @@ from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Self
 
 from crdts.causality.operation import Operation
-from crdts.causality.packed_dots import EVERYTHING
 from crdts.causality.version_vector import COUNTER_MAX
 from crdts.causality.wire import check_replica_id, decode_integer, encode_integer, expect
 from crdts.counters.plain import GCounter, PNCounter, check_amount
-from crdts.counters.undos import MARK_MIN, MARK_STOP, RETURNED_TWICE, TAKEN_TWICE, Undo, warn_of_amount
 from crdts.crdt import Crdt
 from crdts.dots import INDEX_BITS, INDEX_MASK, Decoder, DotValues, Encoder, Join, Seen, Stable
 
@@ -22,6 +20,11 @@ APART = 8
 
 A removal that was prepared on an older copy of the map takes away what the copy had seen. It can do so as long as the
 copy lacks no more than these amounts. And a counter that is seldom changed is not tidied after each change."""
+
+RETURN_MARK = 0x756E_6400_0000_0001
+"""An undo that brings removed amounts back also adds and subtracts this amount, so that no later undo repeats it.
+
+A state has no room for the mark, so a counter remembers it only in memory. It never decides what an operation does."""
 
 
 class _Total(int):
@@ -97,7 +100,10 @@ class _AmountsByDot(Crdt):
             return ()
         covered = filter(covers, self._amounts.values)
         writers = [sorted(dots) for dots in self._by_writer(covered).values() if len(dots) >= enough]
-        return tuple(self._total(dots[: len(dots) - APART]) for dots in writers[:most])
+        oldest = (dots[: len(dots) - APART] for dots in writers)
+        # A total of 0 leaves no dot, so an undo would take its amounts for removed. One amount less is never 0.
+        summed = (dots if sum(map(self._amounts.values.__getitem__, dots)) else dots[:-1] for dots in oldest)
+        return tuple([self._total(dots) for dots in summed if len(dots) > 1][:most])
 
     def _total(self, dots: list[int]) -> tuple[Any, ...]:
         amounts, last = self._amounts.values, dots[-1]
@@ -172,73 +178,22 @@ class _EmbeddedGCounter(_AmountsByDot, GCounter, map_form_of=GCounter):
 
 
 class _EmbeddedPNCounter(_AmountsByDot, PNCounter, map_form_of=PNCounter):
-    """A `PNCounter` inside an `ORMap`. It has undo; see `crdts.counters.undos`."""
+    """A `PNCounter` inside an `ORMap`. It has undo; see `crdts.undo.amounts`."""
 
-    __slots__ = ("_amounts", "_undos")
+    __slots__ = ("_amounts", "_returned_at")
 
     _actions: ClassVar = {"increment": check_amount, "decrement": check_amount, "tidy": _check_totals}
 
     def _bottom(self) -> None:
         self._amounts = DotValues()
-        self._undos: tuple[tuple[int, Undo], ...] = ()  # with their dots, until they cause a warning
+        self._returned_at = 0  # the dot of the latest operation with `RETURN_MARK`
 
     def _effect(self, action: str, argument: Any, operation: Operation) -> None:
         super()._effect(action, argument, operation)
-        table = self._clock.table
-        if MARK_MIN <= argument < MARK_STOP and action == "decrement":
-            undo = table.dot, Undo.of(argument)
-            self._undos += self._checked([undo], lambda _: not all(map(table.seen, self._amounts.values)))
-        elif self._undos and table.seen is not EVERYTHING:
-            self._undos = self._checked(self._undos, lambda dot: not table.seen(dot), may_have_lost=False)
-
-    def _reset(self, operation: Operation) -> None:
-        super()._reset(operation)
-        self._undos = self._undos and self._checked(self._undos, lambda _: False)
-
-    def _tidy(self, argument: Any, operation: Operation) -> None:
-        super()._tidy(argument, operation)
-        self._undos = tuple(each for each in self._undos if each[0] in self._amounts.values)
-
-    def _fold(self, stable: Stable) -> bool:
-        self._undos = self._undos and tuple(each for each in self._undos if not stable.covers(each[0]))
-        return super()._fold(stable)
+        if argument == RETURN_MARK:
+            self._returned_at = self._clock.table.dot
 
     def _join(self, other: Self, join: Join) -> None:
         super()._join(other, join)
-        if self._undos or other._undos:
-            new = [(join.dot(dot), undo) for dot, undo in other._undos if join.unseen_here(join.dot(dot))]
-            dots = self._amounts.values
-            have_both_counted = any(map(join.unseen_here, dots)) and any(map(join.unseen_there, dots))
-            self._undos = self._checked(
-                [*self._undos, *new],
-                lambda dot: have_both_counted and (join.unseen_here(dot) or join.unseen_there(dot)),
-            )
-
-    def _checked(
-        self, undos: Iterable[tuple[int, Undo]], has_rival: Seen, *, may_have_lost: bool = True
-    ) -> tuple[tuple[int, Undo], ...]:
-        """Warn of the undos that may count twice, and return the others whose amounts are left.
-
-        Args:
-            undos: The undos with their dots.
-            has_rival: Returns whether an amount is concurrent to a dot.
-            may_have_lost: Whether a removal may have taken amounts since the last check.
-        """
-        amounts, kept = self._amounts.values, []
-        for dot, undo in (each for each in undos if each[0] in amounts):
-            writer = self._clock.table.replica_ids[dot & INDEX_MASK]
-            if undo.restores and has_rival(dot):
-                warn_of_amount(writer, amounts[dot], RETURNED_TWICE)
-            elif undo.taken and may_have_lost and not self._includes(writer, undo.taken):
-                warn_of_amount(writer, amounts[dot], TAKEN_TWICE)
-            else:
-                kept.append((dot, undo))
-        return tuple(kept)
-
-    def _includes(self, writer: str, number: int) -> bool:
-        """Return whether an operation counts: at its dot, folded into an earlier one, or in a later total."""
-        writers = self._clock.table.replica_ids
-        return any(
-            writers[dot & INDEX_MASK] == writer and (dot >> INDEX_BITS <= number or type(amount) is _Total)
-            for dot, amount in self._amounts.values.items()
-        )
+        if other._returned_at and (dot := join.dot(other._returned_at)) in self._amounts.values:
+            self._returned_at = dot

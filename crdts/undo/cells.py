@@ -9,8 +9,7 @@ removal. Tidying may drop such a dot, and `ORSet`, `EWFlag` and `clear` leave no
 from collections.abc import Container
 from typing import Any, NamedTuple, Self
 
-from crdts.causality.packed_dots import INDEX_MASK, ReplicaTable, as_tuple
-from crdts.counters.undos import RETURNED_TWICE, TIDIED, Undo, warn_of_amount
+from crdts.causality.packed_dots import ReplicaTable, as_tuple
 from crdts.dots import DotValues
 from crdts.flags import DWFlag, EWFlag
 from crdts.lww_map import LWWMap
@@ -176,75 +175,3 @@ def _put(value: Any, key: Any, content: Any) -> None:
         value.assign(key, content)
     else:
         value.add(key)
-
-
-class Amounts(NamedTuple):
-    """A picture of a `PNCounter` inside a map or list.
-
-    Attributes:
-        amounts: What each operation has added, by its dot.
-    """
-
-    amounts: dict[int, int]
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether the counter is 0."""
-        return not sum(self.amounts.values())
-
-    def change_to(self, after: Self, path: Path, recording: Recording) -> "_Counting | None":
-        """Return by how much the counter has changed."""
-        old, new = self.amounts, after.amounts
-        difference = sum(new.values()) - sum(old.values())
-        if not difference:
-            return None
-        added, removed = (
-            [recording.name(path, recording.table.unpack(dot)) for dot in dots]
-            for dots in (new.keys() - old.keys(), old.keys() - new.keys())
-        )
-        return _Counting(
-            sum(old.values()), difference, added, removed, recording.table.replica_ids[0], _share(new, [0])
-        )
-
-
-class _Counting(NamedTuple):
-    """A counter's earlier value, its change, the added and removed dots, and its writer's sum afterwards."""
-
-    before: int
-    difference: int
-    added: list[Name]
-    removed: list[Name]
-    writer: str
-    share: int
-
-    def revert(self, value: Any, path: Path, reverting: Reverting) -> bool:
-        table = value._clock.table
-        own = [index for index, writer in enumerate(table.replica_ids) if writer == self.writer]
-        may_lack_dots = not self.share or bool(table.stable)  # a total of 0 has no dot, and `stabilize` changes dots
-        is_intact = may_lack_dots and _share(value._amounts.values, own) == self.share
-        counted = [dot for dot in map(reverting.piece, self.added) if value._includes(*dot)]
-        if self.added and not (is_intact or counted):
-            return False  # a removal of the counter has taken it back already
-        if self.removed and value.value == self.before and any(undo.restores for _, undo in value._undos):
-            return False  # another undo has brought it back already
-        if doubt := self._doubt(value._amounts.values, own, [table.pack_dot(*dot) for dot in counted]):
-            warn_of_amount(table.replica_ids[0], -self.difference, doubt)
-        operation = value.decrement(self.difference) if self.difference > 0 else value.increment(-self.difference)
-        taken = min((number for writer, number in counted if writer == operation.replica_id), default=0)
-        mark = Undo(taken, restores=bool(self.removed)).mark
-        value.increment(mark)
-        value.decrement(mark)
-        for name in self.removed:
-            reverting.rename(name, path, (operation.replica_id, operation.counter))
-        return True
-
-    def _doubt(self, amounts: dict[int, int], own: list[int], counted: list[int]) -> str:
-        """Return why the undo may count twice; empty if the counter shows that it does not."""
-        has_same_share = _share(amounts, own) == self.share
-        if self.removed and not (has_same_share and all(dot & INDEX_MASK in own for dot in amounts)):
-            return RETURNED_TWICE
-        return "" if has_same_share or any(dot in amounts for dot in counted) else TIDIED
-
-
-def _share(amounts: dict[int, int], writers: list[int]) -> int:
-    return sum(amount for dot, amount in amounts.items() if dot & INDEX_MASK in writers)

@@ -7,7 +7,7 @@ tables. Yjs keeps the same link in the deleted item (`redone`); here `tidy` may 
 The undos of other histories update no table here. What they bring back to a text or list is found by its *origin*.
 """
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable, Iterable
 from collections.abc import Set as AbstractSet
 from typing import Any, NamedTuple, Protocol, Self, TypeAlias
 
@@ -87,6 +87,7 @@ class Reverting:
         first_returns: The tags of those that return for the first time now.
         removals: The removals that the step has made.
         repeated: The removals that the step had replaced, and that are made again now.
+        has_met_counter: Whether the step has changed a counter that is there, or that returns.
     """
 
     def __init__(self, names: dict[Name, Name], familiar: tuple[AbstractSet[int], ...], removals: Removals) -> None:
@@ -94,6 +95,8 @@ class Reverting:
         self.repeated: list[Removal] = []
         self.first_returns: set[int] = set()
         self.renamed: dict[Name, Name] = {}
+        self.has_met_counter = False
+        self._groups: dict[Path, tuple[Callable[[Any], bool], Name]] = {}
 
     def piece(self, name: Name) -> Any:
         """Return the piece that a recorded name stands for."""
@@ -102,6 +105,16 @@ class Reverting:
     def rename(self, name: Name, path: Path, piece: Hashable) -> None:
         """Let a new piece stand for the one with a recorded name."""
         self.renamed[self._names[name]] = (path, piece)
+
+    def rename_all(self, path: Path, is_meant: Callable[[Any], bool], new: Name) -> None:
+        """Let one new name stand for pieces of a part that the step cannot list, such as the amounts in a total."""
+        self._groups[path] = is_meant, new
+
+    def renamed_among(self, names: Iterable[Name]) -> dict[Name, Name]:
+        """Return `renamed`, with the new names that `rename_all` gives to some present names."""
+        groups = self._groups
+        found = ((name, *groups[name[0]]) for name in names if name[0] in groups) if groups else ()
+        return self.renamed | {name: new for name, is_meant, new in found if is_meant(name[1])}
 
 
 class Change(Protocol):

@@ -14,7 +14,8 @@ from crdts.or_list import ITEMS, ORDER, THERE, ORList
 from crdts.runs.returning import ITEM_NUMBERS, first_name_hash
 from crdts.sequence import RGA
 from crdts.text import Text
-from crdts.undo.cells import CELL_TYPES, Amounts, Cells
+from crdts.undo.amounts import Amounts
+from crdts.undo.cells import CELL_TYPES, Cells
 from crdts.undo.names import Change, Item, Path, Picture, Recording, Reverting
 from crdts.undo.places import Places
 from crdts.undo.sequences import Edits, Elements

@@ -36,14 +36,23 @@ class KeyHistory(Generic[C]):
         key: the key.
         crdt_type: its type; see `crdts.UndoHistory`.
         most: how many steps to keep.
+        warn_of_counters: whether the first undo in a `PNCounter` logs that removals by others can make it inexact.
 
     Raises:
         TypeError, ValueError: an argument is invalid, or the type has no undo.
     """
 
-    def __init__(self, replicator: _Replicator, key: str, crdt_type: type[C], *, most: int = STEPS_MAX) -> None:
+    def __init__(
+        self,
+        replicator: _Replicator,
+        key: str,
+        crdt_type: type[C],
+        *,
+        most: int = STEPS_MAX,
+        warn_of_counters: bool = True,
+    ) -> None:
         self._replicator, self._key, self._type = replicator, checked_key(key), crdt_type
-        self._steps = Steps.empty(crdt_type, most)
+        self._steps = Steps.empty(crdt_type, most, warns=warn_of_counters)
         self._lock = anyio.Lock()
 
     @property
@@ -84,7 +93,7 @@ class KeyHistory(Generic[C]):
 
     def clear(self) -> None:
         """Forget all steps. Call it while no other call of this history runs."""
-        self._steps = Steps(self._steps.most)
+        self._steps = self._steps.cleared()
 
     async def _change(
         self, change: Callable[[Steps, C], tuple[Steps, object]], replicas: Replicas, timeout: float

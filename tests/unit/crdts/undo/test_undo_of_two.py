@@ -8,6 +8,8 @@ import pytest
 
 from crdts import RGA, EWFlag, LWWMap, LWWRegister, Operation, ORList, ORMap, ORSet, PNCounter, Text, UndoHistory
 
+WARNING = "concerns a PNCounter"
+
 
 class Person:
     def __init__(self, value, is_merged):
@@ -64,7 +66,7 @@ def test_a_counter_that_both_bring_back_counts_once_or_warns(two, removal, is_co
     ben.undo()
     is_known = not (is_concurrent or ben.is_merged)
     assert meet(ana, ben) == {"n": 5 if is_known else 10}  # Yjs and Loro: 5
-    assert ("may count twice" in caplog.text) != is_known
+    assert caplog.text.count(WARNING) == 2
     caplog.clear()
     count(ana.value)
     count(ben.value)
@@ -81,9 +83,7 @@ def test_counting_back_warns_if_a_concurrent_removal_has_taken_the_amount(two, c
     ana.undo()
     ana.undo()
     assert meet(ana, ben) == {"n": -3}  # Yjs and Loro: no key
-    assert {message.split(". ")[0] for message in caplog.messages} == {
-        "an undo of 'ana' has changed a counter by -3, which may count twice: a removal has taken the same step back"
-    }
+    assert caplog.text.count(WARNING) == 1
 
 
 def test_counting_back_warns_if_a_total_hides_a_removal(two, caplog):
@@ -94,7 +94,7 @@ def test_counting_back_warns_if_a_total_hides_a_removal(two, caplog):
         count(ana.value)
     ana.value.tidy()
     ana.undo()
-    assert "by -3, which may count twice: after tidying" in caplog.text
+    assert WARNING in caplog.text
 
 
 def test_undoing_two_removals_of_the_same_amount_warns(two, caplog):
@@ -107,10 +107,10 @@ def test_undoing_two_removals_of_the_same_amount_warns(two, caplog):
     ben.step(remove)
     ben.undo()
     ben.undo()
-    assert "by +5, which may count twice" in caplog.text
+    assert WARNING in caplog.text
 
 
-def test_undos_of_different_amounts_and_of_one_removal_do_not_warn(two, caplog):
+def test_undos_of_different_amounts_and_of_one_removal_are_exact(two):
     ana, ben = two(ORMap, count, 5)
     for person in (ana, ben):
         person.step(count, 3)
@@ -121,7 +121,6 @@ def test_undos_of_different_amounts_and_of_one_removal_do_not_warn(two, caplog):
     for call, expected in [(ana.undo, 7), (ana.undo, 5), (ana.history.redo, 7), (ana.history.redo, 0)] * 2:
         call()
         assert meet(ana, ben) == {"n": expected}
-    assert not caplog.records
 
 
 def test_an_equal_amount_of_another_person_is_not_taken_for_an_undo(two):
@@ -133,26 +132,71 @@ def test_an_equal_amount_of_another_person_is_not_taken_for_an_undo(two):
     assert meet(ana, ben) == {"n": 2}
 
 
-def test_no_amount_counts_twice_or_negatively_without_a_warning(two, caplog):
-    for random in map(Random, range(300)):
-        caplog.clear()
-        people = two(ORMap, count)
+def test_amounts_in_an_lww_map_count_at_most_once_and_do_not_warn(two, caplog):
+    def add(cart, amount):
+        cart.update("n", LWWMap, lambda amounts: amounts.assign(f"id of {amount}", amount))
+
+    for random in map(Random, range(50)):
+        people = two(ORMap, add, 1)
         for digit in range(1, 13):  # each amount has a decimal digit of its own
             person, [action] = random.choice(people), random.choices("crum", [2, 2, 4, 2])
             if action == "c":
-                person.step(count, 10**digit)
+                person.step(add, 10**digit)
             elif action == "r":
-                person.step(random.choice([remove, clear_counter]))
+                person.step(remove)
             else:
                 person.undo() if action == "u" else meet(*people)
-        assert {*str(meet(*people).get("n", 0))} <= {"0", "1"} or caplog.records
+        assert {*str(sum(meet(*people).get("n", {}).values()))} <= {"0", "1"}
+    assert not caplog.records
 
 
-def test_a_stored_undo_warns_in_a_stored_counter(caplog):
+def test_undos_that_meet_only_in_saved_states_have_warned(two, caplog):
+    reader = ORMap("reader")
+    for person in two(ORMap, count, 5):
+        person.step(remove)
+        person.undo()
+        reader.merge(ORMap.from_bytes(person.value.to_bytes(), "loaded"))
+    assert (reader["n"], caplog.text.count(WARNING)) == (10, 2)
+
+
+@pytest.mark.parametrize("warns", [False, True])
+def test_a_history_warns_of_counters_once_unless_it_is_told_not_to(warns, caplog):
+    cart = ORMap("ana")
+    history = UndoHistory(cart, warn_of_counters=warns)
+    for _ in range(2):
+        with history.step():
+            count(cart)
+        history.undo()
+        history.redo()
+        history.clear()
+    assert len(caplog.records) == warns
+
+
+def test_a_stored_undo_is_not_repeated():
     sample = json.loads((Path(__file__).parents[3] / "data" / "stored" / "counter-undo-1.json").read_text())
-    cart = ORMap.from_bytes(bytes.fromhex(sample["map"]), "ben")
-    cart.apply(Operation.from_bytes(bytes.fromhex(sample["undo"])))
-    assert "an undo of 'ana' has changed a counter by +5, which may count twice" in caplog.text
+    ben = Person(ORMap.from_bytes(bytes.fromhex(sample["map"]), "ben"), is_merged=False)
+    ben.step(remove)
+    ben.value.apply(Operation.from_bytes(bytes.fromhex(sample["undo"])))
+    ben.undo()
+    assert ben.value["n"] == 5
+
+
+@pytest.mark.parametrize("forget", [None, "tidy", "stabilize"])
+@pytest.mark.parametrize("removal", [remove, clear_counter, lambda cart: (remove(cart), count(cart, 5))])
+@pytest.mark.parametrize("amounts", [[-5], [1, -1], [1] * 16, [1, -1] * 8], ids=["to 0", "0", "total", "total of 0"])
+def test_one_person_gets_each_earlier_value_of_a_removed_counter(amounts, removal, forget):
+    first = ORMap("first")
+    count(first, 5)
+    ana, values = Person(first.copy("ana"), is_merged=False), [first.value]
+    for amount in amounts:
+        ana.step(ORMap.update, "n", PNCounter, lambda n, by=amount: n.increment(by) if by > 0 else n.decrement(-by))
+        values.append(ana.value.value)
+    if forget:
+        getattr(ana.value, forget)(ana.value.version)
+    ana.step(removal)
+    for expected in reversed(values):
+        ana.undo()
+        assert ana.value.value == expected
 
 
 def test_each_doubled_word_warns_after_many_further_edits(two, caplog):
@@ -197,7 +241,7 @@ def test_a_step_is_skipped_after_another_person_has_overwritten_it_and_undone_th
     assert meet(ana, ben) == {"x": 1}  # as in Yjs; Loro writes 0, even if Ben does not undo
 
 
-def test_an_amount_stays_after_another_person_has_removed_it_and_undone_that(two):
+def test_an_amount_stays_after_another_person_has_removed_it_and_undone_that(two, caplog):
     ana, ben = two(ORMap, count, 5)
     ana.step(count, 3)
     meet(ana, ben)
@@ -206,6 +250,7 @@ def test_an_amount_stays_after_another_person_has_removed_it_and_undone_that(two
     meet(ana, ben)
     ana.undo()
     assert meet(ana, ben) == {"n": 8}  # as in Yjs and Loro
+    assert f"'ana' {WARNING}" in caplog.text
 
 
 @pytest.mark.parametrize("is_put_back", [False, True])

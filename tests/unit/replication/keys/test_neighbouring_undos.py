@@ -53,7 +53,7 @@ async def test_a_counter_that_two_nodes_bring_back_counts_once_or_warns(are_conc
     async with two_replicas() as (a, b):
         await a.replicator.update("cart", ORMap, lambda cart: cart.update("milk", PNCounter, lambda n: n.increment(5)))
         await exchange(a, b)
-        anas, bens = (KeyHistory(each.replicator, "cart", ORMap) for each in (a, b))
+        anas, bens = (KeyHistory(each.replicator, "cart", ORMap, warn_of_counters=each is a) for each in (a, b))
         for history in (anas, bens):
             await history.update(lambda cart: cart.remove("milk"))
         await anas.undo()
@@ -62,4 +62,4 @@ async def test_a_counter_that_two_nodes_bring_back_counts_once_or_warns(are_conc
         await bens.undo()
         await exchange(a, b)
         assert {(await each.replicator.get("cart", ORMap))["milk"] for each in (a, b)} == {10 if are_concurrent else 5}
-        assert ("may count twice" in caplog.text) == are_concurrent
+        assert caplog.text.count("concerns a PNCounter") == 1

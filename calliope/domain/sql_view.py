@@ -13,6 +13,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
@@ -35,9 +36,9 @@ from calliope.domain.projections.sql.moments import for_one_query, one_moment, r
 from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
 from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
-from calliope.domain.projections.sql.orm.effects import uncleared_tables
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.orm.routines import Routines
+from calliope.domain.projections.sql.orm.uncleared import uncleared_tables
 from calliope.domain.projections.sql.places import place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,
@@ -285,7 +286,7 @@ class SqlView:
                 rows._release()  # noqa: SLF001 - not for handlers
             await keep_offset(connection, name, batch.reached, batch.lineage)
 
-    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step]) -> str:
+    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step], *, thorough: bool) -> str:
         """Try a replay, and roll it back; see `Triable`."""
         if not self.can_rebuild:  # there, the user's own engine may commit each statement
             return ""
@@ -293,12 +294,12 @@ class SqlView:
             await entry_of(connection, name, locked=True)
             self._routines = await connection.run_sync(self._routines.current)
             rows = SqlTransaction(connection, self._mapped_tables, self._routines)
+            clear, handle = (partial(rows._statements_of, each) for each in (clearing, handling))  # noqa: SLF001
+            tables = table_places(connection, self._definitions).values()
             with holding_connection():
-                cleared, handled = [await rows._statements_of(each) for each in (clearing, handling)]  # noqa: SLF001
+                left = await uncleared_tables(connection, tables, self._routines, clear, handle, thorough=thorough)
             await connection.rollback()
-        return " and ".join(
-            f"table {each!r}" for each in uncleared_tables(self._tables, cleared, handled, self._routines)
-        )
+        return " and ".join(f"table {each!r}" for each in left)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":

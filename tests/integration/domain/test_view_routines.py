@@ -1,8 +1,9 @@
 """A handler's objects show no old value after what the database does by itself, whoever has set that up."""
 
 import pytest
-from sqlalchemy import select
+from sqlalchemy import Column, ForeignKey, Integer, Table, event, func, select
 from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm import DeclarativeBase, column_property, relationship
 
 from calliope.domain import ProjectionParkedError
 from tests.integration.domain import test_view_changes
@@ -88,6 +89,13 @@ async def test_the_routines_of_sqlite_count(club, view, definitions, statement):
         (trigger("AFTER INSERT ON log", "EXECUTE 'UPD' || 'ATE box SET n = 10'"), NOTE),
         (trigger("BEFORE UPDATE OF tags ON box", "SELECT 10 INTO NEW.n"), "UPDATE box SET tags = '[]'"),
         ([f"CREATE FUNCTION up() RETURNS void LANGUAGE sql AS '{RAISE}'"], "SELECT up()"),
+        (
+            [
+                f"CREATE FUNCTION up() RETURNS int LANGUAGE sql AS '{RAISE} RETURNING n'",
+                "ALTER TABLE log ADD number int DEFAULT up()",
+            ],
+            NOTE,
+        ),
         (["CREATE VIEW v AS SELECT n AS m FROM box"], "UPDATE v SET m = 10"),
         ([f"CREATE RULE r AS ON INSERT TO log DO ALSO {RAISE}"], NOTE),
         (["ALTER TABLE box INHERIT log"], "UPDATE log SET n = 10"),
@@ -100,7 +108,7 @@ async def test_the_routines_of_sqlite_count(club, view, definitions, statement):
             "DELETE FROM stamp",
         ),
     ],
-    ids=["trigger", "dynamic", "own row", "function", "view", "rule", "inherited", "cascade"],
+    ids=["trigger", "dynamic", "own row", "function", "default", "view", "rule", "inherited", "cascade"],
 )
 async def test_the_routines_of_postgres_count(club, view, definitions, statement):
     await assert_both_count(club, view, definitions, statement)
@@ -167,3 +175,132 @@ async def test_only_a_relationship_that_sent_objects_contradict_is_unloaded(club
 
     await run(club, view, pack, step)
     assert (await view.get(Box, 1)).n == 5
+
+
+async def test_a_trigger_for_another_column_refuses_nothing(club, server, view):
+    async def change_all(rows):
+        for box in await rows.fetch(select(Box)):
+            box.n += 1
+
+    await run_with(club, view, after(server, "UPDATE OF tags, notes ON box", RAISE), change_all)
+    assert await view.fetch("SELECT DISTINCT n FROM box") == [(1,)]
+
+
+@on_sqlite
+@pytest.mark.parametrize("statement", ["DELETE FROM log", "SELECT 'DELETE' FROM box WHERE n = ''"])
+async def test_an_insert_unloads_no_column_unless_rows_of_its_table_were_deleted(club, view, statement):
+    async def insert(rows):
+        box = await rows.get(Box, 1)
+        rows.write(statement)
+        rows.write("INSERT INTO box (id, n) VALUES (9, 0)")
+        box.n += 1
+
+    await run(club, view, pack, insert)
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+LIKES = Table("likes", Base.metadata, Column("post", ForeignKey("post.id")), Column("blog", ForeignKey("blog.id")))
+
+
+class Post(Base):
+    __tablename__ = "post"
+    id = Column(Integer, primary_key=True)
+    blog_id = Column(ForeignKey("blog.id"))
+    votes = Column(Integer, default=0)
+    touched = Column(Integer, onupdate=1)
+    fans = relationship("Blog", secondary=LIKES, viewonly=True)
+
+
+class Blog(Base):
+    __tablename__ = "blog"
+    id = Column(Integer, primary_key=True)
+    pinned_id = Column(Integer)
+    deletions = Column(Integer, default=0)
+    twice = column_property(2 * pinned_id)
+    size = column_property(select(func.count(Post.id)).where(Post.blog_id == id).scalar_subquery())  # noqa: A003
+    posts = relationship(Post, order_by=Post.votes)
+    best = relationship(Post, primaryjoin="and_(Post.blog_id == Blog.id, Post.votes > 5)", viewonly=True)
+    pinned = relationship(Post, primaryjoin="foreign(Blog.pinned_id) == Post.id", post_update=True)
+    liked = relationship(Post, secondary=LIKES)
+
+
+class Teaser(Base):
+    __table__ = Post.__table__
+
+
+class Score(Base):
+    __tablename__ = "score"
+    id = Column(Integer, primary_key=True)
+    votes = Column(Integer)
+
+
+@event.listens_for(Post, "after_delete")
+def count_deletion(_mapper, connection, _post):
+    connection.exec_driver_sql("UPDATE blog SET deletions = deletions + 1")
+
+
+def publish(rows):
+    rows.write("CREATE VIEW score AS SELECT blog_id AS id, sum(votes) AS votes FROM post GROUP BY blog_id")
+    rows.add(Blog(id=1, pinned_id=3, posts=[Post(id=1), Post(id=2)]))
+
+
+async def test_values_that_derive_from_other_rows_are_unloaded(club):
+    def unloads(change, kind, *attributes):
+        async def step(rows):
+            blog, post, held = await rows.get(Blog, 1), await rows.get(Post, 1), await rows.get(kind, 1)
+            assert vars(held).keys() >= set(attributes)
+            if sending := rows.write(change) if isinstance(change, str) else change(rows, blog, post):
+                await sending
+            await rows.flush()
+            for each in attributes:
+                assert_refused(held, each)
+            assert vars(await rows.get(kind, 1)).keys() >= set(attributes)
+
+        return step
+
+    def vote(rows, blog, post):
+        post.votes += 1
+
+    async def pin(rows):
+        blog = await rows.get(Blog, 1)
+        rows.add(post := Post(id=3))
+        await rows.flush()
+        assert blog.pinned is post
+        rows.write("DELETE FROM post WHERE id = 4")
+        assert await (await rows.connection()).run_sync(lambda _: blog.pinned) is post
+
+    steps = [
+        unloads(vote, Blog, "posts"),
+        unloads(vote, Teaser, "votes"),
+        unloads(vote, Score, "votes"),
+        unloads("UPDATE post SET votes = 9", Score, "votes"),
+        unloads("UPDATE post SET votes = 0", Blog, "posts", "best"),
+        unloads(lambda rows, *_: rows.add(Post(id=4, blog_id=1)), Blog, "size"),
+        pin,
+        unloads("DELETE FROM post WHERE id = 3", Blog, "pinned"),
+        unloads("INSERT INTO post (id) VALUES (3)", Blog, "pinned"),
+        unloads(lambda _, blog, post: blog.liked.append(post), Post, "fans"),
+        unloads(lambda rows, blog, _: rows.delete(blog.pinned), Blog, "deletions"),
+    ]
+    async with club.view(Blog, Post) as view:
+        await run(club, view, publish, *steps, batch=1)
+
+
+@on_sqlite
+async def test_stored_objects_stay_loaded_beside_a_trigger_for_the_time_of_a_change(club):
+    async def change(rows):
+        blog = await rows.get(Blog, 1)
+        for post in blog.posts:
+            post.votes += 1
+        await rows.flush()
+        assert blog.twice == 6
+        blog.liked.append(post)
+        await rows.flush()
+        assert (blog.liked, post.votes) == ([post], 1)
+
+    touch = after(None, "UPDATE ON post", "UPDATE post SET touched = 2 WHERE id = NEW.id")
+    async with club.view(Blog, Post, *touch) as view:
+        await run(club, view, publish, change)

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from sqlalchemy import Result, Table, event, inspect
+from sqlalchemy import Column, Result, Table, event, inspect
 from sqlalchemy.exc import InvalidRequestError, MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncConnection
-from sqlalchemy.orm import ColumnProperty, MapperProperty, ORMExecuteState, RelationshipProperty, Session
+from sqlalchemy.orm import ColumnProperty, Mapper, MapperProperty, ORMExecuteState, RelationshipProperty, Session
 from sqlalchemy.orm.attributes import flag_modified
 from sqlalchemy.util import await_only
 
@@ -26,10 +26,13 @@ from calliope.domain.projections.sql.orm.effects import Change, Effects, changes
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
 from calliope.domain.projections.sql.orm.read_only import seal
-from calliope.domain.projections.sql.orm.relationships import outdated
-from calliope.domain.projections.sql.orm.routines import Routines
+from calliope.domain.projections.sql.orm.relationships import awaited_parents, doubt_parents, outdated
+from calliope.domain.projections.sql.orm.routines import Routine, Routines
 
 T = TypeVar("T")
+
+_LISTENER = Routine("", "", "")
+"""Stands for a listener of a mapped class. Its statements work like those of a trigger."""
 
 
 @dataclass(eq=False)
@@ -81,7 +84,9 @@ class Objects:
         self._started: set[Change] = set()  # what routines have done because of SQLAlchemy's own statements
         self._in_place = InPlace()
         self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
-        self.is_handled = self._may_be_stale = self._has_deleted = self._has_queued_deletion = False
+        self.is_handled = self._may_be_stale = False
+        self._deletions: set[Change] = set()
+        self._sent: set[Change] = set()  # SQLAlchemy's own statements
         event.listen(connection.sync_connection, "before_cursor_execute", self._before_sql)
         event.listen(self._session, "loaded_as_persistent", lambda _, loaded: self._hold(inspect(loaded)))
         event.listen(self._session, "before_attach", lambda _, new: self._accept(inspect(new)))
@@ -116,10 +121,12 @@ class Objects:
         def flush() -> None:
             self._session.add_all([*changes.added.values(), *changes.linked.values()])
             stored = {inspect(each) for each in (*self._session.new, *self._session.dirty, *self._session.deleted)}
+            self._sent.clear()
             self._session.flush()
             if not self.is_handled:
                 for state, key in outdated(self._held, stored):
                     self._unload(state, [key])
+                self._expire(self._sent, stored={each.mapper for each in stored})
 
         self._check_outside_savepoint()
         self._may_be_stale = True
@@ -142,9 +149,7 @@ class Objects:
             if schemas := self._connection.sync_engine.get_execution_options().get("schema_translate_map"):
                 options |= {"schema_translate_map": schemas, "render_schema_translate": True}
             sql = str(statement.compile(dialect=self._connection.dialect, **options))
-            effects = Effects(changes_by(sql, self._routines), self._has_deleted or self._has_queued_deletion)
-            self._has_queued_deletion = effects.has_deleted
-            for state, keys in self._expire(effects).items():
+            for state, keys in self._expire(changes_by(sql, self._routines)).items():
                 self._withhold(state, keys)
 
     def notice_changes_in_place(self) -> None:
@@ -164,7 +169,7 @@ class Objects:
             result = await self._connection.run_sync(lambda _: work())
             if self._started and not self.is_handled:
                 self._may_be_stale = True
-                self._expire(Effects(tuple(self._started)))
+                self._expire(self._started)
             self._started.clear()
             return result
 
@@ -187,40 +192,66 @@ class Objects:
         for state in self._held:
             self._in_place.note(state)
 
-    def _before_sql(self, _connection: object, _cursor: object, sql: str, *rest: object) -> None:
+    def _before_sql(self, _connection: object, _cursor: object, sql: str, *rest: Any) -> None:
         """Keep the objects in step with each statement, also with one that the handler sends on the connection."""
         if not self._is_working:
             self._may_be_stale = True
             if self._held and (changes := changes_by(sql, self._routines)):
                 await_only(self._flush())  # the queue may have a deletion
-                effects = Effects(changes, self._has_deleted)
-                self._has_deleted = effects.has_deleted
-                self._expire(effects)
-        elif self._routines.all:
-            changes, has_many_rows = changes_by(sql, self._routines), rest[-1]
+                self._expire(changes)
+        elif changes := changes_by(sql, self._routines):
+            _, context, has_many_rows = rest
+            # SQLAlchemy stores objects with the cache of their mapper, but not the rows of link tables.
+            if "compiled_cache" not in context.execution_options and self._is_from_listener(changes[0]):
+                changes = tuple(each._replace(routine=each.routine or _LISTENER) for each in changes)
             started = {each for each in changes if each.routine is not None}
             self._check_overwriting(changes, self._started | started if has_many_rows else self._started)
             self._started |= started
+            self._sent |= set(changes) - started
+
+    def _is_from_listener(self, change: Change) -> bool:
+        links = {each.secondary for mapper in {state.mapper for state in self._held} for each in mapper.relationships}
+        is_link = any(change.concerns(each.name) for each in links if isinstance(each, Table))
+        return STORES_VIEW in self._connection.info and not is_link
 
     def _check_overwriting(self, changes: Collection[Change], started: Collection[Change]) -> None:
         """Refuse to store a value that the handler has computed before a trigger has changed it."""
         earlier = Effects(tuple(each for each in started if (by := each.routine) and not (by.is_in_row or by.through)))
         for change in changes if earlier else ():
             for column in (each for table in self._tables if change.concerns(table.name) for each in table.columns):
-                if change.routine is None and words(column.name) <= change.assigned and earlier.may_change(column):
+                is_assigned = change.routine is None and words(column.name) <= change.assigned
+                if is_assigned and earlier.may_change(column) and not self._is_automatic(column):
                     raise InvalidRequestError(
                         f"a change of {column} could undo the trigger of another object's change; call"
                         " `await rows.flush()` between the two changes"
                     )
 
-    def _expire(self, effects: Effects) -> dict[State, set[str]]:
-        """Unload what a statement may change, or `+= 1` would undo it. Return what must stay, because it is unsent."""
-        keys = {mapper: effects.attributes_of(mapper) for mapper in {state.mapper for state in self._held} if effects}
+    def _is_automatic(self, column: Column[Any]) -> bool:
+        """Return whether a column gets its value from `onupdate`, and not from the handler."""
+        assigned = (state.mapper.columns.get(key) for state in self._held for key in state.committed_state)
+        return column.onupdate is not None and not any(each is column for each in assigned)
+
+    def _expire(self, changes: Collection[Change], stored: Collection[Mapper[Any]] = ()) -> dict[State, set[str]]:
+        """Unload what statements may change, or `+= 1` would undo them. Return what must stay, because it is unsent.
+
+        `stored` has the classes of the objects that these statements have stored, if they are SQLAlchemy's own.
+        """
+        if not changes:
+            return {}
+        effects = Effects(tuple(changes), self._routines.views, () if stored else self._deletions)
+        self._deletions |= set() if stored else effects.deletions
+        keys = {}
+        for mapper in {state.mapper for state in self._held}:
+            others = {table.name for each in stored if not each.common_parent(mapper) for table in each.tables}
+            is_kept_current = stored and others.isdisjoint(table.name for table in mapper.tables)
+            keys[mapper] = effects.derived_attributes_of(mapper) if is_kept_current else effects.attributes_of(mapper)
         unsent = {}
         for state in self._held:
-            loaded = state.dict.keys() & keys.get(state.mapper, ())
+            loaded = state.dict.keys() & {*keys[state.mapper], *awaited_parents(state, effects)}
             if state.persistent and (unchanged := state.unmodified_intersection(loaded)):
                 self._unload(state, unchanged)
+            if not stored:
+                doubt_parents(state, effects)
             unsent[state] = loaded & state.dict.keys()
         return unsent
 

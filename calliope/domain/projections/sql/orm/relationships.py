@@ -4,12 +4,14 @@ SQLAlchemy leaves a deleted object in its lists, and does not follow a foreign k
 """
 
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from typing import Any
 
-from sqlalchemy import ColumnElement, inspect
-from sqlalchemy.orm import MANYTOONE, RelationshipProperty
+from sqlalchemy import ColumnElement, inspect, select
+from sqlalchemy.orm import MANYTOONE, PassiveFlag, RelationshipProperty, with_parent
 from sqlalchemy.orm.exc import UnmappedColumnError
 
+from calliope.domain.projections.sql.orm.effects import Effects
 from calliope.domain.projections.sql.orm.guards import State
 
 _UNLOADED = object()
@@ -21,6 +23,30 @@ def outdated(held: Iterable[State], stored: Collection[State]) -> Iterator[tuple
         for each in state.mapper.relationships if state.persistent else ():
             if each.key in state.dict and _is_outdated(state, each, stored):
                 yield state, each.key
+
+
+def awaited_parents(state: State, effects: Effects) -> Iterator[str]:
+    """Yield the relationships whose key has found no row so far, and may find one now."""
+    for each in state.mapper.relationships:
+        if each.direction is MANYTOONE and state.dict.get(each.key, _UNLOADED) is None:
+            has_key = all(_value(state, column) is not None for column in each.local_columns)
+            if has_key and any(map(effects.of, each.mapper.tables)):
+                yield each.key
+
+
+def doubt_parents(state: State, effects: Effects) -> None:
+    """Let a parent that may be deleted come from a query. SQLAlchemy would take the object that it still has."""
+    for each in state.mapper.relationships:
+        if each.direction is MANYTOONE and any(map(effects.has_deleted_from, each.mapper.tables)):
+            state.callables = {each.key: partial(_query_parent, each), **(state.callables or {})}
+
+
+def _query_parent(relationship: RelationshipProperty[Any], state: State, passive: PassiveFlag) -> object:
+    attribute = relationship.class_attribute
+    parent = attribute.impl.callable_(state, passive)
+    if parent is None or state.session is None or not state.persistent or passive != PassiveFlag.PASSIVE_OFF:
+        return parent
+    return state.session.scalar(select(relationship.entity).where(with_parent(state.obj(), attribute)))
 
 
 def _is_outdated(state: State, relationship: RelationshipProperty[Any], stored: Collection[State]) -> bool:

@@ -1,13 +1,14 @@
 """`Routines`: what a database does besides the statements that it gets, as its catalog tells.
 
-That is the work of triggers, functions, rules, updatable views, foreign keys and `ON CONFLICT REPLACE`, whoever has
-created them. Each is described as SQL. A table's name includes its schema unless the search path finds it.
+That is the work of triggers, functions, defaults, rules, updatable views, foreign keys and `ON CONFLICT REPLACE`,
+whoever has created them. Each is described as SQL.
+A table's name includes its schema unless the search path finds it.
 """
 
 import logging
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from sqlalchemy import Connection
 
@@ -28,7 +29,7 @@ _VERSIONS = {
     "sqlite": "PRAGMA schema_version",
     "postgresql": f"""
         SELECT count(*) || ':' || coalesce(sum(made::text::bigint), 0) FROM (
-            SELECT xmin FROM pg_trigger UNION ALL SELECT xmin FROM pg_inherits
+            SELECT xmin FROM pg_trigger UNION ALL SELECT xmin FROM pg_inherits UNION ALL SELECT xmin FROM pg_attrdef
             UNION ALL SELECT xmin FROM pg_proc WHERE {_OF_USERS} UNION ALL SELECT xmin FROM pg_rewrite WHERE {_OF_USERS}
         ) AS entries (made)""",
 }
@@ -41,7 +42,10 @@ _KEYS = """
     FROM pg_constraint JOIN pg_attribute p ON p.attrelid = confrelid AND p.attnum = ANY (confkey)
     JOIN pg_attribute c ON c.attrelid = conrelid AND c.attnum = ANY (conkey) WHERE contype = 'f'"""
 _TRIGGERS = """
-    SELECT tgrelid::regclass::text, tgtype, lanname, prosrc, encode(tgargs, 'escape') FROM pg_trigger
+    SELECT tgrelid::regclass::text, tgtype, lanname, prosrc, encode(tgargs, 'escape'), ARRAY(
+        SELECT CASE attgenerated WHEN '' THEN attname::text ELSE '' END FROM pg_attribute
+        WHERE attrelid = tgrelid AND attnum = ANY (tgattr)
+    ) FROM pg_trigger
     JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang WHERE NOT tgisinternal"""
 _FUNCTIONS = f"""
     SELECT proname, lanname, CASE prosrc WHEN '' THEN pg_get_functiondef(p.oid) ELSE prosrc END
@@ -50,6 +54,16 @@ _RULES = f"""
     SELECT DISTINCT ev_class::regclass::text, refobjid::regclass::text FROM pg_rewrite r
     JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid AND refclassid = 'pg_class'::regclass
     WHERE r.{_OF_USERS}"""
+_DEFAULTS = """
+    SELECT adrelid::regclass::text, attname, proname FROM pg_attrdef d
+    JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = d.oid AND refclassid = 'pg_proc'::regclass
+    JOIN pg_proc p ON p.oid = refobjid JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum"""
+_VIEWS = {
+    "sqlite": "SELECT name FROM sqlite_master WHERE type = 'view'",
+    "postgresql": f"""
+        SELECT unnest(ARRAY[oid::regclass::text, relnamespace::regnamespace::text || '.' || relname])
+        FROM pg_class WHERE relkind = 'v' AND {_OF_USERS}""",
+}
 _PARTITIONS = """
     SELECT inhparent::regclass::text, inhrelid::regclass::text FROM pg_inherits JOIN pg_class p ON p.oid = inhparent
     WHERE p.relkind IN ('r', 'p')"""
@@ -86,11 +100,13 @@ class Routines:
         version: changes with the catalog.
         all: the routines.
         partitions: pairs of tables that share rows.
+        views: the names of the SQL views, in lower case.
     """
 
     version: object = None
     all: tuple[Routine, ...] = ()
     partitions: tuple[tuple[str, str], ...] = ()
+    views: frozenset[str] = frozenset()
 
     def current(self, connection: Connection) -> "Routines":
         """Return the routines that a database has now. That is one cheap query if they are still these."""
@@ -99,10 +115,10 @@ class Routines:
         if version == self.version:
             return self
         if dialect == "sqlite":
-            return Routines(version, tuple(_in_sqlite(connection)))
+            return Routines(version, tuple(_in_sqlite(connection)), (), _views(connection))
         if dialect == "postgresql":
             partitions = tuple((parent, child) for parent, child in connection.exec_driver_sql(_PARTITIONS))
-            return Routines(version, tuple(_in_postgres(connection)), partitions)
+            return Routines(version, tuple(_in_postgres(connection)), partitions, _views(connection))
         _logger.warning(
             "a view cannot read the triggers and functions of %s; after one has changed the row of a handler's object,"
             " load that again with `rows.get`",
@@ -116,11 +132,25 @@ def without_comments(sql: str) -> str:
     return _QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql)
 
 
+def _views(connection: Connection) -> frozenset[str]:
+    names = connection.exec_driver_sql(_VIEWS[connection.dialect.name])
+    return frozenset(name.replace('"', "").lower() for (name,) in names)
+
+
+def _triggered(routine: Routine, columns: Sequence[str]) -> Iterator[Routine]:
+    """Yield the routines of a trigger, given the columns of its `UPDATE OF`."""
+    yield from (replace(routine, verbs="UPDATE", key=each) for each in columns)
+    if verbs := routine.verbs.replace("UPDATE", "").strip() if columns else routine.verbs:
+        yield replace(routine, verbs=verbs)
+
+
 def _in_sqlite(connection: Connection) -> Iterator[Routine]:
     for kind, table, sql in connection.exec_driver_sql("SELECT type, tbl_name, coalesce(sql, '') FROM sqlite_master"):
         if kind == "trigger":
             head, body = re.split(r"(?i)\bBEGIN\b", without_comments(sql), maxsplit=1)
-            yield Routine(table, " ".join(re.findall(r"\b(?:INSERT|UPDATE|DELETE)\b", head.upper())) or _CHANGES, body)
+            verbs = " ".join(re.findall(r"\b(?:INSERT|UPDATE|DELETE)\b", head.upper())) or _CHANGES
+            columns = re.search(rf"(?i)\bUPDATE\s+OF\s+({NAME}(?:\s*,\s*{NAME})*)", head)
+            yield from _triggered(Routine(table, verbs, body), columns[1].split(",") if columns else ())
         elif re.search(r"(?i)\bON\s+CONFLICT\s+REPLACE\b", sql):
             yield Routine(table, "INSERT", f"REPLACE INTO {_quoted(table)}")
             yield Routine(table, "UPDATE", f"DELETE FROM {_quoted(table)}")
@@ -128,16 +158,17 @@ def _in_sqlite(connection: Connection) -> Iterator[Routine]:
 
 
 def _in_postgres(connection: Connection) -> Iterator[Routine]:
-    for table, flags, language, source, arguments in connection.exec_driver_sql(_TRIGGERS):
+    for table, flags, language, source, arguments, watched in connection.exec_driver_sql(_TRIGGERS):
         verbs = " ".join(verb for verb, bits in (("INSERT", 4), ("DELETE", 8 | 32), ("UPDATE", 16)) if flags & bits)
-        yield Routine(table, verbs, body := _body(language, source))
+        yield from _triggered(Routine(table, verbs, body := _body(language, source)), watched)
         if flags & 3 == 3 and (verbs := verbs.replace("DELETE", "").strip()):  # BEFORE … FOR EACH ROW
             # A compiled trigger, such as moddatetime, gets its columns as arguments.
             columns = map("".join, _SETS_NEW_COLUMN.findall(body)) if body else arguments.split("\\000")
             sql = f"UPDATE {_quoted(table)} SET ({', '.join(columns)}) = NULL"
-            yield Routine(
-                table, verbs, f"REPLACE {_quoted(table)}" if _SETS_NEW_ROW.search(body) else sql, is_in_row=True
-            )
+            sql = f"REPLACE {_quoted(table)}" if _SETS_NEW_ROW.search(body) else sql
+            yield from _triggered(Routine(table, verbs, sql, is_in_row=True), watched)
+    for table, column, function in connection.exec_driver_sql(_DEFAULTS):
+        yield from _triggered(Routine(table, "INSERT UPDATE", f"SELECT {_quoted(function)}()"), [column])
     for name, language, source in connection.exec_driver_sql(_FUNCTIONS):
         if body := _body(language, source or ""):
             yield Routine(name, "", body)

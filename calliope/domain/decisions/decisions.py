@@ -1,5 +1,6 @@
 """`Decisions`: runs a `Decider` over the events that queries select, instead of over one stream."""
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -17,7 +18,9 @@ from calliope.domain.aggregates.plain import PlainAggregate
 from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
 from calliope.domain.errors import ConflictError
 from calliope.errors import CalliopeError, ConditionFailedError, EventsRemovedError, UnreadableEventError, shortened
+from calliope.event import definition_of
 from calliope.events.codec import UntypedEvent, event_classes
+from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.runtime.tracing import span
@@ -29,7 +32,14 @@ State = TypeVar("State")
 Command = TypeVar("Command")
 Event = TypeVar("Event")
 
+_NEVER_READ = (
+    "a decision stored a %s with the tags %s. Its queries %s ask for that class under other tags, and have never found"
+    " one, so it may overlook all of them. Spell the tags as @event(tags=…) does. If they differ on purpose, add a"
+    " query that selects the new event. This is logged once"
+)
+_logger = logging.getLogger(__name__)
 _queues = WeakKeyDictionary[Journal, DecisionQueue]()
+_reported = WeakKeyDictionary[Journal, set[type]]()
 
 
 @dataclass(frozen=True)
@@ -92,6 +102,8 @@ class Decisions(Generic[State, Command, Event]):
         self._conflict_retries = checked_number("conflict_retries", conflict_retries)
         self._wall_clock = wall_clock
         self._queue = _queues.setdefault(journal, DecisionQueue())
+        self._found = set[type]()  # the classes that its queries have found
+        self._reported = _reported.setdefault(journal, set())
 
     async def execute(
         self,
@@ -172,6 +184,8 @@ class Decisions(Generic[State, Command, Event]):
                     raise ConflictError(stream.stream_id, conflicts) from error
                 continue
             if instruction.event_id is None or instruction.wrote(reply.records[0].metadata):
+                if not self._found.issuperset(map(type, events)):
+                    self._check_tags(queries, reply.records)
                 return Decided(events, reply.position)
             return Decided(tuple(record.data for record in reply.records), reply.position, duplicate=True)
 
@@ -179,9 +193,19 @@ class Decisions(Generic[State, Command, Event]):
         """Apply the selected events after a position, a page at a time; return the state and the last page."""
         while True:
             seen = await self._journal.read(*queries, after=after, limit=PAGE_RECORDS, event_type=self._event_type)
+            self._found.update(map(type, seen.events))
             state, after = self._decider.state_after(seen.events, state), seen.position
             if seen.complete:
                 return state, seen
+
+    def _check_tags(self, queries: Sequence[Query], records: Sequence[RecordedEvent[Event]]) -> None:
+        """Report a class whose new events the queries ask for, but cannot find: a tag may be misspelt or missing."""
+        for event_class in {type(record.data) for record in records} - self._found - self._reported:
+            asking = [query for query in queries if definition_of(event_class).name in query.selection.types]
+            tags = [record.tags for record in records if type(record.data) is event_class]
+            if asking and not any(query.selection.tags <= each for query in asking for each in tags):
+                self._reported.add(event_class)
+                _logger.warning(_NEVER_READ, event_class.__name__, sorted(tags[0]), asking)
 
     async def _earlier(self, stream: EventStream[Event], instruction: Instruction) -> Decided[Event] | None:
         """Return the outcome of an earlier execution of the command, or None."""

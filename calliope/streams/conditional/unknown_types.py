@@ -8,6 +8,8 @@ A type can be new while a write waits for the journal's lock. The store then ref
 """
 
 import logging
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 
 import anyio
@@ -34,7 +36,7 @@ QUERIES_REMEMBERED_MAX = 1_024
 """For how many combinations of types the suspects are remembered."""
 
 _UNDER_OTHER_TAGS = (
-    "the journal has the unknown types %s. %s stops only for events with its tags, so it overlooks a class that was"
+    "the journal has the unknown types %s. %s notices only events with its tags, so it overlooks a class that was"
     " renamed together with its tag. Check each type. %s"
 )
 _NAME_REUSED = (
@@ -69,6 +71,7 @@ class UnknownTypes:
         self._listing = Listing(reader)
         self._reading = anyio.Lock()
         self._mentioned = set[str]()
+        self._tag_kinds: dict[str, set[str]] = {}  # of the first event of each unknown type
         self._tried = set[str]()
         self._unknown = set[str]()
         self._suspects: dict[object, frozenset[str] | None] = {}
@@ -134,7 +137,9 @@ class UnknownTypes:
             if page.records and page.records[0].position <= through:
                 self._judge(query, page.records[0])
             elif page.complete:
-                return
+                break
+        if self._unknown and query.ignore_unknown is None:  # with that option, `_suspects_of` reports all of them
+            await self._check_other_tags(query)
 
     async def _check_names(self, query: Query) -> None:
         """Report the other listed types whose class cannot read their first event: it may only have the same name."""
@@ -142,14 +147,8 @@ class UnknownTypes:
             if name in self._tried:  # by a concurrent query
                 continue
             self._tried.add(name)
-            records, after, is_complete = list[StoredRecord](), 0, name.startswith(RESERVED_TYPES)
             try:
-                while not records and not is_complete:
-                    page = await self._reader.read_all(
-                        replace(EVERYTHING, types=frozenset([name])), after=after, limit=1
-                    )
-                    records, after, is_complete = list(page.records), page.through, page.complete
-                await decoded(event_decoder(self._known), records)
+                await decoded(event_decoder(self._known), await self._first_of(name))
             except EventDecodingError as error:
                 _logger.warning(_NAME_REUSED, name, error.position, error.stream_id, name)
             except (UnreadableEventError, CorruptRecordError):  # a missing key or damage says nothing about the class
@@ -157,6 +156,30 @@ class UnknownTypes:
             except BaseException:
                 self._tried.discard(name)
                 raise
+
+    async def _check_other_tags(self, query: Query) -> None:
+        """Report the unknown types that have tags, but lack a kind of tag that a query needs: it never meets them."""
+        for name in sorted(self._unknown - self._reported - self._mentioned - query.selection.types):
+            if name not in self._tag_kinds:
+                records = []
+                with suppress(CorruptRecordError):  # its readers get this error
+                    records = await self._first_of(name)
+                self._tag_kinds[name] = _kinds_of(records[0].attributes.tags if records else ())
+            kinds = self._tag_kinds[name]
+            if kinds and not kinds >= _kinds_of(query.selection.tags):
+                self._classify(name)
+                is_subclass = not _names_of(query).isdisjoint(self.bases.get(name, ()))  # it gets the tags of its base
+                if name in self._unknown and name not in self._mentioned and not is_subclass:
+                    self._mentioned.add(name)
+                    _logger.warning(_UNDER_OTHER_TAGS, [name], query, _remedy(name))
+
+    async def _first_of(self, name: str) -> list[StoredRecord]:
+        """Return the first record of a type, if it has one and is not one of Calliope's own."""
+        records, after, is_complete = list[StoredRecord](), 0, name.startswith(RESERVED_TYPES)
+        while not records and not is_complete:
+            page = await self._reader.read_all(replace(EVERYTHING, types=frozenset([name])), after=after, limit=1)
+            records, after, is_complete = list(page.records), page.through, page.complete
+        return records
 
     def _check_removed(self, query: Query, after: int) -> None:
         """Report the unknown types whose removed events may have had the tags of a query, and cannot be read."""
@@ -237,6 +260,10 @@ def _remedy(name: str) -> str:
         f"If its class was renamed or has no @event, give it @event({name!r}). If it is new, deploy or import its"
         " class. If it does not concern the decision, name it in Query(ignore_unknown=[…])"
     )
+
+
+def _kinds_of(tags: Iterable[str]) -> set[str]:
+    return {tag.partition(":")[0] for tag in tags}
 
 
 def _names_of(query: Query) -> set[str]:

@@ -179,7 +179,8 @@ async def test_a_deleted_unknown_type_is_logged_once_if_it_may_have_had_the_tags
     journal.event_stream("cleaning", SeatCleaned)
     for _ in range(2):
         await journal.read(Query(tags="seat:7", types=Booked))
-    assert ["removed events of the unknown type" in message for message in caplog.messages] == [True] * count
+    expected = ["removed events of the unknown type"] * count + ["renamed together with its tag"] * ("click" in tag)
+    assert all(text in message for text, message in zip(expected, caplog.messages, strict=True))
 
 
 async def test_a_logged_type_still_stops_other_queries(journal):
@@ -340,3 +341,22 @@ async def test_a_class_that_cannot_read_the_old_events_of_its_name_is_logged_onc
     for _ in range(2):
         await journal.read(Query(tags="seat:7", types=Booked))
     assert ["'unknown.cleaned' cannot read the first event" in message for message in caplog.messages] == [True]
+
+
+@pytest.mark.parametrize(("ignored", "count"), [(None, 1), (["Reserved"], 0)])
+async def test_a_class_that_was_renamed_with_its_tag_is_logged_by_default(journal, caplog, ignored, count):
+    await another_program_writes(journal, "Reserved", tag="place:{}")
+    await journal.event_stream("untagged", UntypedEvent).persist(UntypedEvent("Swept", {}))
+    for seat in (7, 8):
+        await journal.read(Query(tags=f"seat:{seat}", types=Booked, ignore_unknown=ignored and [*ignored, "Swept"]))
+    assert ["['Reserved']" in message for message in caplog.messages] == [True] * count
+
+
+@pytest.mark.parametrize(("tag", "count"), [("seats:7", 1), ("seat:7", 0), ("seat:1", 0)])
+async def test_a_decision_that_cannot_find_its_own_events_is_logged(journal, caplog, tag, count):
+    await journal.event_stream("hall", Booked).persist(Booked(1))
+    decider = Decider(0, lambda seat, _: Booked(seat), lambda *_: 0)
+    decisions = Decisions(journal, decider, Booked, reads=lambda _: Query(tags=tag, types=Booked), stream=str)
+    for _ in range(2):
+        await decisions.execute(7)
+    assert ["have never found" in message for message in caplog.messages] == [True] * count

@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
 from copy import copy, deepcopy
 from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
@@ -22,7 +21,9 @@ from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
 
 T = TypeVar("T")
 
-_SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID, object})
+SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID, object})
+"""The usual classes of values without parts."""
+
 _CONSTANTS = (Enum, Number, date, time, timedelta, tzinfo, range, PurePath, Pattern, Logger)
 _CODE = (type, FunctionType, BuiltinFunctionType)
 
@@ -55,7 +56,7 @@ def unshared(value: T) -> T:
 
 def unshared_event(event: T) -> T:
     """Return an event as `unshared` does, but faster if it has only simple values."""
-    if not hasattr(event, "__dataclass_fields__") or not _SCALARS.issuperset(map(type, members_of(event))):
+    if not hasattr(event, "__dataclass_fields__") or not SCALARS.issuperset(map(type, members_of(event))):
         return unshared(event)
     return copy(event) if _kind_of(type(event)) in _COPIED else event
 
@@ -119,6 +120,12 @@ def is_constant(value: Any) -> bool:
     return _kind_of(type(value)) is _Kind.CONSTANT
 
 
+@for_each_class
+def is_frozen_class(value_class: type) -> bool:
+    """Return whether the objects of a class always keep their members, which may be mutable themselves."""
+    return _kind_of(value_class) is _Kind.FROZEN
+
+
 def is_mutable(value: Any) -> bool:
     """Return whether anything in a value can be changed in place."""
     return not is_small_and_immutable(value, maxsize)
@@ -134,7 +141,7 @@ def is_small_and_immutable(value: Any, values_max: int) -> bool:
     waiting, seen = [value], set[int]()
     while waiting:
         value = waiting.pop()
-        if type(value) in _SCALARS or (kind := _kind_of(type(value))) is _Kind.CONSTANT or id(value) in seen:
+        if type(value) in SCALARS or (kind := _kind_of(type(value))) is _Kind.CONSTANT or id(value) in seen:
             continue
         if kind is _Kind.MUTABLE:
             return False
@@ -156,7 +163,7 @@ def parts_in(value: Any) -> Iterator[Any]:
     """Yield a value and all objects in it, except constants: each once, and the outer ones first."""
     waiting, seen = [value], set[int]()
     for part in waiting:
-        if type(part) not in _SCALARS and _kind_of(type(part)) is not _Kind.CONSTANT and id(part) not in seen:
+        if type(part) not in SCALARS and _kind_of(type(part)) is not _Kind.CONSTANT and id(part) not in seen:
             seen.add(id(part))
             yield part
             waiting.extend(members_of(part))
@@ -167,7 +174,7 @@ def members_of(value: Any) -> Collection[Any]:
     value_class = type(value)
     if value_class in (tuple, list, frozenset, set):
         return value  # type: ignore[no-any-return]
-    slots, has_attributes = _layout_of(value_class)
+    slots, has_attributes = layout_of(value_class)
     members = [*vars(value).values()] if has_attributes else []
     for slot in slots:
         try:  # noqa: SIM105 - `suppress` takes longer than the rest of this function
@@ -183,16 +190,18 @@ def members_of(value: Any) -> Collection[Any]:
 
 def attributes_of(value: Any) -> dict[str, Any]:
     """Return the attributes of an object by name, as `members_of` finds them."""
-    slots, has_attributes = _layout_of(type(value))
+    slots, has_attributes = layout_of(type(value))
     attributes = dict(vars(value)) if has_attributes else {}
     for slot in slots:
-        with suppress(AttributeError):  # it is not set
+        try:  # noqa: SIM105 - as in `members_of`
             attributes[slot.__name__] = slot.__get__(value)
+        except AttributeError:  # it is not set
+            pass
     return attributes
 
 
 @for_each_class
-def _layout_of(value_class: Any) -> tuple[tuple[MemberDescriptorType, ...], bool]:
+def layout_of(value_class: Any) -> tuple[tuple[MemberDescriptorType, ...], bool]:
     """Return the slots of a class, and whether its objects have a `__dict__` to look into."""
     if hasattr(value_class, "__del__") or value_class is ModuleType:  # a partial copy could close a resource
         return (), False
@@ -208,7 +217,7 @@ def _layout_of(value_class: Any) -> tuple[tuple[MemberDescriptorType, ...], bool
 
 @for_each_class
 def _kind_of(value_class: Any) -> _Kind:
-    if value_class in _SCALARS or issubclass(value_class, _CONSTANTS + _CODE):
+    if value_class in SCALARS or issubclass(value_class, _CONSTANTS + _CODE):
         return _Kind.CONSTANT
     if issubclass(value_class, (tuple, frozenset, MappingProxyType)):
         is_frozen = True

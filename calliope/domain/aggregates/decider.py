@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Generic, TypeVar
 
-from calliope.domain.states.evolution import Evolution
+from calliope.domain.states.evolution import Evolution, check_option
 from calliope.limits import EVOLVE_VERSION_MAX, checked_number
 
 State = TypeVar("State")
@@ -39,19 +39,24 @@ class Decider(Generic[State, Command, Event]):
             has already happened.
         evolve_version: increase it when `evolve` computes another state from the same events. Snapshots of other
             versions are ignored.
+        check_states: whether each call is checked for changes to shared objects, and for changes by `decide`. By
+            default it is, except with a large mutable state, which is logged once. True checks those too, which is
+            slow. With False you vouch that both functions are pure.
     """
 
     initial: State
     decide: Callable[[Command, State], Event | Sequence[Event] | None]
     evolve: Callable[[State, Event], State]
     evolve_version: int = 1
+    check_states: bool | None = None
 
     def __post_init__(self) -> None:
         checked_number("evolve_version", self.evolve_version, minimum=1, maximum=EVOLVE_VERSION_MAX)
+        check_option(self.check_states)
 
     @cached_property
     def _evolution(self) -> Evolution[State, Event]:
-        return Evolution(self.initial, self.evolve, self.decide)
+        return Evolution(self.initial, self.evolve, self.decide, check_states=self.check_states)
 
     def new_state(self) -> State:
         """Return the state before the first event, for one aggregate. Its mutable parts are not shared."""
@@ -63,7 +68,7 @@ class Decider(Generic[State, Command, Event]):
         Raises:
             Exception: the error that `decide` raises.
         """
-        return listed_events(self._evolution.decided(self.decide, command, state))
+        return listed_events(self._evolution.read("decide", state, command, self.decide, command, state))
 
     def state_after(self, events: Iterable[Event], state: State) -> State:
         """Return the state after further events."""

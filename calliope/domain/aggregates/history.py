@@ -125,7 +125,7 @@ class History(Generic[State, Event]):
         """
         self._forget_all()
         if start is not None:
-            self._begin_at(*start, [])
+            self._begin_at(start[0], evolution_of(self._decider).restored(start[1]), [])
         ordered = sorted(changes, key=_place)
         count = self._superfluous(len(ordered))
         if count:  # these are never applied again, so their events need no copies
@@ -222,10 +222,14 @@ class History(Generic[State, Event]):
         """Let the policy judge the known events. Unknown ones always count, or the state could not show them."""
         unknown = [event for event in change.events if isinstance(event, UnknownEvent)]
         if not unknown:
-            return listed_events(self._policy(state, change))
+            return self._kept_by_policy(state, change)
         known = tuple([event for event in change.events if not isinstance(event, UnknownEvent)])
-        kept = listed_events(self._policy(state, replace(change, events=known))) if known else ()
+        kept = self._kept_by_policy(state, replace(change, events=known)) if known else ()
         return change.events if kept == known else [*kept, *unknown]
+
+    def _kept_by_policy(self, state: State, change: Change[Event]) -> tuple[Event, ...]:
+        kept = evolution_of(self._decider).read("the conflict policy", state, change, self._policy, state, change)
+        return listed_events(kept)
 
     def _keep(self, folded: list[_Folded[State, Event]]) -> None:
         """Remember only these changes, and update the ids: one of two twins may be dropped while the other stays."""

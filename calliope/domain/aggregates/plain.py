@@ -89,7 +89,7 @@ class PlainAggregate(Generic[State, Event]):
             if snapshot is None:
                 self._take(restored.records)
             elif restored.records:
-                self.move_to(snapshot.state, snapshot.sequence_number, 0)
+                self.move_to(evolution_of(self._decider).restored(snapshot.state), snapshot.sequence_number, 0)
                 self.snapshot_version = snapshot.sequence_number
                 self._take(restored.records)
             else:

@@ -187,7 +187,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
                 return False
             known = snapshot.state
             try:
-                state = self._form.state_in(known.state)
+                state = self._evolution.restored(self._form.state_in(known.state))
             except OutdatedStateError:
                 return False
             except Exception as error:

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Generic, TypeVar
 
-from calliope.domain.states.evolution import Evolution
+from calliope.domain.states.evolution import Evolution, check_option
 from calliope.domain.unshared import unshared_event
 from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import EVOLVE_VERSION_MAX, STREAM_ID_BYTES_MAX, TAG_BYTES_MAX, checked_number, checked_text
@@ -109,6 +109,7 @@ class Process(Generic[State, Event]):
             None to ignore the rejection. Without this function, a rejection is only recorded and logged.
         evolve_version: increase it when `evolve` computes a different state from the same events than before. Snapshots
             that were saved with another version are then ignored.
+        check_states: as for a `Decider`.
     """
 
     initial: State
@@ -117,13 +118,15 @@ class Process(Generic[State, Event]):
     evolve: Callable[[State, Event], State]
     on_rejected: Callable[[Rejected], Event | None] | None = None
     evolve_version: int = 1
+    check_states: bool | None = None
 
     def __post_init__(self) -> None:
         checked_number("evolve_version", self.evolve_version, minimum=1, maximum=EVOLVE_VERSION_MAX)
+        check_option(self.check_states)
 
     @cached_property
     def _evolution(self) -> Evolution[State, Event]:
-        return Evolution(self.initial, self.evolve, self.react)
+        return Evolution(self.initial, self.evolve, self.react, check_states=self.check_states)
 
     def after(self, state: State, event: Event, process_id: str | None = None) -> tuple[State, tuple[Effect, ...]]:
         """Return the state after an event, and the effects of the event. `process_id` is for `current_process_id`.
@@ -135,7 +138,7 @@ class Process(Generic[State, Event]):
         evolved = self._evolution.state_after([unshared_event(event)], state)
         token = _process_id.set(process_id)
         try:
-            return evolved, _checked_effects(self.react(evolved, event))
+            return evolved, _checked_effects(self._evolution.read("react", evolved, event, self.react, evolved, event))
         finally:
             _process_id.reset(token)
 

@@ -25,10 +25,12 @@ class Defaults:
     Attributes:
         attributes: the names of its public attributes that are empty collections, if an object can have its own.
         values: all mutable class attributes, and the defaults of the constructor's arguments.
+        names: the names of all mutable class attributes.
     """
 
     attributes: tuple[str, ...]
     values: tuple[Any, ...]
+    names: tuple[str, ...]
 
 
 @for_each_class
@@ -44,7 +46,7 @@ def defaults_of(value_class: Any) -> Defaults | None:
         arguments += (getattr(constructor, "__kwdefaults__", None) or {}).values()
     values = (*attributes.values(), *(value for value in arguments if is_data(value) and is_mutable(value)))
     names = [name for name, value in attributes.items() if is_empty(value) and not name.startswith("_")]
-    return Defaults(tuple(names) if value_class.__dictoffset__ else (), values) if values else None
+    return Defaults(tuple(names) if value_class.__dictoffset__ else (), values, tuple(attributes)) if values else None
 
 
 def _is_default(base: type, name: str, value: Any) -> bool:

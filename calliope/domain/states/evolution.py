@@ -9,18 +9,15 @@ put *common* objects into it: the initial state, constants, and the defaults of 
 * Anything else is meant to be read, like a table of prices. It stays shared, because it may be large, and the program
   may update it or compare it with `is`.
 
-If `evolve` changes a common object that its state holds, there is a warning. The objects that its code names are known
-from the start; `Sightings` finds the others.
+`Watch` reports a common object that `evolve` changes, or may have changed.
 """
 
-import logging
-import warnings
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
+from functools import partial
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
-from calliope.domain.errors import SharedStateWarning
 from calliope.domain.states.constants import (
     CONTAINERS,
     defaults_of,
@@ -31,8 +28,7 @@ from calliope.domain.states.constants import (
     named_by,
     services_in,
 )
-from calliope.domain.states.sightings import Sightings
-from calliope.domain.states.watch import Imprint, Watch
+from calliope.domain.states.watch import CHANGED, Reports, Watch
 from calliope.domain.unshared import (
     COLLECTIONS,
     deep_copy,
@@ -47,7 +43,6 @@ from calliope.domain.unshared import (
 
 State = TypeVar("State")
 Event = TypeVar("Event")
-Command = TypeVar("Command")
 Result = TypeVar("Result")
 
 MEMBERS_CHECKED_MAX = 32
@@ -56,17 +51,10 @@ MEMBERS_CHECKED_MAX = 32
 PARTS_MAX = 10_000
 """The number of parts of one common object that are recognised in a state, from the outside in."""
 
-_CHANGED = (
-    "a {} that belongs to the initial state, a constant or the defaults of a class was changed in place, so one"
-    " aggregate or process may have the data of another. Create a new one for each state, for example with"
-    " default_factory, and let evolve replace a frozen object; a class attribute that is shared on purpose needs the"
-    " annotation ClassVar"
-)
 _COMPUTED_AGAIN = (
-    "the state of a result, a large %s, is read after later commands, so evolve computes it again. It is right only if"
-    " evolve is pure. If evolve reads a clock or a changing table, put these values into events. This is logged once"
+    "the state of a result, a large {}, is read after later commands, so evolve computes it again. If evolve reads a"
+    " clock or a changing table, put these values into events. If it is pure"
 )
-_logger = logging.getLogger(__name__)
 
 
 class Evolution(Generic[State, Event]):
@@ -76,16 +64,23 @@ class Evolution(Generic[State, Event]):
         initial: the state before the first event.
         evolve: returns the state after an event.
         reader: the function that only reads states: `decide` or `react`.
+        check_states: see `Decider`.
     """
 
-    def __init__(self, initial: State, evolve: Callable[[State, Event], State], reader: Callable[..., Any]) -> None:
+    def __init__(
+        self,
+        initial: State,
+        evolve: Callable[[State, Event], State],
+        reader: Callable[..., Any],
+        *,
+        check_states: bool | None,
+    ) -> None:
         self._initial, self._evolve, self._reader = initial, evolve, reader
-        self._warned: set[str] = set()
-        self._evolve_watch, self._decide_watch = Watch(enters_private=True), Watch(enters_private=False)
+        self._check_states = check_states
+        self._reports = Reports(f"{getattr(evolve, '__module__', '')}.{getattr(evolve, '__qualname__', 'evolve')}")
         self._classes: set[type] = set()
-        self._sightings = Sightings()
         # All by id:
-        self._watched: dict[int, Any] = {}  # the common objects
+        self._noted: dict[int, Any] = {}  # the common objects
         self._constants: dict[int, Any] = {}  # these and their parts
         self._kept: dict[int, Any] = {}  # what every copy shares with its original
         self._caching: dict[int, Any] = {}  # frozen, with cached properties: shared by states, but not with callers
@@ -106,10 +101,13 @@ class Evolution(Generic[State, Event]):
                 if is_sentinel(value):
                     self._sentinels[id(value)] = self._kept[id(value)] = value
                     self._blanks.pop(id(value), None)
-        self._services = self._noted_services()
+        services, self._watch = self._noted_services(), None
+        if check_states is not False:
+            self._watch = Watch(initial, self._constants, services, self._reports, has_limit=check_states is None)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Evolution, (self._initial, self._evolve, self._reader)  # the ids mean nothing to a copy
+        again = partial(Evolution, check_states=self._check_states)
+        return again, (self._initial, self._evolve, self._reader)  # the ids mean nothing to a copy
 
     def new_state(self) -> State:
         """Return the state before the first event."""
@@ -122,48 +120,32 @@ class Evolution(Generic[State, Event]):
         Warns:
             SharedStateWarning: once, if `evolve` has changed a common object in the state.
         """
-        evolve, blanks, plain_class = self._evolve, self._blanks, None
-        imprints = self._evolve_watch.imprints_of(self._watched.values(), self._services) if self._watched else None
-        given_class, given = type(state), self._sightings.before(state)
-        for event in events:
-            state = evolve(state, event)
-            if type(state) is not plain_class:
-                if blanks or defaults_of(type(state)):
-                    state = self._without_blanks(state)
-                else:
-                    plain_class = type(state)
-        if imprints:
-            self._check_common(imprints, state)
-        if given is not None and "shared" not in self._warned:
-            self._check_sighted(self._sightings.changed_in(state, given_class, given, self._constants), state)
-        return state
+        if self._watch is None:
+            return self._applied(events, state)
+        return self._watch.evolved(self._applied, events, state)
 
     def state_again(self, events: Iterable[Event], state: State) -> State:
         """Like `state_after`, for a result that is read late. Nothing shows whether `evolve` is pure, so log this."""
-        if "again" not in self._warned:
-            self._warned.add("again")
-            _logger.warning(_COMPUTED_AGAIN, type(state).__name__)
+        if self._watch is not None:
+            self._reports.doubt(_COMPUTED_AGAIN.format(type(state).__name__), topic="again")
         return self.state_after(events, state)
 
-    def decided(self, decide: Callable[[Command, State], Result], command: Command, state: State) -> Result:
-        """Call `decide`.
+    def restored(self, state: State) -> State:
+        """Note and return the state of a snapshot. It may be the first one with mutable parts."""
+        if self._watch is not None:
+            self._watch.admit(state)
+        return state
+
+    def read(self, name: str, state: State, cause: Any, function: Callable[..., Result], *arguments: Any) -> Result:
+        """Call a function that must only read a state, such as `decide`. `cause` is its command or event.
 
         Warns:
             SharedStateWarning: once, if it changes the state.
         """
         self._check_replaced()
-        imprints = () if is_constant(state) else self._decide_watch.imprints_of([state], self._services)
-        try:
-            return decide(command, state)
-        finally:
-            for imprint in imprints:
-                if imprint.has_changed:
-                    self._warn(
-                        f"decide changed a {type(imprint.value).__name__} of its state for a {type(command).__name__},"
-                        " so the state in memory no longer results from the stored events. Let decide only read the"
-                        " state, and make the change in evolve; a cache in a state needs a name that begins with _",
-                        topic="decide",
-                    )
+        if self._watch is None:
+            return function(*arguments)
+        return self._watch.read(name, state, cause, function, *arguments)
 
     def copy(self, state: State) -> State:
         """Return a state that its user may change: the same object if it is immutable, otherwise a copy.
@@ -184,6 +166,17 @@ class Evolution(Generic[State, Event]):
             return not is_mutable(state)
         shared = mutable_parts(state).keys() & mutable_parts(fork).keys()
         return shared <= self._constants.keys()
+
+    def _applied(self, events: Iterable[Event], state: State) -> State:
+        evolve, blanks, plain_class = self._evolve, self._blanks, None
+        for event in events:
+            state = evolve(state, event)
+            if type(state) is not plain_class:
+                if blanks or defaults_of(type(state)):
+                    state = self._without_blanks(state)
+                else:
+                    plain_class = type(state)
+        return state
 
     def _copy(self, state: State, kept: Mapping[int, Any]) -> State:
         copies = {**self._kept, **kept}
@@ -221,9 +214,9 @@ class Evolution(Generic[State, Event]):
                     vars(part)[name] = copy(default)
 
     def _note(self, value: Any, *, has_blanks: bool) -> None:
-        if is_constant(value) or id(value) in self._watched:
+        if is_constant(value) or id(value) in self._noted:
             return
-        self._watched[id(value)] = value
+        self._noted[id(value)] = value
         for part in islice(parts_in(value), PARTS_MAX):
             self._constants[id(part)] = part
             if not is_mutable(part):
@@ -232,8 +225,8 @@ class Evolution(Generic[State, Event]):
             elif has_blanks and (part is value or _is_blank(part)):
                 self._blanks[id(part)] = part
 
-    def _noted_services(self) -> set[int]:
-        """Return the ids of the parts of the initial state that have no copies: on purpose, or with a warning."""
+    def _noted_services(self) -> dict[int, Any]:
+        """Return the parts of the initial state that have no copies, by id: on purpose, or with a warning."""
         copied, resources = deep_copy(self._initial, {})
         shared = mutable_parts(self._initial).keys() & mutable_parts(copied).keys()
         for service in services_in(self._initial, resources):  # half a copy would be neither a copy nor the service
@@ -242,7 +235,8 @@ class Evolution(Generic[State, Event]):
             shared.add(id(service))
         for part_id in shared:  # `evolve` may change them, so a fork that shares them is not apart
             self._constants.pop(part_id, None)
-        return set() if copied is self._initial else shared
+        parts = () if copied is self._initial else parts_in(self._initial)
+        return {id(part): part for part in parts if id(part) in shared}
 
     def _note_defaults(self, value_class: type) -> None:
         if value_class not in self._classes and (defaults := defaults_of(value_class)) is not None:
@@ -250,49 +244,32 @@ class Evolution(Generic[State, Event]):
             for value in defaults.values:
                 self._note(value, has_blanks=is_empty(value))
 
-    def _check_common(self, imprints: list[Imprint], state: State) -> None:
-        """Warn if a common object has changed that states hold. Any other one is a cache or log of the program."""
-        if changed := [imprint.value for imprint in imprints if imprint.has_changed]:
-            parts = list(parts_in((state, self._initial)))
-            defaults = [each.values for each in map(defaults_of, set(map(type, parts))) if each is not None]
-            held = set(map(id, [*parts, *parts_in(defaults)]))
-            self._evolve_watch.spend(len(held))
-            for value in changed:
-                if id(value) in held:
-                    self._warn(_CHANGED.format(type(value).__name__))
-
-    def _check_sighted(self, changed: list[Any], state: State) -> None:
-        """Warn of common objects that have changed, except in a service, which even a copy of the state shares."""
-        services = mutable_parts(self.copy(state)) if changed else {}
-        for value in changed:
-            if id(value) not in services:
-                self._warn(_CHANGED.format(type(value).__name__))
-
     def _check_replaced(self) -> None:
         """Warn if the program has filled a blank, which no state sees, or a sentinel, which all states see."""
         for value in (*filter(None, tuple(self._replaced.values())), *filter(members_of, self._sentinels.values())):
-            self._warn(_CHANGED.format(type(value).__name__))
+            self._reports.fault(CHANGED.format(type(value).__name__))
 
     def _check_depth(self, original: Any, copied: Any, kept: Mapping[int, Any]) -> None:
         own = {id(member) for member in members_of(original) if issubclass(type(member), CONTAINERS)}
         for member in members_of(copied):
             if id(member) in own and id(member) not in kept:
-                self._warn(
+                self._reports.fault(
                     f"the __deepcopy__ of {type(original).__name__} does not copy its {type(member).__name__}, so"
                     " callers and other aggregates or processes share it. Copy it there, or make it immutable"
                 )
 
     def _warn_of_shared(self, state: State, part: Any) -> None:
-        self._warn(
+        self._reports.fault(
             f"a state of class {type(state).__name__} cannot be copied completely: its {type(part).__name__} is shared"
             " with callers and other aggregates or processes, so a change to it reaches them all. Keep it outside the"
             " state, or give the class that holds it a __deepcopy__"
         )
 
-    def _warn(self, message: str, *, topic: str = "shared") -> None:
-        if topic not in self._warned:
-            self._warned.add(topic)
-            warnings.warn(message, SharedStateWarning, stacklevel=4)
+
+def check_option(check_states: object) -> None:
+    """Raise `TypeError` for an invalid `check_states`."""
+    if check_states is not None and not isinstance(check_states, bool):
+        raise TypeError(f"check_states must be True, False or None, not {check_states!r}")
 
 
 def _is_blank(value: Any) -> bool:

@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 from weakref import ref
 
 from calliope.domain.states.evolution import Evolution
-from calliope.domain.states.watch import OBJECT_COST, size_of
+from calliope.domain.states.parts import OBJECT_COST, size_of
 from calliope.domain.unshared import is_mutable, is_small_and_immutable, needs_copy, parts_in, unshared_event
 
 State = TypeVar("State")

@@ -1,99 +1,193 @@
-"""`Watch`: notices that a function changes objects that it must only read.
+"""`Watch`: checks every call of `evolve` and `decide`, with the whole state, or says that it does not.
 
-A comparison takes as long as the objects are large. So each call earns a little credit, and a comparison spends it: a
-program's first calls, and so its tests, are all watched, and later a share of them. That is enough, because a function
-with this fault has it every time.
+* While all states of a decider are frozen, nothing can go wrong. Only the new parts of each state are looked at.
+* `decide` must leave every part of its state as it was.
+* An object that `evolve` puts into a state is new, comes from an event, or is *common*: something else holds it too.
+  `evolve` must not change a common object. One that was not known before the call may have changed already.
+
+A fault causes a `SharedStateWarning`. What may be a fault is logged, because correct programs do it too.
+
+Copying the state for each call would not do: `evolve` can change a constant before it returns, programs compare
+constants with `is`, and loading would copy the state for each event.
 """
 
-from collections import defaultdict
-from collections.abc import Container, Iterable
-from itertools import chain, islice
-from operator import is_not
-from typing import Any
+import logging
+import warnings
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Any, TypeVar
 
-from calliope.domain.states.constants import is_data
-from calliope.domain.unshared import COLLECTIONS, attributes_of, is_constant
+from calliope.domain.errors import SharedStateWarning
+from calliope.domain.states.parts import (
+    Imprint,
+    Parts,
+    held_elsewhere,
+    imprints_of,
+    is_still_frozen,
+    parts_of,
+    public_parts_of,
+)
+from calliope.domain.unshared import deep_copy, is_frozen_class
 
-FIRST_CREDIT = 20_000
-"""The number of values that are compared before any call is left out."""
+State = TypeVar("State")
+Result = TypeVar("Result")
 
-CREDIT_PER_CALL = 2
-"""The number of values that are compared for each later call, on average."""
+CHECKED_SIZE_MAX = 10_000
+"""The size of the largest mutable state that is checked by default: about 10,000 numbers or 900 objects."""
 
-OBJECT_COST = 10
-"""Entering an object takes about as long as comparing so many values."""
+CHANGED = (
+    "a {} that belongs to the initial state, a constant or the defaults of a class was changed in place, so one"
+    " aggregate or process may have the data of another. Create a new one for each state, for example with"
+    " default_factory, and let evolve replace a frozen object; a class attribute that is shared on purpose needs the"
+    " annotation ClassVar"
+)
+_COMMON = (
+    "evolve put a mutable {} into a state that something else holds too, such as a constant, a class or a cache. If it"
+    " is ever changed, one aggregate or process has the data of another. Let evolve copy it, or make it immutable. If"
+    " it never changes"
+)
+_TOO_LARGE = (
+    "a {} is too large to check on each call that it shares nothing mutable with other states, and that only evolve"
+    " changes it. Make all states immutable, or pass check_states=True, which is slow. If both rules hold"
+)
+_logger = logging.getLogger(__name__)
 
-VALUES_MAX = 1_000
-"""A comparison goes from the outside in, and enters no further object when it has so many values."""
 
+class Reports:
+    """Tells of each kind of problem of one decider or process once.
 
-def size_of(part: Any) -> int:
-    """Return the cost of looking at an object and its elements, as a number of values."""
-    return OBJECT_COST + (len(part) if issubclass(type(part), COLLECTIONS) else 0)
+    Args:
+        name: the name of its `evolve`.
 
+    Attributes:
+        topics: the kinds that were told.
+    """
 
-class Imprint:
-    """The members that an object has now."""
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self.topics: set[str] = set()
 
-    __slots__ = ("attributes", "elements", "length", "value")
+    def fault(self, message: str, *, topic: str = "shared") -> None:
+        """Warn of a fault."""
+        if topic not in self.topics:
+            self.topics.add(topic)
+            warnings.warn(message, SharedStateWarning, stacklevel=5)
 
-    def __init__(self, value: Any) -> None:
-        self.value = value
-        self.attributes = attributes_of(value)
-        self.length = len(value) if issubclass(type(value), COLLECTIONS) else 0
-        elements = chain.from_iterable(value.items()) if issubclass(type(value), dict) else value
-        self.elements = list(islice(elements, VALUES_MAX)) if self.length else []
-
-    @property
-    def has_changed(self) -> bool:
-        """Whether it has other members. What reading can change does not count: caches, and keys of a defaultdict."""
-        now, value_class = Imprint(self.value), type(self.value)
-        growth = now.length - self.length
-        if growth < 0 or (growth and not issubclass(value_class, defaultdict)):
-            return True
-        return any(map(is_not, now.elements, self.elements)) or any(
-            self.attributes[name] is not member
-            if name in self.attributes
-            else not hasattr(getattr(value_class, name, None), "__get__")  # such as a cached property
-            for name, member in now.attributes.items()
-            if not name.startswith("_")
-        )
+    def doubt(self, message: str, *, topic: str) -> None:
+        """Log what may be a fault. The message ends with the condition under which it is none."""
+        if topic not in self.topics:
+            self.topics.add(topic)
+            remedy = "pass check_states=False to the Decider or Process of"
+            _logger.warning("%s, %s %s. This is logged once", message, remedy, self._name)
 
 
 class Watch:
-    """Takes imprints before the calls of one function.
+    """Checks the states of one decider or process. Any thread may use it.
 
     Args:
-        enters_private: whether the objects in private attributes are watched too.
+        initial: the state before the first event.
+        constants: the objects that are known to be common before `evolve` first runs.
+        services: the objects that all states share, and that may change.
+        reports: gets the findings.
+        has_limit: whether a large mutable state is reported instead of checked.
     """
 
-    def __init__(self, *, enters_private: bool) -> None:
-        self._enters_private = enters_private
-        self._credit = FIRST_CREDIT
+    def __init__(self, initial: Any, constants: Parts, services: Parts, reports: Reports, *, has_limit: bool) -> None:
+        self._initial, self._services, self._reports = initial, services, reports
+        self._size_max = CHECKED_SIZE_MAX if has_limit else inf
+        self._are_frozen = is_still_frozen(initial, None)
+        self._first_imprints = {key: Imprint([part]) for key, part in constants.items()}
+        self._common: Parts = {id(initial): initial}  # those that a state has held
 
-    def imprints_of(self, values: Iterable[Any], skipped: Container[int]) -> list[Imprint]:
-        """Return the imprints of values and their parts, or none if this call is left out.
+    def admit(self, state: Any) -> None:
+        """Note a state that `evolve` has not returned."""
+        if self._are_frozen and not is_still_frozen(state, None):
+            self._are_frozen = False
 
-        A service changes when it is used. So objects with the ids in `skipped` are not entered, nor are attributes that
-        are not data.
-        """
-        self._credit += CREDIT_PER_CALL
-        if self._credit <= 0:
-            return []
-        waiting, imprints, least = list(values), dict[int, Imprint](), self._credit - VALUES_MAX
-        for value in waiting:
-            if self._credit < least:
-                break
-            if is_constant(value) or id(value) in imprints or id(value) in skipped:
-                continue
-            imprint = imprints[id(value)] = Imprint(value)
-            waiting += imprint.elements
-            for name, member in imprint.attributes.items():
-                if (self._enters_private or not name.startswith("_")) and is_data(member):
-                    waiting.append(member)
-            self.spend(OBJECT_COST + len(imprint.elements) + len(imprint.attributes))
-        return list(imprints.values())
+    def read(self, name: str, state: Any, cause: Any, function: Callable[..., Result], *arguments: Any) -> Result:
+        """Call a function that must only read a state. Reports give its name and the class of `cause`."""
+        if self._are_frozen or (parts := self._parts_of([state])) is None:
+            return function(*arguments)
+        imprints = imprints_of(parts)
+        try:
+            return function(*arguments)
+        finally:
+            if changed := list(filter(Imprint.changed, imprints)):
+                self._report_reader(name, state, cause, changed)
 
-    def spend(self, value_count: int) -> None:
-        """Pay for looking at so many values."""
-        self._credit -= value_count
+    def evolved(self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State) -> State:
+        """Return the state that `apply` computes from events and a state."""
+        events = list(events)
+        if self._are_frozen:
+            result = [apply(events, state)]  # a variable would be a reference that `held_elsewhere` cannot explain
+            if state is self._initial and id(state) in self._first_imprints:  # `object.__setattr__` can change it
+                self._check_unchanged([self._first_imprints[id(state)]])
+            if is_still_frozen(result[0], state):
+                return result[0]
+            self._are_frozen = False
+            self._check_entered(result, parts_of([state]) or {}, events)
+            return result[0]
+        given = self._parts_of([state])
+        if given is None or (common := self._parts_of(list(self._common.values()))) is None:
+            return apply(events, state)
+        imprints = imprints_of(common)  # anew, because the program may update its tables
+        result = [apply(events, state)]
+        self._check_unchanged(imprints)
+        self._check_entered(result, given | common, events)
+        return result[0]
+
+    def _check_entered(self, result: list[Any], given: Parts, events: list[Any]) -> None:
+        """Find the common objects that have entered a state, which is the only element of `result`."""
+        given |= {id(event): event for event in events}
+        if (parts := self._parts_of(result)) is None or not (entered := parts.keys() - given.keys()):
+            return
+        if not held_elsewhere(parts, entered, [result]):  # the usual case, which needs no search of the events
+            return
+        holders = [result, *(parts_of(given.values(), parts) or {}).values()]
+        if not (held := held_elsewhere(parts, entered, holders)):
+            return
+        inside = parts_of(held, given) or {}
+        self._services.update({key: part for key, part in inside.items() if _is_service(part)})
+        for part in _mutable_among(parts_of(held, {*given, *self._services}) or {}):
+            if id(part) in self._first_imprints:
+                self._common[id(part)] = part
+                self._check_unchanged([self._first_imprints[id(part)]])
+            elif "common" not in self._reports.topics:  # only the first is kept, because a cache may have any number
+                self._common[id(part)] = part
+                self._reports.doubt(_COMMON.format(type(part).__name__), topic="common")
+
+    def _check_unchanged(self, imprints: list[Imprint]) -> None:
+        for imprint in imprints:
+            for part in imprint.changed():
+                self._reports.fault(CHANGED.format(type(part).__name__))
+
+    def _report_reader(self, name: str, state: Any, cause: Any, changed: list[Imprint]) -> None:
+        public = public_parts_of(state)
+        sure = [part for each in changed for part in each.changed(surely=True) if id(part) in public]
+        part = (sure or changed[0].changed())[0]
+        message = (
+            f"{name} changed a {type(part).__name__} of its state for a {type(cause).__name__},"
+            f" so the state in memory no longer results from the stored events. Let {name} only read the state, and"
+            " make the change in evolve"
+        )
+        if sure:
+            self._reports.fault(message, topic=name)
+        else:
+            self._reports.doubt(f"{message}. If the change does not matter, as in a cache", topic="cache")
+
+    def _parts_of(self, values: list[Any]) -> Parts | None:
+        if (parts := parts_of(values, self._services, self._size_max)) is None:
+            self._reports.doubt(_TOO_LARGE.format(type(values[-1]).__name__), topic="large")
+        return parts
+
+
+def _mutable_among(parts: Parts) -> list[Any]:
+    return [part for part in parts.values() if not is_frozen_class(type(part))]
+
+
+def _is_service(part: Any) -> bool:
+    """Return whether an object is shared on purpose: its `__deepcopy__` returns the object itself."""
+    if not hasattr(type(part), "__deepcopy__"):
+        return False
+    copied, failed = deep_copy(part, {})
+    return copied is part and not failed

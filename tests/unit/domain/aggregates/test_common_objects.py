@@ -13,7 +13,6 @@ import pytest
 from calliope import Journal
 from calliope.domain import Decider, Rejection, Repository, SharedStateWarning
 from calliope.domain.states.lending import SMALL_STATE_SIZE
-from calliope.domain.states.watch import FIRST_CREDIT
 from calliope.domain.testing import Scenario
 
 
@@ -140,10 +139,10 @@ def test_decide_that_changes_its_state_causes_a_warning(rejects):
 def test_decide_is_still_watched_after_many_commands():
     decider = decider_of(Cart(items=[0] * 100), decide=lambda changes, cart: cart.items.append(0) if changes else None)
     cart = decider.new_state()
-    for _ in range(FIRST_CREDIT // 50):
+    for _ in range(400):
         decider.events_of(False, cart)
     with pytest.warns(SharedStateWarning, match="decide changed a list"):
-        [decider.events_of(True, cart) for _ in range(100)]
+        decider.events_of(True, cart)
 
 
 def test_decide_may_use_caches_services_and_a_defaultdict():
@@ -222,7 +221,7 @@ class Counter:
         self._count += 1
 
 
-@pytest.mark.parametrize("steps", ["a1 b1", "a0 a1 b0", "a0 b0 a1"])
+@pytest.mark.parametrize("steps", ["a1 b1", "a0 a1", "a0 b0 a1"])
 @pytest.mark.parametrize("empty", [list, Counter, lambda: [[] for _ in range(500)]])
 @pytest.mark.parametrize("is_whole", [False, True])
 def test_a_changed_constant_causes_a_warning_however_evolve_finds_it(steps, empty, is_whole):

@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple
 from calliope.domain.errors import OutboxError
 from calliope.domain.outbox.lost_files import check_in_place, check_pooled_in_place
 from calliope.domain.outbox.other_databases import check_django, watch_session
+from calliope.domain.outbox.overwrites import OVERWRITES
 from calliope.domain.outbox.rows import Dialect
 from calliope.domain.outbox.sessions import connection_of, may_have_several_databases
 from calliope.domain.outbox.uncommitted import note_row
@@ -239,6 +240,7 @@ def _check_files(statements: Statements, dialect: str, execute: Callable[[str], 
             file = row["file"] if isinstance(row, Mapping) else row[2]  # the application chooses the form of rows
             if file:
                 check_file(Path(os.fsdecode(file)))
+                OVERWRITES.look(os.path.realpath(os.fsdecode(file)))
 
 
 def _commits_at_once(driver: Any) -> bool:

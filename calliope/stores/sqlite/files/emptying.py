@@ -1,6 +1,6 @@
 """`Emptying`: notices that an open database was cut to nothing, as `cp` does before it writes. Only Linux shows this.
 
-SQLite never does that to a file with a write-ahead log. Afterwards the content cannot show it: an older copy looks like
+SQLite never does that to a file that has a commit. Afterwards the content cannot show it: an older copy looks like
 the result of a checkpoint that we missed. But when Linux truncates a file, it discards what processes have written to
 their private mappings of it. So we map the first page privately, and change one byte there.
 
@@ -35,12 +35,12 @@ _shared: "weakref.WeakValueDictionary[tuple[Identity, Identity], Emptying]" = we
 
 
 class Emptying:
-    """Watches a database for all connections of this process that use one log. Any thread may ask it."""
+    """Watches a database. Any thread may ask it."""
 
-    def __init__(self, address: int, log: Borrowed) -> None:
+    def __init__(self, address: int, log: Borrowed | None) -> None:
         weakref.finalize(self, _libc.munmap, address, 1).atexit = False
         self._byte = (ctypes.c_char * 1).from_address(address)
-        self._pin = Pin(log.path)  # a later log must not get its identity
+        self._pin = log and Pin(log.path)  # a later log must not get its identity
 
     def has_happened(self) -> bool:
         """Return whether the database was emptied since this watch began."""
@@ -60,10 +60,13 @@ class Emptying:
         return False
 
 
-def emptying_of(database: Borrowed, log: Borrowed) -> Emptying | None:
-    """Return the watch of a database that this process has open; None if the system offers none."""
-    key = database.identity, log.identity
-    if (known := _shared.get(key)) is not None:
+def emptying_of(database: Borrowed, log: Borrowed | None = None) -> Emptying | None:
+    """Return the watch of a database that this process has open; None if the system offers none.
+
+    The connections that use one log share a watch. Without a log, each call begins a new one.
+    """
+    key = None if log is None else (database.identity, log.identity)
+    if key is not None and (known := _shared.get(key)) is not None:
         return known
     if _libc is None or (descriptor := database.descriptor) is None:
         return None
@@ -71,8 +74,9 @@ def emptying_of(database: Borrowed, log: Borrowed) -> Emptying | None:
     if address == ctypes.c_void_p(-1).value:
         return None
     watch = Emptying(address, log)
-    is_ready = database.descriptor == descriptor and watch.sign()
-    return _shared.setdefault(key, watch) if is_ready else None
+    if database.descriptor != descriptor or not watch.sign():
+        return None
+    return watch if key is None else _shared.setdefault(key, watch)
 
 
 @contextmanager

@@ -125,14 +125,14 @@ class LogWatch:
                 later = self.index()
                 if later is not None and later.rules_out_checkpoint_since(earlier):
                     return True
-                if index and self._is_newer_than_log(index):
+                if index and self.is_newer_than_log(index):
                     _logger.warning(_DOUBT, self._database.path)
             if index and content and self._lacks_last_frame(index):
                 return True
         self._last = index, content
         return False
 
-    def _is_newer_than_log(self, index: Index) -> bool:
+    def is_newer_than_log(self, index: Index) -> bool:
         """Return whether the database has a later time than the last commit, although no checkpoint has followed it."""
         if not index.frames or index.moving:
             return False

@@ -22,7 +22,7 @@
         ├── JournalFormatError        not a journal, or written by a newer version
         ├── EventsRemovedError        the events to read were archived or deleted
         ├── ArchiveError              the archive does not belong to this journal, or lacks events
-        ├── ReadOnlyJournalError      it was opened with `read_only=True`, or its file may not be written
+        ├── ReadOnlyJournalError      `read_only=True`, a file that may not be written, or a removed replica
         ├── JournalBusyError          another process held the write lock for too long
         ├── KeyStoreError             the keys of personal data are missing, or cannot be used
         ├── KeyPendingError           another replica has not sent a key of personal data yet; try again
@@ -255,7 +255,7 @@ class ArchiveError(JournalError):
 
 
 class ReadOnlyJournalError(JournalError):
-    """The journal is open for reading only; nothing was written."""
+    """The journal is open for reading only, or its replica was removed from the cluster; nothing was written."""
 
 
 class JournalBusyError(JournalError):

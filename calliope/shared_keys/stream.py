@@ -15,13 +15,14 @@ from calliope.events.codec import EventCodec
 from calliope.shared_keys.events import KeyEvent, NoticesDone, StoredKeyEvent
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord, StoredType
+from calliope.stores.replica.fences import KEYS_STREAM_ID
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import REPLICA_ID_BYTES_MAX, replica_of
 from calliope.streams.event_stream import MicrosecondClock
 from calliope.streams.reading import PAGE_RECORDS_MIN, UNDECODED, Reading, live_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
 
-STREAM_ID = "calliope:keys"
+STREAM_ID = KEYS_STREAM_ID
 
 IMPORTED_STREAM_ID = "calliope:imported-keys"
 """Where an import puts these events. A plain stream under their own id would block the replicated one."""

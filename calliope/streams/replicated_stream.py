@@ -128,6 +128,7 @@ class ReplicatedEventStream(Generic[E]):
             EventEncodingError: an event cannot be stored; nothing was written.
             StreamKindError: the stream is a plain one; nothing was written.
             WriteRefusedError: the journal's node was removed from its cluster; nothing was written.
+            ReadOnlyJournalError: the same, on a journal that was opened without its node.
             TypeError, ValueError: an argument is invalid; nothing was written.
             JournalError: its subclasses say whether something was written.
 

@@ -30,9 +30,13 @@ class Authorship:
         self._number = 0
         self._began_after = "", 0
 
+    def is_guest(self, state: LogState) -> bool:
+        """Return whether the journal belongs to a node that this process does not run."""
+        return self.raise_mark is None and is_node_log(state.log_id)
+
     def log_id(self, state: LogState) -> str:
         """Return the log for the next events of this process. The journal must have a current log."""
-        if self.raise_mark is not None or not is_node_log(state.log_id):
+        if not self.is_guest(state):
             return state.log_id
         replica_id = replica_of(state.log_id)
         if replica_of(self._guest_log_id) != replica_id:

@@ -9,9 +9,10 @@ from typing import Protocol
 
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.replica.authorship import Authorship
+from calliope.stores.replica.fences import KEYS_STREAM_ID, check_not_removed
 from calliope.stores.replica.log_state import LogState, check_forgettable, new_among, new_log_id
 from calliope.stores.replica_store import StoredState, Writing
-from calliope.stores.versioned import EntryGathering, EntryKind, LogEntry
+from calliope.stores.versioned import EntryGathering, EntryKind, LogEntry, replica_of
 from crdts import VersionVector
 
 
@@ -20,6 +21,10 @@ class LogTables(Protocol):
 
     def entry(self, log_id: str, number: int) -> LogEntry | None:
         """Return an entry of the journal, or None if only the states include it."""
+        ...
+
+    def fences(self) -> bytes | None:
+        """Return the fact that names the removed replicas, or None. Only a guest asks for it."""
         ...
 
     def delete_operations(self, after: int, through: int) -> dict[str, int]:
@@ -52,6 +57,7 @@ class LogBatch:
         self.archived: list[tuple[int, int]] = []
         self._tables = tables
         self._authorship = authorship
+        self._is_writable = False
         self._gathering: EntryGathering | None = None
         self._new: dict[tuple[str, int], LogEntry] = {}
 
@@ -59,6 +65,12 @@ class LogBatch:
         """Number new entries in another log from now on."""
         self.finish()
         self.state = self.state.using(log_id)
+
+    def check_writable(self, stream_id: str) -> None:
+        """Check that this process may add events to a replicated stream; see `check_not_removed`."""
+        if not self._is_writable and stream_id != KEYS_STREAM_ID and self._authorship.is_guest(self.state):
+            check_not_removed(replica_of(self.state.log_id), self._tables.fences())
+            self._is_writable = True
 
     def log_for_events(self, replica_id: str) -> str:
         """Return the log to which this process adds events. The first writer of a journal gives a log its name."""

@@ -108,6 +108,7 @@ def staged_append(append: ReplicatedAppend, tables: StreamTables[S, R], staged: 
         if earlier is not None:
             before = _newest_first(request.stream_id, earlier[0].sequence_number, stream, tables, staged)
             return appended_before(earlier, writing, before)
+    staged.log.check_writable(request.stream_id)
     check_may_follow(request, stream.kind, stream.sequence_number)
     versions = tables.versions(stream)
     log_id = staged.log.log_for_events(writing.replica_id)

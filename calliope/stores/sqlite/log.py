@@ -16,6 +16,7 @@ from typing import cast
 
 import apsw
 
+from calliope.stores.replica.fences import FENCES
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.rows.state_rows import state_row
 from calliope.stores.versioned import LogEntry
@@ -91,6 +92,11 @@ class SqliteLog:
             "SELECT kind, checksum, body FROM log_entry WHERE log = ? AND number = ?", (self._number_of(log_id), number)
         ).fetchone()
         return None if row is None else LogEntry(log_id, number, *row)
+
+    def fences(self) -> bytes | None:
+        """Return the fact that names the removed replicas, or None."""
+        rows = self._connection.execute("SELECT value FROM replica_fact WHERE name = ?", (FENCES,)).fetchall()
+        return cast(bytes, rows[0][0]) if rows else None
 
     def delete_operations(self, after: int, through: int) -> dict[str, int]:
         """Delete operations; see `LogTables`."""

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 import anyio
 import pytest
 
-from calliope import Journal, JournalBusyError, ReplicaIdInUseError
+from calliope import Journal, JournalBusyError, ReadOnlyJournalError, ReplicaIdInUseError
 from calliope.stores.replica_store import ReplicaStore
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
@@ -219,3 +219,26 @@ async def check_logs_without_a_mark_file(url: str, tmp_path: Path, monkeypatch: 
         async with Node.open(url, replica_id="berlin", listen="127.0.0.1:0") as node:
             logs.append((await node.replicator.update("starts", GCounter, GCounter.increment)).log_id)
     assert logs[0] == logs[1] == logs[2] != logs[3] == logs[4]
+
+
+async def check_that_a_removed_replica_refuses_other_processes(url: str) -> None:
+    """Open and new handles are refused until the journal has another replica id."""
+    async with (
+        Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0") as berlin,
+        Journal.open(url) as other,
+    ):
+        stream = other.replicated_event_stream("s", Written, replica_id="clerk")
+        async with Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo:
+            await stream.persist(Written("before"))
+            await same([berlin, other])
+            await oslo.leave(PATIENCE_SECONDS)
+            with pytest.raises(ReadOnlyJournalError, match="'oslo' was removed from the cluster"):
+                await stream.persist(Written("refused"))
+        async with Journal.open(url) as later:
+            with pytest.raises(ReadOnlyJournalError, match="another replica_id"):
+                await later.replicated_event_stream("s", Written, replica_id="later").persist(Written("refused"))
+            await later.event_stream("plain", Written).persist(Written("local"))
+        async with Node.open(url, replica_id="bergen", peers=[berlin.address]):
+            await stream.persist(Written("after"))
+            await same([berlin, other])
+        assert await names(berlin) == ["before", "after"]

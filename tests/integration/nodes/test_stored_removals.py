@@ -1,13 +1,14 @@
-"""`Node.remove` returns only when the removal is stored."""
+"""`Node.remove` returns only when the removal is stored, and a stored removal stops other processes."""
 
 import os
 from pathlib import Path
 
 import pytest
 
-from calliope import StorageError
+from calliope import Journal, StorageError
 from crdts import GCounter
 from replication import Node
+from tests.integration.nodes.replicas_on_servers import check_that_a_removed_replica_refuses_other_processes
 
 pytestmark = pytest.mark.anyio
 
@@ -43,3 +44,20 @@ async def test_a_removal_that_cannot_be_stored_is_not_confirmed(journal):
         for _ in range(2):
             with pytest.raises(StorageError, match=r"removal of 'oslo' is not stored.*was deleted"):
                 await berlin.remove("oslo")
+
+
+async def test_a_removed_replica_refuses_other_processes(tmp_path):
+    await check_that_a_removed_replica_refuses_other_processes(str(tmp_path / "oslo.db"))
+
+
+async def test_the_journal_of_a_removed_replica_still_forgets_a_person(tmp_path):
+    path, keys = tmp_path / "oslo.db", tmp_path / "keys.db"
+    async with (
+        Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0") as berlin,
+        Node.open(path, replica_id="oslo", peers=[berlin.address], keys=keys) as oslo,
+    ):
+        await oslo.leave(60)
+    async with Journal.open(path, keys=keys) as journal:
+        before = journal.store.vector
+        await journal.forget("ana")
+        assert journal.store.vector != before

@@ -28,6 +28,7 @@ from tests.integration.nodes.replicas_on_servers import (
     check_one_node_at_a_time,
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
+    check_that_a_removed_replica_refuses_other_processes,
     check_two_writers_with_one_replica_id,
     names,
     same,
@@ -364,3 +365,7 @@ async def test_a_node_with_a_mark_file_keeps_its_log_over_restarts(url: str, tmp
 
 async def test_a_node_keeps_its_log_over_restarts_on_one_host(url: str, tmp_path: Path, monkeypatch):
     await check_logs_without_a_mark_file(url, tmp_path, monkeypatch)
+
+
+async def test_a_removed_replica_refuses_other_processes(url: str) -> None:
+    await check_that_a_removed_replica_refuses_other_processes(url)

@@ -77,7 +77,7 @@ class NatsReplica(ReplicaBacked):
         self._log_reader = NatsLogReader(publisher.connection, commits, notes, listing, subjects)
         self._trimmer = LogTrimmer(commits, log, subjects)
         self._log_writer = NatsReplicaWriter(
-            thread, publisher.connection.address, commits, redo, streams, arrivals, self._say
+            thread, publisher.connection.address, commits, notes, redo, streams, arrivals, self._say
         )
         self._authorship = self._log_writer.authorship
         self._lane: CommitLane[Request, object, LogAdvance] = CommitLane(

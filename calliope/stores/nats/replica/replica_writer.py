@@ -29,6 +29,7 @@ from calliope.errors import (
     ExpectedVersionError,
     JournalBusyError,
     LogEntryError,
+    ReadOnlyJournalError,
     ReplicaIdInUseError,
     StorageError,
     StorageFullError,
@@ -43,10 +44,12 @@ from calliope.stores.nats.message import sequence_of
 from calliope.stores.nats.replica.commit import Commit, fields_of, new_name
 from calliope.stores.nats.replica.commits import NOTHING_STORED, NatsCommits, StoredCommit
 from calliope.stores.nats.replica.lease import taken_over
+from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.replica.replicated import NatsReplicated, Staged
 from calliope.stores.record import StoredRecord
 from calliope.stores.replica.authorship import Authorship
+from calliope.stores.replica.fences import FENCES
 from calliope.stores.replica.log_batch import LogBatch, Receive, ReplicatedAppend
 from calliope.stores.replica.replica_backed import LogRequest
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
@@ -105,6 +108,7 @@ class NatsReplicaWriter:
         thread: communicates with NATS.
         address: the address of the journal.
         commits: the log.
+        notes: has the facts.
         redo: completes the effects of commits.
         streams: the replicated streams.
         arrivals: knows what was published to readers.
@@ -122,6 +126,7 @@ class NatsReplicaWriter:
         thread: NatsThread,
         address: NatsAddress,
         commits: NatsCommits,
+        notes: NatsNotes,
         redo: Redo,
         streams: NatsReplicated,
         arrivals: Arrivals,
@@ -132,6 +137,8 @@ class NatsReplicaWriter:
         self._thread = thread
         self._address = address
         self._commits = commits
+        self._notes = notes
+        self._facts: dict[str, bytes | None] = {}  # until another process writes
         self._redo = redo
         self._streams = streams
         self._arrivals = arrivals
@@ -181,6 +188,12 @@ class NatsReplicaWriter:
         stored = self._thread.run(at_least)
         self._remember([] if stored is None else stored.commit.entries)
         return self._held.get((log_id, number))
+
+    def fences(self) -> bytes | None:
+        """Return the fact that names the removed replicas, or None."""
+        if FENCES not in self._facts:
+            self._facts[FENCES] = self._thread.run(self._notes.fact(FENCES))
+        return self._facts[FENCES]
 
     def delete_operations(self, after: int, through: int) -> dict[str, int]:
         """Return the last number of each log among the operations at some log positions. They are deleted later."""
@@ -373,6 +386,7 @@ class NatsReplicaWriter:
     def _forget(self) -> None:
         self._streams.forget()
         self._redo.forget()
+        self._facts.clear()
 
     def _in_words(self, error: Exception) -> Exception:
         """Return an error that says correctly whether the request may have been written."""
@@ -385,6 +399,7 @@ _REFUSALS = (
     ExpectedVersionError,
     JournalBusyError,
     LogEntryError,
+    ReadOnlyJournalError,
     ReplicaIdInUseError,
     StreamKindError,
     ValueError,

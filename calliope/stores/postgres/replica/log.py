@@ -216,12 +216,20 @@ class PostgresLog:
         connection: the connection that runs the transaction.
         before: the log before the transaction.
         held: entries that were already read, by log id and number.
+        fences: the fact that names the removed replicas, if the transaction needs it.
 
     Attributes:
         may_delete_states: whether the role has the right to delete states. If not, an absent state is stored as a row.
     """
 
-    def __init__(self, connection: Connection, before: StoredLog, held: dict[tuple[str, int], LogEntry]) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        before: StoredLog,
+        held: dict[tuple[str, int], LogEntry],
+        fences: bytes | None = None,
+    ) -> None:
+        self._fences = fences
         self._connection = connection
         self._before = before
         self._held = held
@@ -235,6 +243,10 @@ class PostgresLog:
             for _, entry in entries_of(rows):
                 self._held[log_id, number] = entry
         return self._held.get((log_id, number))
+
+    def fences(self) -> bytes | None:
+        """Return the fact that names the removed replicas, or None."""
+        return self._fences
 
     def delete_operations(self, after: int, through: int) -> dict[str, int]:
         """Delete operations; see `LogTables`."""

@@ -20,6 +20,7 @@ from calliope.stores.postgres.replica.log_reader import STREAM_VERSIONS
 from calliope.stores.postgres.writing.streams import STREAMS, PostgresStreams
 from calliope.stores.protocol import AppendRequest, StreamKind
 from calliope.stores.replica.entry_checks import check_whole, checked_changes
+from calliope.stores.replica.fences import FENCES
 from calliope.stores.replica.log_batch import Receive, ReplicatedAppend
 from calliope.stores.rows.joint_staging import tags_asked_by
 from calliope.stores.rows.restoring import Restore
@@ -40,6 +41,8 @@ _LAST_TAGGED = (
     " FROM unnest(%s::text[]) AS asked"
 )
 
+_FACT = "SELECT value FROM replica_fact WHERE name = %s"
+
 Rows = Sequence[tuple[Any, ...]]
 
 
@@ -49,6 +52,7 @@ class Wanted:
     Args:
         batch: the batch.
         log: the last known log.
+        is_node: whether this process runs the journal's node, which knows of its removal without reading.
 
     Attributes:
         stream_ids: the streams that the batch writes to.
@@ -56,11 +60,12 @@ class Wanted:
         concerns_log: whether the batch writes to the log or changes its state.
     """
 
-    def __init__(self, batch: Sequence[Pending[Any, object]], log: StoredLog) -> None:
+    def __init__(self, batch: Sequence[Pending[Any, object]], log: StoredLog, *, is_node: bool) -> None:
         self.stream_ids: set[str] = set()
         self.replicated: set[str] = set()
         self.concerns_log = False
         self._log = log
+        self._is_node = is_node
         self._named: set[tuple[str, StreamKind, str]] = set()
         self._held: set[tuple[str, int]] = set()
         self._changes: dict[LogEntry, Sequence[Versioned]] = {}
@@ -101,6 +106,8 @@ class Wanted:
                 (LOG, (self._log.version,)),
                 (ENTRIES_AFTER, (self._log.state.position, FOREIGN_LOG_BYTES_MAX)),
             ]
+        if self.replicated and not self._is_node:
+            asked.append((_FACT, (FENCES,)))
         if self._held:
             asked.append((HELD_ENTRIES, tuple(map(list, zip(*self._held, strict=True)))))
         with connection.beginning():
@@ -143,6 +150,11 @@ class Wanted:
     def held(self) -> dict[tuple[str, int], LogEntry]:
         """The stored copies of entries that were received again."""
         return {(entry.log_id, entry.number): entry for _, entry in entries_of(self._answers.get(HELD_ENTRIES, ()))}
+
+    @property
+    def fences(self) -> bytes | None:
+        """The fact that names the removed replicas, if it was read."""
+        return next((row[0] for row in self._answers.get(_FACT, ())), None)
 
     def changes_of(self, entry: LogEntry) -> Sequence[Versioned]:
         """Return the changes of a received entry.

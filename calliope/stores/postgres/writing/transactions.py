@@ -140,7 +140,7 @@ class Transactions:
         if self._others_wrote:  # they may write again, so read everything in the same round trip
             self._streams.forget_streams()
         self._streams.forget_oldest()
-        wanted = Wanted(batch, self.log)
+        wanted = Wanted(batch, self.log, is_node=self.authorship.raise_mark is not None)
         ((head, stream_count, type_count),) = wanted.ask(connection, LOCK_JOURNAL, self._streams)
         if head < self.head:
             raise CorruptJournalError(f"position {self.head} was acknowledged, but the journal ends at {head}")
@@ -150,7 +150,7 @@ class Transactions:
         wanted.learn(connection, self._streams, others_wrote=(head, stream_count) != (self.head, self._stream_count))
         self._streams.head = head
         log = advance.log or self.log
-        stored = PostgresLog(connection, log, wanted.held)
+        stored = PostgresLog(connection, log, wanted.held, wanted.fences)
         staged = Staged(advance, LogBatch(log.state, stored, self.authorship), stored, stream_count, type_count)
         staged.keys = wanted.keys
         if wanted.concerns_log:

@@ -152,7 +152,9 @@ async def test_a_removed_node_refuses_every_replicated_write_also_after_a_restar
 
 
 @pytest.mark.slow
-async def test_leaving_reports_what_another_process_wrote_after_the_handover(network, tmp_path):
+async def test_leaving_reports_what_another_process_wrote_after_the_handover(network, tmp_path, monkeypatch):
+    # This stands for a write just before the removal is stored, or by a process of release 0.3.0.
+    monkeypatch.setattr("calliope.stores.replica.log_batch.check_not_removed", lambda *_: None)
     async with node_of(network, "a") as a, node_of(network, "b", "a", url=tmp_path / "b.db") as b:
         await count(b, 2)
         network.cut("a", "b")

@@ -18,7 +18,7 @@ Some signs fit a loss as well as correct use: the files of this journal are copi
 That replica is *doubted* until the same catching up ends. It counts, but a read that needs it causes a warning.
 
 Empty replicas that meet only each other look like a first start, and a disk image looks like a restart. They count.
-A read that needs them causes a warning if the loss shows later, or if nobody comes who could show it (`unchecked.py`).
+A read that needs them causes a warning until they have caught up (`unchecked.py`), and another if the loss shows.
 """
 
 from collections.abc import Iterable
@@ -72,6 +72,7 @@ class Recovery:
         members: the other replicas.
         tally: counts the answers, and says which replicas count.
         questions: asks the other replicas.
+        unchecked: warns of replicas that show no sign of a loss.
         facts: the facts that the journal remembers.
     """
 
@@ -82,6 +83,7 @@ class Recovery:
         members: Members,
         tally: Tally,
         questions: Questions,
+        unchecked: Unchecked,
         facts: dict[str, bytes],
     ) -> None:
         self._incarnation = incarnation
@@ -97,10 +99,11 @@ class Recovery:
         self._expected: dict[str, tuple[Held, bool]] = {}
         self._logs: dict[str, str] = {}
         self._confirmed = confirmed_in(facts)
-        self._unchecked = Unchecked(incarnation.replica_id, members)
+        self._unchecked = unchecked
         tally.is_recovering = bool(facts.get(RECOVERING))
         tally.lost, tally.doubted = doubts_in(facts)
         tally.on_recovery, tally.on_reliance = self._end, self._rely_on
+        tally.on_answer = unchecked.hear
 
     def watch(self, peer: str, *, recovers: bool) -> None:
         """Note what a peer must hold, and whether it recovers by itself. Call this before its connection begins."""
@@ -126,10 +129,11 @@ class Recovery:
             expected, recovers = self._expected.pop(digest.own.replica_id)
             confirmed = VersionVector(self._confirmed.pop(digest.own.replica_id, {}))  # before this start
             if not recovers:
-                self._unchecked.add(digest.own.replica_id)
+                self._unchecked.add(digest.own.replica_id, now)
                 self._compare(digest.own, expected, effects)
             if (recovers and self._has_begun_anew(digest, expected)) or not digest.own.vector.descends(confirmed):
                 effects.announce.append(Doubted(digest.own.replica_id, "proven"))
+        self._unchecked.hear(digest.own.replica_id, now, digest.own.vector)
         is_due = self._tally.is_recovering or self._tally.lost or self._tally.doubted
         if is_due and not self._is_asking and self._tally.member_count > 1:
             self._is_asking = True
@@ -137,14 +141,6 @@ class Recovery:
             # Replicas that recover at the same time do not answer each other's first question, but the second.
             self._questions.ask(now, RECOVERY, "majority", effects)
             self._questions.ask(now, RECOVERY, "all", effects)
-
-    def tick(self, now: float, effects: Effects) -> None:
-        """Warn of replicas on which reads rely, although nobody could show their loss."""
-        self._unchecked.tick(now, self._tally.member_count, effects)
-
-    def last_doubts(self) -> list[Doubted]:
-        """Return the warnings that still wait for missing members."""
-        return self._unchecked.pending(self._tally.member_count)
 
     def _shows_loss(self, digest: Digest) -> bool:
         me = self._incarnation.replica_id
@@ -180,7 +176,7 @@ class Recovery:
         for replica_id in replicas:
             self._has_vouched |= replica_id == self._incarnation.replica_id
             if replica_id not in self._tally.doubted:
-                self._unchecked.rely_on(replica_id)
+                self._unchecked.rely_on(replica_id, effects)
             elif replica_id not in self._warned:
                 self._warned.add(replica_id)
                 effects.announce.append(Doubted(replica_id, "likely"))

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.slow
 
 PATIENCE = 60
 DOUBT = "a read at a majority relies on replica b, which runs on copied files"
+UNCHECKED = "reads at a majority rely on replica b, and too few members"
 SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "doubts-1.json"
 
 
@@ -150,7 +151,9 @@ async def test_empty_replicas_that_met_only_each_other_report_their_reads_when_t
         del cluster.stores["b"], cluster.stores["c"]
     b, _ = await cluster.start("b", "a", "c"), await cluster.start("c", "a", "b")
     assert await read(b) == set()
-    assert not doubts(caplog), "this looks exactly like a first start"
+    assert not signs_of_loss(caplog), "this looks exactly like a first start"
+    assert caplog.text.count(UNCHECKED) == 1
+    caplog.clear()
     await cluster.start("a", "b", "c")
     await anyio.sleep(30)
     late = {each.partition(" has lost its disk or was restored, which shows only now")[0] for each in doubts(caplog)}
@@ -199,8 +202,8 @@ async def test_reads_rely_on_a_checked_start_without_a_warning(cluster, caplog, 
     await cluster.form(names)
     await cluster.stop("b")
     b = await cluster.start("b", "a", "c")
-    await read(b)
     await anyio.sleep(30)
+    await read(b)
     await cluster.stop(*names[len(names) // 2 + 1 :])
     await anyio.sleep(100)
     assert await read(b) == {"first"}
@@ -244,3 +247,67 @@ async def test_a_read_that_relied_on_an_image_is_reported_although_the_wait_for_
         await anyio.sleep(30)
 
     assert any("replica b" in each for each in doubts(caplog))
+
+
+@pytest.mark.parametrize("reader", "bc")
+@in_virtual_time
+async def test_a_read_that_relies_on_an_image_warns_at_once_although_a_peer_has_just_heard_the_writer(
+    cluster, caplog, reader
+):
+    a, *_ = await cluster.form("abc")
+    await cluster.stop("b")
+    image = copy_of(cluster.stores["b"])
+    cluster.part("ab", "c")
+    await cluster.start("b", "a")
+    await add(a, "milk", replicas=2)
+    await cluster.stop("a", "b")
+    cluster.stores["b"] = image
+    cluster.network.heal()
+    await cluster.start("b", "a", "c")
+    await anyio.sleep(2)
+    assert "milk" not in await read(cluster.nodes[reader])
+    assert caplog.text.count(UNCHECKED) == 1
+
+
+@in_virtual_time
+async def test_a_replica_catches_up_with_a_member_through_another_one(cluster, caplog):
+    cluster.part("a", "b")
+    _, _, b = await cluster.start("c"), await cluster.start("a", "c"), await cluster.start("b", "c")
+    await anyio.sleep(30)
+    await cluster.stop("a")
+    await read(b)
+    assert not doubts(caplog)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("is_image", [False, True])
+async def test_a_mark_file_tells_a_restart_from_an_image_that_lacks_only_writes_of_others(
+    tmp_path, caplog, monkeypatch, is_image
+):
+    monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
+    async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:
+        async with node("a") as a:
+            async with node("b") as b, node("c"):
+                await read(b, "all")
+            shutil.copytree(tmp_path / "b", tmp_path / "image")
+            async with node("b"):
+                await add(a, "eggs", replicas=2)
+        if is_image:
+            shutil.copytree(tmp_path / "image", tmp_path / "b", dirs_exist_ok=True)
+        for run in (1, 2):  # a clean stop of the image proves nothing
+            async with node("b") as b, node("c"):
+                assert ("eggs" not in await read(b)) == is_image
+            assert caplog.text.count(UNCHECKED) == run * is_image
+
+
+@pytest.mark.anyio
+async def test_a_stored_seal_is_accepted(tmp_path, caplog):
+    sample = json.loads(SAMPLE.with_name("seal-1.json").read_text())
+    async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:
+        content = (tmp_path / "mark").read_text()
+        (tmp_path / "mark").write_text(sample["mark_file"].replace(sample["mark_file"].split()[3], content.split()[3]))
+        async with Journal.open(tmp_path / "b/j.db") as journal:
+            await journal.store.remember("seal", sample["seal"].encode())
+        async with node("b") as b, node("c"):
+            await read(b)
+    assert "replica b" not in caplog.text

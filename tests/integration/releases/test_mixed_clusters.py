@@ -3,6 +3,7 @@
 import pytest
 
 from tests.integration.releases.driver import CommandError, Replica, checked_out, eventually
+from tests.integration.releases.test_losses_with_0_3_0 import UNCHECKED
 
 pytestmark = pytest.mark.soak
 
@@ -21,6 +22,7 @@ def see(states: dict[str, str], *replicas: Replica) -> None:
 
 
 def test_three_nodes_share_quorums_deletions_erasures_and_offline_writes(releases, site, ledger):
+    site.expected_warnings.append(UNCHECKED)  # it reads at a majority right after a start
     one, other = releases
     berlin = site.node("berlin").start(one)
     lisbon = site.node("lisbon", peers=[berlin]).start(other)
@@ -122,6 +124,7 @@ def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, 
 
 
 def test_a_cluster_is_upgraded_node_by_node(old, new, site, ledger):
+    site.expected_warnings.append(UNCHECKED)  # it reads at a majority right after a start
     berlin = site.node("berlin").start(old)
     lisbon = site.node("lisbon", peers=[berlin]).start(old)
     oslo = site.node("oslo", peers=[berlin, lisbon]).start(old)

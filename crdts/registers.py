@@ -93,6 +93,8 @@ def next_timestamp(highest: Timestamp | None, given: Timestamp | None, time: Tim
         if type(highest) is float:
             highest = floor(highest)
         return highest + 1 if highest < COUNTER_MAX else COUNTER_MAX
+    if isinstance(given, int) and not isinstance(given, bool):
+        given = int(given)
     if type(given) not in (int, float):
         raise TypeError(f"a timestamp must be an int or a float, not {shortened(given, 100)}")
     if not _is_timestamp(given):

@@ -90,7 +90,7 @@ class BoundedCounter(Crdt):
             TypeError: n is not an int.
             ValueError: n is negative or does not fit 63 bits.
         """
-        return self._prepare("decrement", (n, self._funding(checked_amount(n))))
+        return self._prepare("decrement", (checked_amount(n), self._funding(int(n))))
 
     def transfer(self, n: int, to: str) -> Operation:
         """Transfer n of this replica's rights to another. A transfer to itself is allowed and changes nothing.
@@ -102,7 +102,7 @@ class BoundedCounter(Crdt):
         """
         checked_replica_id(to)
         receiver = self._clock.table.owners.receiver(to)
-        return self._prepare("transfer", (n, self._funding(checked_amount(n)), receiver))
+        return self._prepare("transfer", (checked_amount(n), self._funding(int(n)), receiver))
 
     def take_over(self, replica_id: str) -> list[Operation]:
         """Take the rights of a replica that will never write again, and return the operations to send.

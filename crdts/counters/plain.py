@@ -31,11 +31,11 @@ def check_amount(argument: Any) -> None:
 
 def checked_amount(n: object) -> int:
     """Return an amount to count after checking it."""
-    if type(n) is not int:
+    if not isinstance(n, int) or isinstance(n, bool):
         raise TypeError(f"an amount must be an int, not {shortened(n, 100)}")
     if not 0 <= n <= COUNTER_MAX:
         raise ValueError(f"an amount must be from 0 to 2**63 - 1, not {n}")
-    return n
+    return int(n)
 
 
 class _Counter(Crdt):
@@ -58,7 +58,7 @@ class _Counter(Crdt):
             ValueError: n is negative or does not fit 63 bits.
         """
         if type(n) is not int or not 0 <= n <= COUNTER_MAX:
-            checked_amount(n)
+            n = checked_amount(n)
         clock = self._clock
         if clock.past is None or type(self) not in _WITHOUT_HOOKS:
             return self._prepare("increment", n)
@@ -149,7 +149,7 @@ class PNCounter(_Counter):
     def decrement(self, n: int = 1) -> Operation:
         """Subtract n, from 0 to 2**63 - 1; raise the same errors as `increment`."""
         if type(n) is not int or not 0 <= n <= COUNTER_MAX:
-            checked_amount(n)
+            n = checked_amount(n)
         return self._prepare("decrement", n)
 
     def _observed(self) -> Any:

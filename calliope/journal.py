@@ -157,8 +157,8 @@ class Journal:
             raise
         self._stores.push_async_callback(self._opened.aclose)
         self._reader = WholeReader(self._opened)
-        matcher, same = Matcher(self._reader, self._codecs), partial(is_same_event, self._reader, title="a condition")
-        self._joint = JointWriter(self._opened, matcher, self.keyring, LEDGER_ID, last_record, same)
+        matcher = Matcher(self._reader, self._codecs, partial(is_same_event, self._reader, title="a condition"))
+        self._joint = JointWriter(self._opened, matcher, self.keyring, LEDGER_ID, last_record)
         try:
             if self._open_archive is not None:
                 store = await self._open_archive()
@@ -398,12 +398,12 @@ class Journal:
         )
 
     async def read(
-        self, *queries: Query, after: int = 0, limit: int | None = None, event_type: TypeForm[R] | None = NO_TYPE
+        self, *queries: Query, after: int | str = 0, limit: int | None = None, event_type: TypeForm[R] | None = NO_TYPE
     ) -> Seen[R]:
         """Return the first `limit` events after a position that match any query, and the condition for a write.
 
         Archived events count, and so do events that were stored before their class declared its tags. `event_type` and
-        the errors are those of `records`.
+        the errors are those of `records`. `after` is as for `Condition`; if a restore has outdated it, `ValueError`.
         """
         return await if_open(self._joint).matcher.read(queries, after, limit, event_type)
 

@@ -92,7 +92,9 @@ def checked_number(name: str, value: object, *, minimum: int = 0, maximum: int =
         ValueError: the value is out of range.
     """
     if type(value) is not int:
-        raise TypeError(f"{name} must be an int, not {shortened(value)}")
+        if not isinstance(value, int) or isinstance(value, bool):
+            raise TypeError(f"{name} must be an int, not {shortened(value)}")
+        value = int(value)  # such as a `Position`
     if not minimum <= value <= maximum:
         raise ValueError(f"{name} must be from {minimum} to {maximum}, not {value}")
     return value

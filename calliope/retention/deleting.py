@@ -8,18 +8,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from calliope.retention.checksums import Checksums
 from calliope.retention.closed import set_closed
 from calliope.retention.deleted import note_deletions
 from calliope.retention.ledger import Deletion, Gap, Ledger, change_ledger
 from calliope.retention.reader import WholeReader
+from calliope.retention.stamps import Stamps
 from calliope.retention.stream_ends import last_removed
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.removing import RemovingStore
 
 
 async def delete_streams(
-    store: RemovingStore, reader: WholeReader, deletions: Sequence[Deletion], timestamp: int, leaving: Checksums = ()
+    store: RemovingStore, reader: WholeReader, deletions: Sequence[Deletion], timestamp: int, leaving: Stamps = ()
 ) -> list[str]:
     """Delete streams in a journal and in its archive; return the ids of those that got no newer event and are gone."""
     archive, deleted, gaps = reader.archive, list[str](), list[Gap]()

@@ -18,7 +18,7 @@ import msgspec
 from calliope.errors import EventsRemovedError, ExpectedVersionError
 from calliope.event import event
 from calliope.limits import TIMESTAMP_MAX
-from calliope.retention.checksums import Checksums, checksums_of, note_checksums
+from calliope.retention.stamps import Stamps, note_stamps, stamps_of
 from calliope.retention.stream_ends import last_record, last_removed
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StoredType, StreamKind, encode_plain
@@ -149,7 +149,7 @@ class Ledger:
             with other events.
         noted_after: `deleted.py` knows the deleted streams whose last event was after this position. It is None only
             before the ledger is stored.
-        checksums: those of removed events that are in no note yet; see `checksums.py`.
+        stamps: those of removed events that are in no note yet; see `stamps.py`.
     """
 
     journal_id: str
@@ -160,7 +160,7 @@ class Ledger:
     may_lack_streams: bool = True
     step_times: dict[str, tuple[int, int]] = field(default_factory=dict)
     noted_after: int | None = None
-    checksums: Checksums = ()
+    stamps: Stamps = ()
 
     def with_gaps(self, gaps: Iterable[Gap]) -> "Ledger":
         """Return the ledger with further gaps."""
@@ -242,7 +242,7 @@ async def change_ledger(
     timestamp: int,
     *,
     always: bool = False,
-    leaving: Checksums = (),
+    leaving: Stamps = (),
 ) -> None:
     """Change the ledger durably. Any number of processes may do so at once.
 
@@ -251,7 +251,7 @@ async def change_ledger(
         change: gets the current ledger and returns the new one.
         timestamp: the current time.
         always: append an event even if nothing changes.
-        leaving: the checksums of the events that the caller will remove.
+        leaving: the stamps of the events that the caller will remove.
     """
     while True:
         last = await last_record(store, LEDGER_ID)
@@ -259,8 +259,8 @@ async def change_ledger(
         changed = change(ledger or await _first_ledger(store))
         if changed == ledger and not always and not leaving:
             return
-        checksums = changed.checksums + leaving + checksums_of([] if last is None else [last])
-        changed = replace(changed, checksums=await note_checksums(store, checksums, timestamp))
+        stamps = changed.stamps + leaving + stamps_of([] if last is None else [last])
+        changed = replace(changed, stamps=await note_stamps(store, stamps, timestamp))
         try:
             await store.append(
                 AppendRequest(LEDGER_ID, "plain", [NewEvent(_TYPE, encode_plain(changed))], timestamp, version)

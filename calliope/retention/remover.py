@@ -15,7 +15,6 @@ from typing import Any
 from calliope.errors import ArchiveError, StreamKindError, shortened
 from calliope.limits import POSITION_MAX, RESERVED
 from calliope.retention.archive import STEPS_ID, Archive
-from calliope.retention.checksums import checksums_in, checksums_of
 from calliope.retention.choosing import Choice, Cut, cut_of_snapshots
 from calliope.retention.closed import close_earlier, set_closed
 from calliope.retention.deleting import delete_streams
@@ -23,6 +22,7 @@ from calliope.retention.ledger import LEDGER_ID, Deletion, Ledger, change_ledger
 from calliope.retention.reader import WholeReader
 from calliope.retention.replicated.mover import LogMover
 from calliope.retention.replicated.permission import NEVER_DELETED, check_same_past, obstacle
+from calliope.retention.stamps import stamps_in, stamps_of
 from calliope.retention.stream_ends import PAGE_RECORDS, last_record, last_removed, records_left, version_of
 from calliope.runtime.submitting import results_of, submitted_in_order
 from calliope.stores.protocol import EventStore, StreamSummary
@@ -288,7 +288,7 @@ class Remover:
             times = {**ledger.step_times, target.id: (target.steps, target.step_time)}
             return replace(ledger, archives={**ledger.archives, target.id: target.steps}, step_times=times)
 
-        await change_ledger(self._store, noted, self._now, leaving=checksums_of(leaving))
+        await change_ledger(self._store, noted, self._now, leaving=stamps_of(leaving))
         # The entries go before the rows, because only a row that is left makes the next call continue.
         if replicated := [each.page[-1] for each in streams if each.cut.kind == "replicated"]:
             await self._mover.move_through(max(replicated, key=lambda record: record.position), self._now)
@@ -318,7 +318,7 @@ class Remover:
         ]
         if deletions:
             unread = [each.cut for each in streams if each.cut.last_position is not None and self._target is None]
-            found = await results_of([checksums_in(self._store, cut.stream_id, cut.through) for cut in unread])
+            found = await results_of([stamps_in(self._store, cut.stream_id, cut.through) for cut in unread])
             deleted = set(await delete_streams(self._store, self._reader, deletions, self._now, tuple(chain(*found))))
             events = sum(each.cut.through - each.removed for each in streams if each.cut.stream_id in deleted)
             self._removed += Removed(events, len(deleted))

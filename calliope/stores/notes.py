@@ -34,7 +34,6 @@ class Kind(NamedTuple):
 KINDS = {
     "calliope:adopted-view:": Kind(),
     "calliope:answered:": Kind(is_plain=True),
-    "calliope:checksums:": Kind(),
     "calliope:closed:": Kind("always"),
     "calliope:compared-tags": Kind(),
     "calliope:copy": Kind("never"),
@@ -56,6 +55,7 @@ KINDS = {
     "calliope:receptor:": Kind(is_place=True),
     "calliope:restored": Kind(),
     "calliope:restoring": Kind("never"),
+    "calliope:stamps:": Kind(),
     "calliope:timer:": Kind(),
     "calliope:turn:": Kind("never"),
     "calliope:worker:": Kind("never"),

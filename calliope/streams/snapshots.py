@@ -16,6 +16,7 @@ from typing_extensions import TypeForm
 
 from calliope.errors import EventEncodingError, JournalBusyError, StorageError
 from calliope.events.payload import stored_type_of
+from calliope.events.position import Position
 from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import EVOLVE_VERSION_MAX, POSITION_MAX, STREAM_ID_BYTES_MAX, checked_number, checked_text
 from calliope.personal.keyring import Keyring
@@ -133,6 +134,7 @@ class SnapshotStore:
         if keep is not None:
             checked_number("keep", keep, minimum=1)
         checked_number("evolve_version", evolve_version, minimum=1, maximum=EVOLVE_VERSION_MAX)
+        state = int(state) if type(state) is Position else state  # the class of a state is stored with it
         try:
             payload = encoded_state(state, evolve_version, state_type)
         except EventEncodingError as error:

@@ -1,19 +1,20 @@
-"""`FeedId`: the id of a server-sent event, such as `17-9f3a01bc`: a number, and the checksum of the event with it.
+"""The ids of server-sent events: each is a `Bookmark`, such as `17-9f3a01bc-5d20e7aa`.
 
-After a restore, or after a stream was deleted, new events get numbers that a client has seen. The checksum shows that.
-An id without a checksum is valid too, but shows it only until the new events reach its number.
+A bare number is valid too, but shows a restore only until the new events reach it. So it is logged.
 """
 
-import re
-from typing import Any, NamedTuple, Self
+import logging
+from functools import lru_cache
+from typing import Any
 
 from calliope.domain.derived.stream import DerivedStream
 from calliope.errors import CorruptRecordError, EventsRemovedError
+from calliope.events.bookmark import Bookmark
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
-from calliope.limits import POSITION_MAX
 from calliope.retention.reader import WholeReader
-from calliope.retention.same_event import checksum_at, is_same_event
+from calliope.retention.same_event import bookmark_at, is_same_event, warn_of_uncompared
+from calliope.retention.stream_ends import last_removed
 from calliope.stores.record import Selection, StreamKind
 from calliope.streams.event_stream import EventStream
 from calliope.streams.reading import UNDECODED, stored_source
@@ -25,48 +26,34 @@ REPLACED = "names an event that was replaced: the stream was deleted, or the jou
 Numbered = Journal | EventStream[Any] | ReplicatedEventStream[Any] | DerivedStream
 """What numbers the events of a feed: a journal by position, or a stream by sequence number."""
 
-_ID = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8}))?")
+_CLIENT = "a feed's client"
+
+_logger = logging.getLogger(__name__)
 
 
-class FeedId(NamedTuple):
-    """Where a client continues: after a number. `checksum` is that of the event with this number, if it is known."""
-
-    number: int
-    checksum: int | None = None
-
-    @classmethod
-    def parse(cls, text: str) -> Self | None:
-        """Return the id in a text, or None if it is invalid."""
-        found = _ID.fullmatch(text)
-        if found is None or not bool(found[2]) <= int(found[1]) <= POSITION_MAX:  # no event has the number 0
-            return None
-        return cls(int(found[1]), int(found[2], 16) if found[2] else None)
-
-    def __str__(self) -> str:
-        return str(self.number) if self.checksum is None else f"{self.number}-{self.checksum:08x}"
-
-
-async def id_at(events: Numbered, number: int) -> FeedId:
-    """Return the id for a number. It has no checksum if no event has this number, or if that event is damaged."""
+async def id_at(events: Numbered, number: int) -> Bookmark:
+    """Return the id for a number. It is bare if no event has this number, or if that event is damaged."""
     if number == 0:
-        return FeedId(0)
+        return Bookmark(0)
     if isinstance(events, DerivedStream):
         entry = await events.query(number - 1, number).run_first(None)
-        return FeedId(number, None if entry is None else entry.record.checksum)
+        return Bookmark(number) if entry is None else Bookmark.of(number, entry.record)
     if isinstance(events, Journal):
-        return FeedId(number, await checksum_at(events.reader, number))
+        return await bookmark_at(events.reader, number)
     kind: StreamKind = "plain" if isinstance(events, EventStream) else "replicated"
     # `records` would decode the event, which needs its class and its keys.
     reader, selection = events._reader, Selection(events.stream_id, kind=kind)  # noqa: SLF001
     try:
         record = await stored_source(reader, selection, number - 1, number, UNDECODED).run_first(None)
-    except EventsRemovedError as error:  # only the position of a stream's last removed event is known
-        if error.through != number or not isinstance(reader, WholeReader):
-            return FeedId(number)
-        return FeedId(number, await checksum_at(reader, error.position or 0))
+    except EventsRemovedError:  # only the position of a stream's last removed event is known
+        whole = reader if isinstance(reader, WholeReader) else WholeReader(reader)
+        last = await last_removed(whole.wrapped, events.stream_id, kind)
+        if last is None or last.through != number:
+            return Bookmark(number)
+        return (await bookmark_at(whole, last.position or 0))._replace(number=number)
     except CorruptRecordError:  # a client may begin after a damaged event
-        return FeedId(number)
-    return FeedId(number, None if record is None else RecordedEvent(record, None, reader.journal_id).checksum)
+        return Bookmark(number)
+    return Bookmark(number) if record is None else Bookmark.of(number, RecordedEvent(record, None, ""))
 
 
 async def last_number(events: Journal | EventStream[Any] | ReplicatedEventStream[Any]) -> int:
@@ -76,18 +63,30 @@ async def last_number(events: Journal | EventStream[Any] | ReplicatedEventStream
     return await (events.version() if isinstance(events, EventStream) else events.sequence_number())
 
 
-async def why_stale(events: Numbered, seen: FeedId) -> str:
+async def why_stale(events: Numbered, seen: Bookmark) -> str:
     """Return why a client that continues after an id could miss events; an empty text if it cannot."""
     if isinstance(events, DerivedStream):  # it skips no number, so a missing one is beyond its end
         found = await id_at(events, seen.number)
-        if found.checksum is None:
+        if found.is_bare:
             return BEYOND_THE_END
-        return "" if seen.checksum in (None, found.checksum) else REPLACED
+        return REPLACED if seen.agrees_with(found) is False else ""
     if seen.number > await last_number(events):
         return BEYOND_THE_END
-    if seen.checksum is None:
+    if seen.is_bare:
         return ""
     if isinstance(events, Journal):
-        return "" if await is_same_event(events.reader, seen.number, seen.checksum, "a feed's client") else REPLACED
-    # A stream loses its first events first, so before an unknown one it has none that the client could miss.
-    return "" if (await id_at(events, seen.number)).checksum in (None, seen.checksum) else REPLACED
+        return "" if await is_same_event(events.reader, seen, _CLIENT) else REPLACED
+    # A stream loses its first events first, so the client misses none that is left. But it may have seen lost ones.
+    if (agrees := seen.agrees_with(await id_at(events, seen.number))) is None:
+        warn_of_uncompared(_CLIENT, events._reader.journal_id)  # noqa: SLF001
+    return REPLACED if agrees is False else ""
+
+
+@lru_cache
+def warn_of_bare_id(remedy: str) -> None:
+    """Log once that a client continues after a bare number."""
+    _logger.warning(
+        "a feed's client continues after a bare number. It misses events if the journal was restored, or its stream"
+        " deleted, since it got that number. %s",
+        remedy,
+    )

@@ -1,8 +1,8 @@
 """`feed`: a live query as server-sent events (WHATWG HTML, section 9.2).
 
-id: 16-04c1d2e7                 where the feed begins, so a client that has received nothing yet misses nothing
+id: 16-04c1d2e7-b81f6c03        where the feed begins, so a client that has received nothing yet misses nothing
 
-id: 17-9f3a01bc                 a client that reconnects sends this as `Last-Event-ID`, as browsers do
+id: 17-9f3a01bc-5d20e7aa        a client that reconnects sends this as `Last-Event-ID`, as browsers do
 data: {"position": 17, …}
 
 :                               a sign of life, so that proxies keep the connection open
@@ -23,13 +23,14 @@ import msgspec
 from calliope import UntypedEvent
 from calliope.domain.derived.inlet import DerivedRecord
 from calliope.domain.derived.stream import DerivedStream
+from calliope.events.bookmark import Bookmark
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.streams.event_stream import EventStream
 from calliope.streams.replicated_stream import ReplicatedEventStream
-from calliope.web.feed_ids import REPLACED, FeedId, Numbered, id_at, why_stale
+from calliope.web.feed_ids import REPLACED, Numbered, id_at, warn_of_bare_id, why_stale
 from calliope.web.protocol import header
 from calliope.web.responses import framework_of, scope_of, streaming_response
 from calliope.web.stopping import until_stopped
@@ -122,15 +123,18 @@ def feed(
         return _response(request, body(_ALIVE, query.map(lambda element: _message(data(element)))))
     events = _numbered_by(query, records_of)
     number_of = number or _number_in(query, events)
-    start = FeedId.parse(last) if last else FeedId(after)
+    start = Bookmark.parse(last) if last else Bookmark(after)
     if start is None:
         error = {"error": f"Last-Event-ID must be the id of an event of this feed, not {last!r:.100}"}
         refusal = Source.single(msgspec.json.encode(error))
         return streaming_response(request, 400, {"content-type": "application/json"}, aiter(refusal))
+    if last and start.number and start.is_bare:
+        warn_of_bare_id("Let the query yield records, convert them with `data`, and pass `records_of`")
 
-    def id_of(element: T) -> FeedId:
+    def id_of(element: T) -> Bookmark:
         record = element.record if isinstance(element, DerivedRecord) else element
-        return FeedId(number_of(element), record.checksum if isinstance(record, RecordedEvent) else None)
+        found = number_of(element)
+        return Bookmark.of(found, record) if isinstance(record, RecordedEvent) else Bookmark(found)
 
     elements = _continued(query, start, id_of) if events is None else query(start.number)
     messages = elements.map(lambda element: f"id: {id_of(element)}\n".encode() + _message(data(element)))
@@ -167,25 +171,25 @@ def _numbered_by(query: object, records_of: object) -> Numbered | None:
     return method.__self__ if getattr(method, "__func__", None) in _LIVE_QUERIES else None
 
 
-async def _checked_start(events: Numbered | None, after: int, start: FeedId) -> FeedId:
+async def _checked_start(events: Numbered | None, after: int, start: Bookmark) -> Bookmark:
     """Return the id that a feed begins with. Raise `_StaleIdError` if the client must not continue there."""
     if events is None:
         return start
-    if (start.checksum is not None or start.number > after) and (reason := await why_stale(events, start)):
+    if (not start.is_bare or start.number > after) and (reason := await why_stale(events, start)):
         raise _StaleIdError(f"Last-Event-ID {start} {reason}")
-    return await id_at(events, start.number) if start.checksum is None else start
+    return await id_at(events, start.number) if start.is_bare else start
 
 
-def _continued(query: Callable[[int], Source[T]], start: FeedId, id_of: Callable[[T], FeedId]) -> Source[T]:
+def _continued(query: Callable[[int], Source[T]], start: Bookmark, id_of: Callable[[T], Bookmark]) -> Source[T]:
     """Continue a query whose journal is unknown. It must first yield the client's last element again."""
-    if start.checksum is None:
+    if start.is_bare:
         return query(start.number)
     is_found = False
 
     def is_new(element: T) -> bool:
         nonlocal is_found
         found = id_of(element)
-        is_found = is_found or found == start
+        is_found = is_found or (found.number == start.number and bool(found.agrees_with(start)))
         if not is_found:
             raise _StaleIdError(f"Last-Event-ID {start} {REPLACED}")
         return found.number > start.number

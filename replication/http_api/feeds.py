@@ -23,9 +23,9 @@ import anyio
 from aiohttp import web
 
 from calliope import CalliopeError, Source
+from calliope.events.bookmark import Bookmark
 from calliope.limits import POSITION_MAX
 from calliope.runtime.background_tasks import owned
-from calliope.web.feed_ids import FeedId
 from replication.complaints import printable
 from replication.http_api.answers import RefusedRequestError, encoded
 from replication.http_api.guard.callers import check_still_admitted, check_token_still_valid, refused_to
@@ -84,7 +84,7 @@ FEEDS = web.AppKey("feeds", Feeds)
 
 
 async def feed(
-    request: web.Request, source: Source[tuple[FeedId | None, dict[str, Any]]], start: FeedId | None = None
+    request: web.Request, source: Source[tuple[Bookmark | None, dict[str, Any]]], start: Bookmark | None = None
 ) -> web.StreamResponse:
     """Send the elements of a source as they arrive.
 
@@ -107,12 +107,12 @@ async def feed(
     return writer.response
 
 
-def resumed_after(request: web.Request, otherwise: FeedId) -> FeedId:
+def resumed_after(request: web.Request, otherwise: Bookmark) -> Bookmark:
     """Return the id after which a reconnecting client continues; for another client, `otherwise`."""
     seen = request.headers.get("Last-Event-ID", "")
     if seen.isascii() and seen.isdecimal() and len(seen) < 20:
-        return FeedId(min(int(seen), POSITION_MAX))
-    return FeedId.parse(seen) or otherwise
+        return Bookmark(min(int(seen), POSITION_MAX))
+    return Bookmark.parse(seen) or otherwise
 
 
 class _Writer:
@@ -125,7 +125,7 @@ class _Writer:
         # Without X-Accel-Buffering, nginx holds a feed back until a buffer is full.
         self.response = web.StreamResponse(headers={"Content-Type": content_type, "X-Accel-Buffering": "no"})
 
-    async def send_all(self, source: Source[tuple[FeedId | None, dict[str, Any]]], start: FeedId | None) -> None:
+    async def send_all(self, source: Source[tuple[Bookmark | None, dict[str, Any]]], start: Bookmark | None) -> None:
         try:
             if start is not None and self._is_event_stream:
                 await self._send(f"id: {start}\n\n".encode())
@@ -137,7 +137,7 @@ class _Writer:
             _log.warning("the feed %s failed: %s", printable(self._request.path), error)
             await self._fail(refused_to(self._request, error))
 
-    async def _write(self, element: tuple[FeedId | None, dict[str, Any]]) -> None:
+    async def _write(self, element: tuple[Bookmark | None, dict[str, Any]]) -> None:
         check_token_still_valid(self._request)
         feed_id, content = element
         data = encoded(content)

@@ -84,7 +84,7 @@ AFTER_OR_NOW = Parameter(
 )
 CHECKED_IDS = Parameter(
     "checked_ids",
-    "Add a checksum to each id, so that a client whose last event was replaced gets 409.",
+    "Add a checksum to each id, so that a client whose last event was replaced gets 409. Events get it as feed_id.",
     {"type": "boolean"},
 )
 LIMIT = Parameter(

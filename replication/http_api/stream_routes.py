@@ -9,12 +9,13 @@ from aiohttp import web
 
 from calliope import EventStream, RecordedEvent, ReplicatedEventStream, Source, StreamSummary, UntypedEvent
 from calliope.context import with_metadata
+from calliope.events.bookmark import Bookmark
 from calliope.limits import RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import Selection, StreamKind
 from calliope.streams.following import Follows
 from calliope.streams.reading import UNDECODED, live_source
-from calliope.web.feed_ids import FeedId, Numbered, id_at, last_number, why_stale
+from calliope.web.feed_ids import Numbered, id_at, last_number, warn_of_bare_id, why_stale
 from crdts import VersionVector
 from replication.http_api import shapes
 from replication.http_api.answers import RefusedRequestError, answer, refusing
@@ -217,29 +218,37 @@ def _selection(request: web.Request) -> dict[str, Any]:
     }
 
 
-async def _start_in(request: web.Request, events: Numbered, now: int) -> FeedId:
+async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmark:
     """Return where a feed begins: after a number or an id, at "now", or where a reconnecting client stopped."""
     text = request.query.get("after", "")
-    asked = FeedId(now) if text == "now" else FeedId.parse(text) or FeedId(number_in(request, "after", 0))
+    asked = Bookmark(now) if text == "now" else Bookmark.parse(text) or Bookmark(number_in(request, "after", 0))
     start = resumed_after(request, asked)
-    if (start.checksum is not None or start.number > max(now, asked.number)) and (
-        reason := await why_stale(events, start)
-    ):
+    if (not start.is_bare or start.number > max(now, asked.number)) and (reason := await why_stale(events, start)):
         raise RefusedRequestError(409, f"{'after' if start is asked else 'Last-Event-ID'} {start} {reason}")
-    return await id_at(events, start.number) if start.checksum is None and flag_in(request, "checked_ids") else start
+    if not start.is_bare:
+        return start
+    is_checked = flag_in(request, "checked_ids")
+    if start.number and (start is not asked or not (is_checked or text == "now")):
+        warn_of_bare_id("Open the feed with checked_ids=true, and continue after the id or the feed_id of an event")
+    return await id_at(events, start.number) if is_checked else start
 
 
 async def _feed_of(
     request: web.Request,
     records: Source[RecordedEvent[UntypedEvent]],
     number_of: Callable[[RecordedEvent[UntypedEvent]], int],
-    start: FeedId,
+    start: Bookmark,
 ) -> web.StreamResponse:
     """Send records. Name the start first if a client that reconnects before its first event needs more than the URL."""
     is_checked = flag_in(request, "checked_ids")
-    source = records.map(
-        lambda each: (FeedId(number_of(each), each.checksum if is_checked else None), record_as_json(each))
-    )
+
+    def with_id(record: RecordedEvent[UntypedEvent]) -> tuple[Bookmark, dict[str, Any]]:
+        if not is_checked:
+            return Bookmark(number_of(record)), record_as_json(record)
+        bookmark = Bookmark.of(number_of(record), record)
+        return bookmark, record_as_json(record) | {"feed_id": str(bookmark)}  # JSON lines have no other place for it
+
+    source = records.map(with_id)
     return await feed(request, source, start if is_checked or request.query.get("after") == "now" else None)
 
 

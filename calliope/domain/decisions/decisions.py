@@ -160,7 +160,7 @@ class Decisions(Generic[State, Command, Event]):
                     return earlier
                 raise
             if not events:
-                return await self._earlier(stream, instruction) or Decided((), position)
+                return await self._earlier(stream, instruction) or Decided((), int(position))
             ticket.leave_unaffected(events)
             try:
                 reply = await stream.persist(

@@ -157,6 +157,13 @@ class Claimable(Protocol):
         ...
 
 
+def saves_lineage(target: object) -> bool:
+    """Return whether a target has a place for a lineage."""
+    return (
+        isinstance(target.offsets, LineageStore) if isinstance(target, AtLeastOnce) else isinstance(target, Traceable)
+    )
+
+
 def can_rebuild(target: object) -> bool:
     """Return whether a target can be rebuilt. For a `SqlView` that depends on the database."""
     return isinstance(target, Rebuildable) and getattr(target, "can_rebuild", True)

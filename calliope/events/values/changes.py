@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from calliope.errors import shortened
+from calliope.events.position import Position
 from calliope.events.values.parts import field_names
 
 _MISSING = object()
@@ -77,7 +78,7 @@ def compared(value: Any, read: Any) -> list[tuple[Any, Any]] | None:
     if value is read:
         return []
     if type(value) is not type(read):
-        return [] if type(value) is int and type(read) is float and value == read else None
+        return [] if type(value) in (int, Position) and type(read) in (int, float) and value == read else None
     if (names := field_names(type(value))) is not None:
         return [(getattr(value, name, _MISSING), getattr(read, name, _MISSING)) for name in names]
     if isinstance(value, _COLLECTIONS):

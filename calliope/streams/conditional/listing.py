@@ -42,7 +42,7 @@ class Listing:
 
     def __init__(self, reader: WholeJournal) -> None:
         self._reader = reader
-        self._anchor = Notes(reader).anchor
+        self._notes = Notes(reader)
         self._noted = 0
 
     async def between(self, after: int, through: int) -> set[Lineage]:
@@ -70,7 +70,7 @@ class Listing:
             return
         self._noted = through
         with if_possible():
-            notes, anchor = await self._stored(), await self._anchor(through)
+            notes, anchor = await self._stored(), await self._notes.anchor(through)
             if anchor is not None and setbacks == len(self._reader.tail.setbacks):
                 notes[self._reader.archive_id] = through, anchor, sorted(lineages)
                 await self._reader.wrapped.save_snapshot(StoredSnapshot(LISTING_ID, 0, _TYPE, 0, encode_plain(notes)))
@@ -78,7 +78,7 @@ class Listing:
     async def _recalled(self) -> tuple[int, set[Lineage]]:
         position, anchor, lineages = (await self._stored()).get(self._reader.archive_id, (0, b"", []))
         with suppress(CorruptRecordError):
-            if position and anchor == await self._anchor(position):
+            if position and anchor in await self._notes.anchors(position):
                 return position, set(lineages)
         return 0, set()
 

@@ -3,18 +3,30 @@
 Each query is a read of its own. If they ended at different positions, no position would be right for the condition.
 """
 
-from collections.abc import Sequence
-from contextlib import aclosing
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from secrets import token_bytes
 from typing import Any, NamedTuple
 
+from calliope.errors import ConditionFailedError, EventsRemovedError
+from calliope.events.bookmark import Bookmark
+from calliope.events.position import Position
 from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.codecs import Codecs
-from calliope.streams.conditional.query import Bookmark, Condition, Query, Seen, checked_queries
+from calliope.streams.conditional.query import Condition, Query, Seen, checked_after, checked_queries
 from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
+
+_BARE_NUMBER = (
+    "a condition or a read has after=%d, which journal %s cannot check. If the journal was restored since that number"
+    " was read, it overlooks events. Pass seen.position of a read with the same queries, or seen.bookmark where the"
+    " value goes through JSON, a form or a database"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class Matches(NamedTuple):
@@ -31,33 +43,77 @@ class Matcher:
     Args:
         reader: reads the journal and its archive.
         codecs: the codecs of the journal.
+        is_same_event: returns whether the journal has or had the event of a bookmark.
 
     Attributes:
-        id: differs for each opening of a journal.
         untagged: finds the events that lack declared tags.
         unknown: finds the events whose types have no class.
     """
 
-    def __init__(self, reader: WholeJournal, codecs: Codecs) -> None:
-        self.id = token_bytes(8)
+    def __init__(
+        self, reader: WholeJournal, codecs: Codecs, is_same_event: Callable[[Bookmark], Awaitable[bool]]
+    ) -> None:
+        self._id = token_bytes(8)  # differs for each opening of a journal
+        self._is_same_event = is_same_event
+        self._has_warned = False
         self._reader = reader
         self._codecs = codecs
         self.unknown = UnknownTypes(reader, codecs.known)
         self.untagged = Untagged(reader, codecs, self.unknown.bases)
 
-    async def read(self, queries: Sequence[Query], after: int, limit: int | None, event_type: Any) -> Seen[Any]:
+    async def read(self, queries: Sequence[Query], after: int | str, limit: int | None, event_type: Any) -> Seen[Any]:
         """Return the matching events; see `Journal.read`."""
-        checked_number("after", after)
+        queries, after = checked_queries(queries), checked_after(after)
         count = POSITION_MAX if limit is None else checked_number("limit", limit, minimum=1)
         decoder = self._codecs.decoder(event_type, "", self._reader.journal_id)
-        setbacks = len(self._reader.tail.setbacks)
-        records, through, head = await self.matches(checked_queries(queries), after, count)
-        changed = Condition(*queries, after=through)
-        changed.setbacks, changed.read_by = setbacks, self.id
+        try:
+            start, setbacks = await self.checked_start(queries, after)
+        except ConditionFailedError as error:
+            raise ValueError(
+                f"after={after} is from before a restore, or from another journal: the event at position"
+                f" {error.position} differs; read again from the start"
+            ) from None
+        selections = [query.selection for query in queries]
+        records, through, head = await self.matches(queries, start, count)
         found = await decoded(decoder, records)
-        # No event matches between the last record and `through`, so a condition may begin at either.
-        changed.bookmark = Bookmark(found[-1].position, found[-1].checksum) if found else Bookmark(after)
-        return Seen(found, through, through >= head, changed)
+        bookmark = Bookmark.of(found[-1].position, found[-1]) if found else _bookmark_of(after, selections)
+        asked = tuple([(each.tags, each.types) for each in selections])
+        position = Position(through, bookmark, asked, self._id, setbacks)
+        return Seen(found, position, through >= head, Condition(*queries, after=position))
+
+    async def checked_start(self, queries: Sequence[Query], after: int) -> tuple[int, int]:
+        """Return where the events begin that a reader with a position has not seen, and `JointAppend.setbacks`.
+
+        A position that cannot be checked is logged once. A refusal would stop each program that keeps numbers.
+
+        Raises:
+            ConditionFailedError: the matching events up to that position are not those that the reader has seen.
+        """
+        number, setbacks = int(after), self._reader.tail.setbacks[:]
+        if isinstance(after, Position) and after.read_by == self._id:
+            is_lost = min(setbacks[after.setbacks :], default=number) < number  # then the store refuses the write
+            return number, after.setbacks if is_lost else len(setbacks)
+        if number == 0:
+            return 0, len(setbacks)
+        bookmark = _bookmark_of(after, [query.selection for query in queries])
+        if not bookmark.is_bare or bookmark.number == 0:
+            with suppress(EventsRemovedError):  # the reader may have seen these events, and then needs none of them
+                return await self._unchanged_through(queries, bookmark, number), len(setbacks)
+        if not self._has_warned:
+            self._has_warned = True
+            _logger.warning(_BARE_NUMBER, number, self._reader.journal_id)
+        return number, len(setbacks)
+
+    async def _unchanged_through(self, queries: Sequence[Query], last: Bookmark, position: int) -> int:
+        """Check that an event is still the last match up to a position. Return that position, or an earlier end."""
+        if last.number and not await self._is_same_event(last):
+            raise ConditionFailedError(last.number, position, lost=True)
+        if last.number == position:
+            return position
+        records, through, _ = await self.matches(queries, last.number, 1)
+        if records and records[0].position <= position:
+            raise ConditionFailedError(records[0].position, last.number)
+        return min(through, position)
 
     async def matches(self, queries: Sequence[Query], after: int, limit: int) -> Matches:
         """Return the first matching records after a position."""
@@ -93,6 +149,10 @@ class Matcher:
         for event_class in query.classes:
             self._codecs.plain(event_class)
         return query.selection
+
+
+def _bookmark_of(after: int, selections: Sequence[Selection]) -> Bookmark:
+    return after.bookmark_for(selections) if isinstance(after, Position) else Bookmark(after)
 
 
 def _within(found: dict[int, StoredRecord], limit: int, through: int) -> int:

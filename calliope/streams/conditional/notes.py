@@ -4,7 +4,7 @@ All notes are one snapshot: a msgpack map from a key to [position, last untagged
 bytes, so the snapshot has no personal data.
 
     key     a digest of the type's name, of `recipe_digest`, and of the archive that was read
-    anchor  a digest of the journal's id, its last restore, and the record at the position
+    anchor  a digest of the journal's id, its last restore, and the position, stamp and number of tags of a record
 
 The record of an anchor can be deleted. So each note has a spare at an earlier position, under the digest of its key.
 A key without a position says that a warning was logged; see `Notes.is_first`.
@@ -22,6 +22,7 @@ import msgspec
 
 from calliope.errors import CalliopeError
 from calliope.event import definition_of
+from calliope.events.bookmark import stamp_of
 from calliope.events.tag_recipe import UndescribableError, recipe_digest
 from calliope.events.tagging import templates_of
 from calliope.stores.protocol import StoredSnapshot
@@ -69,9 +70,9 @@ class Notes:
         self, notes: Mapping[bytes, tuple[int, int, bytes]], keys: Mapping[str, bytes]
     ) -> dict[str, tuple[int, int]]:
         found = {name: notes[key] for name, key in keys.items() if key in notes}
-        anchors = {position: await self.anchor(position) for position in {note[0] for note in found.values()}}
+        anchors = {position: await self.anchors(position) for position in {note[0] for note in found.values()}}
         # An untagged position that is too high makes queries slower, never wrong.
-        return {name: (at if anchors[at] == anchor else 0, last) for name, (at, last, anchor) in found.items()}
+        return {name: (at if anchor in anchors[at] else 0, last) for name, (at, last, anchor) in found.items()}
 
     async def is_first(self, *about: str) -> bool:
         """Return whether no process has noted a warning about this. `note_warning` notes one."""
@@ -103,10 +104,18 @@ class Notes:
 
     async def anchor(self, position: int) -> bytes | None:
         """Return the anchor of the first record from a position on, or None if there is none."""
+        return next(iter(await self.anchors(position)), None)
+
+    async def anchors(self, position: int) -> list[bytes]:
+        """Return that anchor, and its earlier form. That is only read: a deleted payload could be guessed from it."""
         page = await self._reader.read_all(Selection(skip_removed=True), after=max(position - 1, 0), limit=1)
         if not page.records:
-            return None
-        return _digest(self._reader.journal_id, (await last_restore(self._reader)).name, page.records[0])
+            return []
+        record, journal = page.records[0], (self._reader.journal_id, (await last_restore(self._reader)).name)
+        return [
+            _digest(*journal, record.position, stamp_of(record), len(record.attributes.tags)),
+            _digest(*journal, record),
+        ]
 
 
 def recipe_of(classes: Iterable[type]) -> str:

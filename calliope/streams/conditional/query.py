@@ -1,14 +1,15 @@
 """`Query`, `Condition` and `Seen`: what a decision reads, and what must not have changed when it writes."""
 
-import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import NoneType
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Generic, TypeVar
 
 from calliope.errors import shortened
 from calliope.event import definition_of
+from calliope.events.bookmark import Bookmark
 from calliope.events.codec import Family, event_classes, stored_names
+from calliope.events.position import Position
 from calliope.events.recorded_event import RecordedEvent
 from calliope.events.tagging import declared_tags
 from calliope.limits import QUERIES_MAX, TYPE_NAME_BYTES_MAX, checked_number, checked_text
@@ -16,8 +17,6 @@ from calliope.stores.record import Selection
 from calliope.streams.selecting import each_type, selection_of
 
 E = TypeVar("E")
-
-_BOOKMARK = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8}))?")
 
 
 class Query:
@@ -78,46 +77,24 @@ class Query:
         return f"Query(tags={sorted(self.selection.tags)}, types={sorted(self.selection.types)})"
 
 
-class Bookmark(NamedTuple):
-    """The position of the last event that a reader has seen, and its checksum if that is known."""
-
-    position: int
-    checksum: int | None = None
-
-    @classmethod
-    def of(cls, after: int | str) -> Self:
-        """Return the bookmark for an argument `after`; raise `TypeError` or `ValueError` if it is invalid."""
-        if not isinstance(after, str):
-            return cls(checked_number("after", after))
-        if (found := _BOOKMARK.fullmatch(after)) is None:
-            raise ValueError(f"after must be a position or the bookmark of a read, not {shortened(after)}")
-        return cls(checked_number("after", int(found[1])), int(found[2], 16) if found[2] else None)
-
-    def __str__(self) -> str:
-        return str(self.position) if self.checksum is None else f"{self.position}-{self.checksum:08x}"
-
-
 class Condition:
     """Rules out a write if the journal has an event that matches one of some queries. Pass it as `unless`.
 
     Args:
         queries: one or more queries.
         after: only events after this position count. Without it, any matching event rules out the write. A write
-            raises `ValueError` if the journal ends before this position. Between requests, keep `Seen.bookmark` instead
-            of a number: only that stays right across a restore.
+            raises `ValueError` if the journal ends before this position. Pass `Seen.position` or `Seen.bookmark`: any
+            other number cannot show a restore, so the journal logs one warning.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
     """
 
-    __slots__ = ("after", "bookmark", "queries", "read_by", "setbacks")
+    __slots__ = ("after", "queries")
 
     def __init__(self, *queries: Query, after: int | str | None = None) -> None:
         self.queries = checked_queries(queries)
-        self.bookmark = Bookmark.of(0 if after is None else after)
-        self.after = self.bookmark.position
-        self.read_by = b""  # set by a read; any other open journal uses the bookmark instead of `after`
-        self.setbacks: int | None = None  # set by a read; see `JointAppend.setbacks`
+        self.after = checked_after(0 if after is None else after)
 
     def __repr__(self) -> str:
         return f"Condition({', '.join(map(repr, self.queries))}, after={self.after})"
@@ -129,7 +106,8 @@ class Seen(Generic[E]):
 
     Attributes:
         records: the matching events, each once, in the order of their positions.
-        position: the records are all that match, up to this position.
+        position: the records are all that match, up to this position. As `after`, it notices a restore, also after
+            `pickle`. JSON or a database keeps only its number, so store `bookmark` there.
         complete: whether that was the end of the journal; only a `limit` ends a read earlier.
         changed: the condition that a matching event has come after that position. Pass it as `unless`.
     """
@@ -141,16 +119,27 @@ class Seen(Generic[E]):
 
     @property
     def bookmark(self) -> str:
-        """A text for `after` of a later condition with the same queries. Unlike `position`, it notices a restore.
+        """A text for `after` of a later condition or read with the same queries. It notices a restore.
 
-        It names the last of the records. Without records, it is the position after which the read began.
+        It names the last of the records. Without records, it names the place after which the read began.
         """
-        return str(self.changed.bookmark)
+        return str(self.position.bookmark if isinstance(self.position, Position) else self.position)
 
     @property
     def events(self) -> list[E]:
         """The events of the records."""
         return [record.data for record in self.records]
+
+
+def checked_after(after: int | str) -> int:
+    """Return the position for an argument `after`; raise `TypeError` or `ValueError` if it is invalid."""
+    if isinstance(after, Position):
+        return after
+    if not isinstance(after, str):
+        return checked_number("after", after)
+    if (bookmark := Bookmark.parse(after)) is None:
+        raise ValueError(f"after must be a position or the bookmark of a read, not {shortened(after)}")
+    return Position(bookmark.number, bookmark)
 
 
 def checked_queries(queries: Query | Sequence[Query]) -> tuple[Query, ...]:

@@ -11,9 +11,7 @@ Every removal is first recorded in the journal's ledger. So the request also exp
 be appended and archived unseen between the read and the write.
 """
 
-import logging
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import reduce
 from operator import or_
@@ -23,7 +21,6 @@ from calliope.errors import (
     ConditionFailedError,
     EventsRemovedError,
     ExpectedVersionError,
-    JournalError,
     UnknownEventTypeError,
     shortened,
 )
@@ -35,7 +32,6 @@ from calliope.runtime.tracing import persist_span
 from calliope.stores.conditions import ConditionalStore, JointAppend, Unchecked, UnlistedTypeError
 from calliope.stores.protocol import AppendRequest, EventStore, head_of
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.restoring import last_restore
 from calliope.streams.conditional.change import Change, check_count, encoded_together
 from calliope.streams.conditional.matching import Matcher
 from calliope.streams.conditional.query import Condition
@@ -45,13 +41,6 @@ REPLICATED = (
     "a replicated stream takes no condition and no part in persist_all: other replicas write to it without this"
     " journal's lock, and receive each stream's events separately; use a plain stream; nothing was written"
 )
-
-_BARE_NUMBER = (
-    "a write had the condition after=%d, and the journal was restored to position %d. If the number is from before that"
-    " restore, the condition has overlooked the events in between. Keep seen.bookmark instead of seen.position"
-)
-
-_logger = logging.getLogger(__name__)
 
 
 class JointWriter:
@@ -63,7 +52,6 @@ class JointWriter:
         keyring: the keys of personal data.
         ledger_id: the stream that records removals.
         last_of: returns the last record of a stream, or None.
-        is_same_event: returns whether the event at a position has or had a checksum.
 
     Attributes:
         matcher: as given.
@@ -76,7 +64,6 @@ class JointWriter:
         keyring: Keyring | None,
         ledger_id: str,
         last_of: Callable[[EventStore, str], Awaitable[StoredRecord | None]],
-        is_same_event: Callable[[int, int], Awaitable[bool]],
     ) -> None:
         self.matcher = matcher
         self._store = store
@@ -84,8 +71,6 @@ class JointWriter:
         self._keyring = keyring
         self._ledger_id = ledger_id
         self._last_of = last_of
-        self._is_same_event = is_same_event
-        self._trusted_through = 0  # a number up to this one needs no warning
         self._ledger = 0, 0  # its version and its last position, as far as they are known
 
     async def persist_all(self, changes: Sequence[Change[Any]], unless: Condition | None) -> list[PersistReply[Any]]:
@@ -116,41 +101,20 @@ class JointWriter:
             return store.append_jointly(JointAppend(parts))
         if not isinstance(unless, Condition):
             raise TypeError(f"unless must be a Condition, such as seen.changed, not {type(unless).__name__}")
-        if unless.read_by == self.matcher.id or not unless.after:
-            return self._append_unless(store, parts, unless)
-        return self._append_unless_kept(store, parts, unless)
-
-    async def _append_unless_kept(
-        self, store: ConditionalStore, parts: Sequence[AppendRequest], kept: Condition
-    ) -> list[list[StoredRecord]]:
-        """Write on a condition that no read of this open journal has made, so it may be older than a restore."""
-        position, checksum = kept.bookmark if kept.read_by or kept.after == kept.bookmark[0] else (kept.after, None)
-        unless = Condition(*kept.queries, after=position)
-        unless.setbacks = len(self._store.tail.setbacks)
-        if checksum is not None and not await self._is_same_event(position, checksum):
-            if earlier := await self._written_before(store, parts):
-                return earlier
-            raise ConditionFailedError(position, kept.after, lost=True)
-        reply = await self._append_unless(store, parts, unless)
-        if checksum is None and position > self._trusted_through:
-            with suppress(JournalError):  # the write has succeeded
-                await self._warn_if_restored(position)
-        return reply
-
-    async def _warn_if_restored(self, position: int) -> None:
-        """Log once that a number is ambiguous. A refusal would stop each program that keeps numbers, for ever."""
-        restore = await last_restore(self._store)
-        self._trusted_through = max(self._trusted_through, restore.position if restore.name else POSITION_MAX)
-        if position > self._trusted_through:
-            self._trusted_through = POSITION_MAX
-            _logger.warning(_BARE_NUMBER, position, restore.position)
+        return self._append_unless(store, parts, unless)
 
     async def _append_unless(
         self, store: ConditionalStore, parts: Sequence[AppendRequest], unless: Condition
     ) -> list[list[StoredRecord]]:
         untagged, unknown, tail = self.matcher.untagged, self.matcher.unknown, self._store.tail
         selections = list(map(self.matcher.selection_of, unless.queries))
-        after, compared = unless.after, tail.position
+        try:
+            after, setbacks = await self.matcher.checked_start(unless.queries, unless.after)
+        except (ConditionFailedError, UnknownEventTypeError):
+            if earlier := await self._written_before(store, parts):
+                return earlier
+            raise
+        compared = tail.position
         while True:
             version, hidden_through = self._ledger
             tagged = reduce(or_, map(untagged.names_in, selections))
@@ -179,7 +143,7 @@ class JointWriter:
                 after,
                 {self._ledger_id: version},
                 Unchecked(tagged, max(after, compared), untagged.completed) if tagged else None,
-                unless.setbacks,
+                setbacks,
                 None if suspected is None else unknown.listed,
             )
             try:

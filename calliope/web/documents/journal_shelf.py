@@ -16,8 +16,8 @@ from calliope.errors import EventsRemovedError, StorageError
 from calliope.events.document_part import DocumentPart
 from calliope.events.payload import stored_type_of
 from calliope.journal import Journal
-from calliope.retention.checksums import checksums_in
 from calliope.retention.ledger import change_ledger
+from calliope.retention.stamps import stamps_in
 from calliope.retention.stream_ends import PAGE_RECORDS, records_left
 from calliope.stores.protocol import AppendRequest, StoredSnapshot
 from calliope.stores.record import NewEvent, StoredRecord, StoredType, encode_plain
@@ -76,7 +76,7 @@ class JournalShelf:
             store = checked_removing(self._store)
             # The ledger gets no gap, as for its own old events: a reader of the journal lacks nothing without them.
             # It needs a new event, so that a projection whose place is among them knows why that event is gone.
-            leaving = await checksums_in(store, list_id, through)
+            leaving = await stamps_in(store, list_id, through)
             await change_ledger(store, lambda ledger: ledger, now, always=True, leaving=leaving)
             await store.remove_events(list_id, through=through)
         return Entry(str(records[-1].sequence_number), kind, data, label, now)

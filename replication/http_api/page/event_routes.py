@@ -7,11 +7,12 @@ import msgspec
 from aiohttp import web
 
 from calliope import RecordedEvent, Source, UntypedEvent
+from calliope.events.bookmark import Bookmark
 from calliope.inspection.activity import activity_of
 from calliope.inspection.newest import newest_of_stream, newest_records
 from calliope.inspection.related import neighbours_of, record_at, related_records
 from calliope.streams.selecting import selection_of
-from calliope.web.feed_ids import FeedId
+from calliope.web.feed_ids import warn_of_bare_id
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.feeds import feed, resumed_after
@@ -125,15 +126,17 @@ async def show_event(request: web.Request) -> web.Response:
 @takes(AFTER, answers=FEED)
 async def follow(request: web.Request) -> web.StreamResponse:
     """Send the position, stream and type of each new event, until the page is closed."""
-    after = resumed_after(request, FeedId(number_in(request, "after", 0))).number
+    after = resumed_after(request, Bookmark(number_in(request, "after", 0))).number
+    if after:
+        warn_of_bare_id("Use /feed?checked_ids=true instead of the feed of the web page")
     source: Source[RecordedEvent[UntypedEvent]] = request.app[JOURNAL].live_records(
         after, prefix=prefix_in(request), event_type=UntypedEvent, skip_removed=True
     )
     return await feed(request, source.map(_announced))
 
 
-def _announced(record: RecordedEvent[UntypedEvent]) -> tuple[FeedId, dict[str, Any]]:
-    return FeedId(record.position), {"position": record.position, "stream_id": record.stream_id, "type": record.type}
+def _announced(record: RecordedEvent[UntypedEvent]) -> tuple[Bookmark, dict[str, Any]]:
+    return Bookmark(record.position), {"position": record.position, "stream_id": record.stream_id, "type": record.type}
 
 
 def _time(request: web.Request, name: str) -> datetime | None:

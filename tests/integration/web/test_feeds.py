@@ -14,8 +14,10 @@ from starlette.requests import Request
 from calliope import Journal, Source
 from calliope.copying import back_up, restore
 from calliope.domain import DerivedStream
+from calliope.events.bookmark import Bookmark
 from calliope.runtime.background_tasks import owned
 from calliope.web import feed, feeds, lifespan, until_stopped
+from calliope.web.feed_ids import warn_of_bare_id
 
 pytestmark = pytest.mark.anyio
 
@@ -63,7 +65,7 @@ async def test_a_stream_continues_by_sequence_number_and_a_journal_by_position(j
     content = {"stream_id": "chat", "sequence_number": 2, "position": 4, "type": "Said", "data": {"text": "b\n\nid: 9"}}
     line = json.dumps(content, separators=(",", ":"))
     response = feed(request("1"), journal.event_stream("chat", Said).live_records, after=3)
-    check = {each.position: f"{each.checksum:08x}" async for each in journal.records()}
+    check = {each.position: f"{each.checksum:08x}-{Bookmark.of(1, each).stamp:08x}" async for each in journal.records()}
     assert await first(response, 2) == [f"id: 1-{check[2]}\n\n", f"id: 2-{check[4]}\ndata: {line}\n\n"]
     response = feed(request(), partial(journal.live_records, prefix="chat", event_type=Said), after=2)
     assert await first(response, 2) == [f"id: 2-{check[2]}\n\n", f"id: 4-{check[4]}\ndata: {line}\n\n"]
@@ -176,13 +178,27 @@ async def test_a_removed_event_that_a_restore_may_have_replaced_is_a_failure(tmp
         assert "was replaced" in failure
 
 
+@pytest.mark.parametrize("kind", QUERIES)
+async def test_an_id_of_0_3_0_is_checked_and_a_bare_one_is_logged_once(journal, kind, caplog):
+    warn_of_bare_id.cache_clear()
+    options = QUERIES[kind](journal)
+    (_, last), _ = await ids_and_texts(None, after=1, **options)
+    number, checksum, _ = last.split("-")
+    _, texts = await ids_and_texts(last, **options)
+    for each, warnings in [(f"{number}-{checksum}", 0), (number, 1), (number, 1)]:
+        assert (await ids_and_texts(each, **options))[1] == texts
+        assert caplog.text.count("after a bare number") == warnings
+
+
 async def test_a_feed_ends_with_its_query(journal):
     chat = journal.event_stream("chat", Said)
     response = feed(request("2"), chat.records, number=lambda each: each.sequence_number, data=lambda each: each.data)
-    assert re.fullmatch('id: 2\n\nid: 3-[0-9a-f]{8}\ndata: {"text":"c"}\n\n', await whole(response))
+    assert re.fullmatch('id: 2\n\nid: 3-[0-9a-f]{8}-[0-9a-f]{8}\ndata: {"text":"c"}\n\n', await whole(response))
 
 
-@pytest.mark.parametrize("last", ["x", "-1", "1.5", "٣", "1-", "1-abc", "0-00000000", "9" * 19, "9" * 5000])
+@pytest.mark.parametrize(
+    "last", ["x", "-1", "1.5", "٣", "1-", "1-abc", "1--", "0--00000000", "0-00000000", "9" * 19, "9" * 5000]
+)
 async def test_an_invalid_id_is_refused(journal, last):
     response = feed(request(last), journal.live_records)
     assert response.status_code == 400

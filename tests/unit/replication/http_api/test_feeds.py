@@ -9,6 +9,7 @@ import pytest
 from aiohttp import ClientError
 
 from calliope import CorruptRecordError, UntypedEvent
+from calliope.web.feed_ids import warn_of_bare_id
 from crdts import ORSet
 from replication.http_api import feeds
 from replication.http_api.feeds import FEEDS
@@ -134,6 +135,19 @@ async def test_a_checked_id_is_refused_after_its_stream_began_again(after):
             async with berlin.client.get(url, headers=headers) as response:
                 assert response.status == 409
                 assert f"{last} names an event that was replaced" in (await response.json())["error"]
+
+
+async def test_json_lines_continue_after_a_feed_id_and_a_bare_number_is_logged_once(caplog):
+    warn_of_bare_id.cache_clear()
+    async with api() as berlin:
+        for text in "12":
+            await say(berlin, text)
+        async with feed(berlin, "/feed?checked_ids=true") as response:
+            first = await next_element(response)
+        for name, warnings in [("feed_id", 0), ("position", 1), ("position", 1)]:
+            async with feed(berlin, f"/feed?after={first[name]}") as response:
+                assert await next_text(response) == "2"
+            assert caplog.text.count("checked_ids=true, and") == warnings
 
 
 async def test_a_checked_id_is_refused_by_a_journal_with_another_event_at_its_position():

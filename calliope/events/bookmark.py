@@ -1,0 +1,61 @@
+"""`Bookmark`: where a reader continues, with the proof of which event it has seen there.
+
+After a restore, or after a stream was deleted, new events get numbers that a reader has seen. Two CRC-32 show that:
+
+* The *checksum* covers the payload. It goes with its event, because a short value could be guessed from it.
+* The *stamp* covers only the time, the type and the sequence number. The journal keeps it when it removes the event.
+
+The text is `<number>-<checksum>-<stamp>`, such as `17-9f3a01bc-5d20e7aa`. A part that is not known is left out.
+"""
+
+import re
+from typing import NamedTuple, Self
+from zlib import crc32
+
+from calliope.events.recorded_event import RecordedEvent
+from calliope.limits import POSITION_MAX
+from calliope.stores.record import StoredRecord
+
+_TEXT = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8})?(?:-([0-9a-f]{8}))?(?<!-))?")
+
+
+def stamp_of(record: StoredRecord) -> int:
+    """Return the stamp of a record. It leaves out the stream id and the tags, which may name a person."""
+    return crc32(f"{record.timestamp}\0{record.type.name}\0{record.sequence_number}".encode())
+
+
+class Bookmark(NamedTuple):
+    """A position or a sequence number, and what is known of the event with it."""
+
+    number: int
+    checksum: int | None = None
+    stamp: int | None = None
+
+    @classmethod
+    def of(cls, number: int, record: RecordedEvent[object]) -> Self:
+        """Return the bookmark of a record that has this number."""
+        return cls(number, record.checksum, stamp_of(record._record))  # noqa: SLF001 - stamps are not public
+
+    @classmethod
+    def parse(cls, text: str) -> Self | None:
+        """Return the bookmark in a text, or None if it is invalid."""
+        found = _TEXT.fullmatch(text)
+        if found is None or not ("-" in text) <= int(found[1]) <= POSITION_MAX:  # no event has the number 0
+            return None
+        return cls(int(found[1]), *[int(part, 16) if part else None for part in found.group(2, 3)])
+
+    @property
+    def is_bare(self) -> bool:
+        """Whether it is only a number."""
+        return self.checksum is None and self.stamp is None
+
+    def agrees_with(self, other: "Bookmark") -> bool | None:
+        """Return whether both name the same event; None if they have no part to compare."""
+        if self.checksum is not None and other.checksum is not None:
+            return self.checksum == other.checksum
+        return None if self.stamp is None or other.stamp is None else self.stamp == other.stamp
+
+    def __str__(self) -> str:
+        checksum = "" if self.checksum is None else f"{self.checksum:08x}"
+        stamp = "" if self.stamp is None else f"{self.stamp:08x}"
+        return f"{self.number}-{checksum}-{stamp}".rstrip("-")

@@ -1,0 +1,93 @@
+"""The position of a read carries a bookmark, and still goes wherever an int goes."""
+
+import copy
+import inspect
+import json
+import sqlite3
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+import msgspec
+import pydantic
+import pytest
+
+from calliope import Journal, Query, UntypedEvent
+from calliope.domain import JournalOffsets
+from calliope.events.position import Position
+from crdts import GCounter, LWWRegister, ORSet
+
+SEVEN = Position(7, (5, 1, 2))
+
+
+@dataclass
+class ReadUpTo:
+    position: int
+    others: list[int]
+    by_position: dict[int, float]
+    anything: Any
+    at: datetime
+
+
+class Form(pydantic.BaseModel, strict=True):
+    position: int
+    anything: Any
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        repr,
+        str,
+        hash,
+        "{:03d}".format,
+        copy.deepcopy,
+        msgspec.msgpack.encode,
+        msgspec.to_builtins,
+        lambda n: json.dumps({n: n}),
+        lambda n: msgspec.json.encode({n: n}),
+        lambda n: msgspec.convert(n, int),
+        lambda n: Form(position=n, anything=n).model_dump_json(),
+        lambda n: bool(inspect.getmembers(type(n))),
+        lambda n: type(n)(3),
+    ],
+)
+def test_a_position_acts_as_its_number(use):
+    assert use(SEVEN) == use(7)
+
+
+def test_a_copy_keeps_the_bookmark():
+    assert copy.copy(SEVEN).bookmark == copy.deepcopy(SEVEN).bookmark == (5, 1, 2)
+
+
+def test_sqlite_stores_a_position():
+    with closing(sqlite3.connect(":memory:")) as connection:
+        assert connection.execute("SELECT ?", [SEVEN]).fetchone() == (7,)
+
+
+def test_crdts_store_a_position():
+    counter, register, members = GCounter("a"), LWWRegister("a"), ORSet("a")
+    counter.increment(SEVEN)
+    register.assign(SEVEN, timestamp=SEVEN)
+    members.add(SEVEN)
+    assert [(type(each), each) for each in (counter.value, register.value, *members.value)] == [(int, 7)] * 3
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("store", ["sqlite", "postgres", "nats"])
+async def test_a_journal_takes_a_position_as_data_and_as_an_argument(new_url, store):
+    async with Journal.open(new_url(store)) as journal:
+        stream, untyped = journal.event_stream("reads", ReadUpTo), journal.event_stream("untyped", UntypedEvent)
+        await untyped.persist(UntypedEvent("Noted", {"at": SEVEN}))
+        n = (await journal.read(Query(), event_type=UntypedEvent)).position
+        event = ReadUpTo(n, [n], {n: n}, {"at": n}, datetime.now(timezone(timedelta(hours=2))))
+        await stream.persist(event, metadata={"at": n})
+        await journal.snapshots.save_snapshot("reads", {"at": n}, sequence_number=Position(1))
+        await JournalOffsets(journal).save_offset("reads", n)
+        assert await JournalOffsets(journal).load_offset("reads") == n
+        for records in (journal.records, journal.live_records):
+            record = await records(n, event_type=ReadUpTo).run_first()
+            assert (record.data, record.metadata["at"]) == (event, n)
+        (first,) = await journal.records(until=n, event_type=UntypedEvent).run_collect()
+        assert first.data.data == {"at": 7}

@@ -5,6 +5,7 @@ from enum import EnumType
 from typing import Any, Self
 
 from calliope.events.bookmark import Bookmark
+from calliope.events.values.changes import StoredAsInt
 from calliope.stores.record import Selection
 
 Asked = tuple[tuple[frozenset[str], frozenset[str]], ...]
@@ -16,7 +17,7 @@ _OF_TYPE = ("__new__", "__prepare__", "__call__", "__setattr__", "__delattr__", 
 _Encodable: Any = type("_Encodable", (EnumType,), {name: vars(type)[name] for name in _OF_TYPE})
 
 
-class Position(int, metaclass=_Encodable):  # type: ignore[metaclass]  # mypy cannot follow a call of `type`
+class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  # mypy cannot follow a call of `type`
     """A position up to which a read has seen all matching events. `pickle` and `copy` keep its attributes.
 
     Attributes:

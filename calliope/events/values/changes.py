@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from calliope.errors import shortened
-from calliope.events.position import Position
 from calliope.events.values.parts import field_names
 
 _MISSING = object()
@@ -24,6 +23,10 @@ _FLAT = frozenset({type(None), bool, int, float, str, bytes})
 _COLLECTIONS = (list, tuple, set, frozenset, dict)
 
 _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
+
+
+class StoredAsInt(int):
+    """An int of a class that may read back as a plain int."""
 
 
 class Change(NamedTuple):
@@ -78,7 +81,8 @@ def compared(value: Any, read: Any) -> list[tuple[Any, Any]] | None:
     if value is read:
         return []
     if type(value) is not type(read):
-        return [] if type(value) in (int, Position) and type(read) in (int, float) and value == read else None
+        is_int = type(value) is int or isinstance(value, StoredAsInt)
+        return [] if is_int and type(read) in (int, float) and value == read else None
     if (names := field_names(type(value))) is not None:
         return [(getattr(value, name, _MISSING), getattr(read, name, _MISSING)) for name in names]
     if isinstance(value, _COLLECTIONS):

@@ -96,6 +96,11 @@ class Condition:
         self.queries = checked_queries(queries)
         self.after = checked_after(0 if after is None else after)
 
+    @property
+    def setbacks(self) -> int | None:
+        """How often the server had lost events when `after` was read; None if it is not from a read."""
+        return self.after.setbacks if isinstance(self.after, Position) and self.after.read_by else None
+
     def __repr__(self) -> str:
         return f"Condition({', '.join(map(repr, self.queries))}, after={self.after})"
 

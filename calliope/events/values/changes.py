@@ -25,6 +25,10 @@ _COLLECTIONS = (list, tuple, set, frozenset, dict)
 _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
+class StoredAsInt(int):
+    """An int of a class that may read back as a plain int."""
+
+
 class Change(NamedTuple):
     """A part of a value that would be different when it is read.
 
@@ -77,7 +81,8 @@ def compared(value: Any, read: Any) -> list[tuple[Any, Any]] | None:
     if value is read:
         return []
     if type(value) is not type(read):
-        return [] if type(value) is int and type(read) is float and value == read else None
+        is_int = type(value) is int or isinstance(value, StoredAsInt)
+        return [] if is_int and type(read) in (int, float) and value == read else None
     if (names := field_names(type(value))) is not None:
         return [(getattr(value, name, _MISSING), getattr(read, name, _MISSING)) for name in names]
     if isinstance(value, _COLLECTIONS):

@@ -30,7 +30,7 @@ from calliope.domain.projections.erasure_reports import (
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.rebuild import Rebuild
-from calliope.domain.projections.target import Claimable, Erasable, InMemory, can_rebuild
+from calliope.domain.projections.target import Claimable, InMemory
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
@@ -81,7 +81,7 @@ class Erasing(Generic[View]):
             return
         report = await self._view.report() or ErasureReport(0)
         reflected = (await self._view.read())[1].erasures
-        gone = min(reflected, report.erasures) if self._has_files else reflected
+        gone = min(reflected, report.erasures) if self._view.purge else reflected
         announced = ErasureReport(gone, report.error if gone == report.erasures else "")
         if not self._can_report:
             _logger.warning(_CANNOT_REPORT, parts.name)
@@ -132,8 +132,8 @@ class Erasing(Generic[View]):
         failure = await self._erase_rows(erasures)
         reflected = (await self._view.read())[1].erasures
         gone = min(reflected, (await self._view.report() or ErasureReport(0)).erasures)
-        remains = await self._erase_files() if gone < reflected and self._has_files else None
-        if self._stop.requested and self._has_files:  # the files may have been left alone
+        remains = await self._erase_files() if gone < reflected else None
+        if self._stop.requested and self._view.purge:  # the files may have been left alone
             return True
         failure = failure or remains
         error = "" if failure is None else in_words(failure)
@@ -159,7 +159,7 @@ class Erasing(Generic[View]):
             if not is_clean and not await self._view.is_usable():
                 self._awaits_rebuild = True
             elif not is_clean and await self._drop_earlier_data():
-                is_clean = not self._has_files or await self._erase_files() is None
+                is_clean = await self._erase_files() is None
             if is_clean and not self._stop.requested:
                 await self._report(ErasureReport(0, has_personal_data=False))
         except JournalError as error:  # without the report, tools only say that they do not know this view
@@ -170,7 +170,7 @@ class Erasing(Generic[View]):
         is_declared = self._parts.selection.has_personal_data  # with keeps_personal_data=False
         if is_declared or self._awaits_rebuild or not await self._view.target.offset(self._view.name):
             return True
-        if not can_rebuild(self._view.target):
+        if not self._view.can_rebuild:
             return False
 
         async def is_needed() -> bool:
@@ -182,15 +182,11 @@ class Erasing(Generic[View]):
             _logger.warning("%s may keep personal data of earlier code: %s", self._parts.log.title, in_words(failure))
         return failure is None
 
-    @property
-    def _has_files(self) -> bool:
-        return isinstance(self._view.target, Claimable | Erasable)
-
     async def _erase_rows(self, erasures: Erasures) -> Exception | None:
         erasure = await self._unhandled(erasures)
         if erasure is None:
             return None
-        if not can_rebuild(self._view.target):
+        if not self._view.can_rebuild:
             return ProjectionError(self._view.name, f"cannot rebuild its view, and {self._obstacle(erasure)}")
 
         async def is_needed() -> bool:
@@ -205,7 +201,7 @@ class Erasing(Generic[View]):
         """Return the first erasure that the view does not reflect, and that the feed will not pass to a handler."""
         offset, lineage = await self._view.read()
         is_fed = self._parts.handlers.forgotten is not None and self._view.progress.is_fed
-        may_be_late = not can_rebuild(self._view.target)
+        may_be_late = not self._view.can_rebuild
         for erasure in await erasures.after(lineage.erasures):
             is_skipped = erasure.position in self._parts.log.skipped
             if not is_fed or is_skipped or erasure.subjects is None or (erasure.position < offset and not may_be_late):
@@ -224,15 +220,12 @@ class Erasing(Generic[View]):
         return "is not handling events" if parked is None else f"is parked at position {parked.position}"
 
     async def _erase_files(self) -> Exception | None:
-        target = self._view.target
+        if self._view.purge is None:
+            return None
         try:
             async with Rebuild(self._parts, self._stop).turn():  # a rebuild that began earlier has the data too
-                if self._stop.requested:
-                    return None
-                if isinstance(target, Claimable):
-                    await target.purge(self._view.name)
-                elif isinstance(target, Erasable):
-                    await target.erase_deleted()
+                if not self._stop.requested:
+                    await self._view.purge()
         except (*RESTARTS, JournalClosedError):
             raise
         except Exception as error:

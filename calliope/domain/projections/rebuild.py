@@ -70,8 +70,7 @@ class Rebuild(Generic[View]):
             return
         async with self.turn():
             await requests.load()
-            is_own = isinstance(self._view.target, InMemory)  # each process has its own
-            if (requests.answered >= request and not is_own) or self._stop.requested:
+            if (requests.answered >= request and not self._view.is_in_memory) or self._stop.requested:
                 return
             await self._view.check_current()
             reason = await self._attempt(up_to_head=True)
@@ -111,7 +110,7 @@ class Rebuild(Generic[View]):
         """Wait until no other task or process rebuilds the view, or until a stop is requested."""
         parts, target = self._parts, self._view.target
         async with parts.rebuilding:
-            if isinstance(target, InMemory) or not isinstance(target, Rebuildable):  # no other process rebuilds it
+            if self._view.is_in_memory or not isinstance(target, Rebuildable):  # no other process rebuilds it
                 yield
                 return
             async with queued(parts.journal, f"rebuild of {parts.name}", parts.clock) as turn:

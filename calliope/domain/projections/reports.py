@@ -15,7 +15,7 @@ from typing import Any
 import anyio
 
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.target import AtLeastOnce, can_rebuild
+from calliope.domain.projections.target import AtLeastOnce
 from calliope.errors import JournalError
 from calliope.journal import Journal
 
@@ -83,7 +83,7 @@ async def disorder_of(parts: ProjectionParts[Any]) -> Disorder:
     if not parts.handlers.depends_on_order:
         return Disorder.NONE
     target, lineage = parts.view.target, (await parts.view.read())[1]
-    if can_rebuild(target):
+    if parts.view.can_rebuild:
         failed = Disorder.REBUILD_FAILED if lineage.cannot_be_ordered else Disorder.AWAITS_REBUILD
         return failed if lineage.is_disordered else Disorder.NONE
     is_disordered = (

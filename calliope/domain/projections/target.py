@@ -162,6 +162,13 @@ def can_rebuild(target: object) -> bool:
     return isinstance(target, Rebuildable) and getattr(target, "can_rebuild", True)
 
 
+def purge_of(target: object, name: str) -> Callable[[], Awaitable[None]] | None:
+    """Return the function that erases deleted data from the files of a projection's target; None if it has none."""
+    if isinstance(target, Claimable):
+        return lambda: target.purge(name)
+    return target.erase_deleted if isinstance(target, Erasable) else None
+
+
 class InMemory(Generic[View]):
     """A view that exists as long as the process. Each run of the program builds it from the first event.
 

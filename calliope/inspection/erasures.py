@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from calliope.domain.projections.erasure_reports import (
+from calliope.domain.projections.erasures.reports import (
     ErasureReport,
     adopt_views,
     delete_view_reports,

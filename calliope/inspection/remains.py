@@ -11,7 +11,7 @@ from uuid import UUID
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import adopt_views
+from calliope.domain.projections.erasures.reports import adopt_views
 from calliope.errors import CalliopeError, JournalBusyError
 from calliope.inspection.erasures import UnfinishedView, checked_erasures, personal_views, views_behind
 from calliope.inspection.lost_keys import lost_keys

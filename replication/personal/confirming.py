@@ -4,7 +4,7 @@ import logging
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import adopt_views
+from calliope.domain.projections.erasures.reports import adopt_views
 from calliope.domain.reacting.parked import in_words
 from calliope.errors import JournalClosedError
 from calliope.inspection.erasures import personal_views, views_behind

@@ -27,7 +27,7 @@ from calliope.domain import (
 )
 from calliope.domain.jobs.events import JobFailed
 from calliope.domain.processes.events import DeadlineSet
-from calliope.domain.projections.erasure_reports import ErasureReport, save_erasure_report
+from calliope.domain.projections.erasures.reports import ErasureReport, save_erasure_report
 from calliope.domain.reacting.carried import Carried
 from crdts import PNCounter
 from replication import Node

@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar, cast
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import ErasureReport, erasure_report, save_erasure_report
+from calliope.domain.projections.erasures.reports import ErasureReport, erasure_report, save_erasure_report
 from calliope.domain.projections.errors import (
     ALREADY_RUNNING,
     ProjectionError,

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import ErasureReport, WorkerReport
+from calliope.domain.projections.erasures.reports import ErasureReport, WorkerReport
 from replication import Node
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, opened
 from tests.unit.personal.replicas import agree, emails, people

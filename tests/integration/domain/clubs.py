@@ -13,7 +13,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine
 
 from calliope import Backoff, Journal
 from calliope.domain import Projection
-from calliope.domain.projections.erasure_reports import ErasureReport, erasure_report
+from calliope.domain.projections.erasures.reports import ErasureReport, erasure_report
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
 from tests.integration.domain.view_engines import engine_in_new_schema

@@ -11,7 +11,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Parked, ParkedEvents, Projection, ProjectionError, ProjectionOutdatedError, ProjectionState
-from calliope.domain.projections.erasure_reports import ErasureReport
+from calliope.domain.projections.erasures.reports import ErasureReport
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import JOIN, MEMBERS, Club, Joined, deleting, emails, opened_club, until

@@ -6,7 +6,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection, ProjectionOutdatedError, Transaction
-from calliope.domain.projections.erasure_reports import ErasureReport, erasure_reports
+from calliope.domain.projections.erasures.reports import ErasureReport, erasure_reports
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened

@@ -4,8 +4,8 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Projection
-from calliope.domain.projections import erasing
-from calliope.domain.projections.erasure_reports import WORKER_LOST_SECONDS
+from calliope.domain.projections.erasures import erasing
+from calliope.domain.projections.erasures.reports import WORKER_LOST_SECONDS
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import give_up_view, remains_of, unfinished_views
@@ -69,7 +69,7 @@ async def test_a_new_file_replaces_the_deleted_view_at_its_path(tmp_path):
 
 @pytest.mark.parametrize("has_ended_a_run", [False, True])
 async def test_an_idle_worker_on_another_machine_remains(tmp_path, monkeypatch, has_ended_a_run):
-    monkeypatch.setattr("calliope.domain.projections.erasure_reports.this_program", lambda: "")
+    monkeypatch.setattr("calliope.domain.projections.erasures.reports.this_program", lambda: "")
     now = [10**15]
     async with opened(tmp_path, clock=lambda: now[0]) as journal:
         await journal.event_stream("people", Happened).persist(BOTH)

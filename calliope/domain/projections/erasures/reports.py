@@ -19,13 +19,11 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from hashlib import blake2b
 from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import anyio
 
-from calliope.domain.projections.sql.places import has_file
 from calliope.domain.reacting.program import is_gone, this_program
 from calliope.errors import JournalError, ReadOnlyJournalError
 from calliope.event import event
@@ -56,11 +54,6 @@ _CANNOT_LIST = (
 _UNKNOWN_VIEW = (
     "erasures now wait for a view of projection %r (%s), which has run after this journal's backup or on a copy of this"
     " journal. Run the projection on that view, or delete the view and call give_up_view"
-)
-
-_GONE_COPY = (
-    "erasures no longer wait for a copy of the view of projection %r, because its file is not found (%s). If it exists"
-    " elsewhere, delete it or run the projection on it"
 )
 
 _logger = logging.getLogger(__name__)
@@ -171,23 +164,6 @@ async def database_report(journal: Journal, view_id: str) -> ViewReport | None:
     return None if saved is None else saved.state
 
 
-async def own_report(journal: Journal, view_id: str, place: str) -> tuple[str, ViewReport | None]:
-    """Return the id under which a view in a database reports, and its report.
-
-    A copy of a file contains the id of its original. It gets another one if the original is still in its place.
-    """
-    saved = await database_report(journal, view_id)
-    if not place or (saved is not None and saved.place == place):
-        return view_id, saved
-    copy_id = _copy_id(view_id, place)
-    of_copy = await database_report(journal, copy_id)
-    return (copy_id, of_copy) if of_copy or (saved and has_file(saved.place)) else (view_id, saved)
-
-
-def _copy_id(view_id: str, place: str) -> str:
-    return blake2b(f"{view_id} {place}".encode(), digest_size=16).hexdigest()
-
-
 async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None:
     """Make sure that a view is in the list. If it is new to the journal, an earlier entry may have been given up."""
     known, key = _listed.setdefault(journal, set()), view[:2]
@@ -225,30 +201,18 @@ async def adopt_views(journal: Journal) -> None:
         await journal.store.save_snapshot(StoredSnapshot(note_id, 0, _ADOPTED, journal.now(), encode_plain(None)))
 
 
-async def save_database_report(journal: Journal, view_id: str, report: ViewReport, original_id: str) -> None:
-    """Replace the report of a view in a database. Delete those of files that it has replaced, and of its lost copies.
+async def database_reports(journal: Journal) -> dict[str, ViewReport]:
+    """Return the reports that end with no process, by the ids of their views."""
+    return {
+        snapshot_id.removeprefix(VIEW_REPORT_PREFIX): view
+        async for snapshot_id, view, _ in _stored_views(journal)
+        if isinstance(view, ViewReport) and not view.program
+    }
 
-    Args:
-        journal: the journal.
-        view_id: the id under which the view reports; see `own_report`.
-        report: what it reflects.
-        original_id: the id in its database, which all its copies have too.
-    """
-    before, is_first = await database_report(journal, view_id), (report.name, view_id) not in _listed.get(journal, ())
-    if report != before:
-        await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, report, sequence_number=1)
-    await list_view(journal, ListedView(report.name, view_id, report.place), is_new=before is None)
-    if not report.place or (report == before and not is_first):
-        return
-    async for snapshot_id, other, _ in _stored_views(journal):
-        other_id = snapshot_id.removeprefix(VIEW_REPORT_PREFIX)
-        if not isinstance(other, ViewReport) or other.name != report.name or other_id == view_id:
-            continue
-        if other.place == report.place:
-            await delete_database_report(journal, other_id)
-        elif other_id in (original_id, _copy_id(original_id, other.place)) and not has_file(other.place):
-            _logger.warning(_GONE_COPY, other.name, other.place)
-            await delete_database_report(journal, other_id)
+
+async def save_database_report(journal: Journal, view_id: str, report: ViewReport) -> None:
+    """Replace the report of a view in a database."""
+    await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, report, sequence_number=1)
 
 
 async def delete_database_report(journal: Journal, view_id: str) -> None:

@@ -13,29 +13,19 @@ from typing import Generic, TypeVar
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import (
+from calliope.domain.projections.erasures.reports import (
     LEAVE_SECONDS_MAX,
     WORKER_RENEW_SECONDS,
     ErasureReport,
-    ViewReport,
-    adopt_views,
-    delete_database_report,
-    erasure_report,
-    list_view,
-    own_report,
-    save_database_report,
-    save_erasure_report,
     save_worker_report,
 )
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.rebuild import Rebuild
-from calliope.domain.projections.target import Claimable, InMemory
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
-from calliope.personal.view_list import ListedView
 from calliope.runtime.waking import first_of
 
 View = TypeVar("View")
@@ -79,8 +69,8 @@ class Erasing(Generic[View]):
         if parts.selection.erasures is None:
             await self._announce_no_data()
             return
-        report = await self._view.report() or ErasureReport(0)
-        reflected = (await self._view.read())[1].erasures
+        report = await self._view.report.load() or ErasureReport(0)
+        reflected = await self._view.erasures()
         gone = min(reflected, report.erasures) if self._view.purge else reflected
         announced = ErasureReport(gone, report.error if gone == report.erasures else "")
         if not self._can_report:
@@ -124,14 +114,14 @@ class Erasing(Generic[View]):
         if erasures is None:
             return True
         if not await self._view.is_usable():  # the rebuild that it needs will erase, unless that is parked
-            report, parked = await self._view.report(), self._view.progress.parked
+            report, parked = await self._view.report.load(), self._view.progress.parked
             if parked is not None and report is not None and report.erasures < await erasures.count():
                 await self._report(replace(report, error=f"the rebuild is parked at position {parked.position}"))
             return True
         await self._view.check_current()
         failure = await self._erase_rows(erasures)
-        reflected = (await self._view.read())[1].erasures
-        gone = min(reflected, (await self._view.report() or ErasureReport(0)).erasures)
+        reflected = await self._view.erasures()
+        gone = min(reflected, (await self._view.report.load() or ErasureReport(0)).erasures)
         remains = await self._erase_files() if gone < reflected else None
         if self._stop.requested and self._view.purge:  # the files may have been left alone
             return True
@@ -154,7 +144,7 @@ class Erasing(Generic[View]):
         if parts.selection.may_keep_personal_data:  # the journal was opened without keys, so other workers know better
             return
         try:
-            report = await self._view.report()
+            report = await self._view.report.load()
             is_clean = report is None or not report.has_personal_data
             if not is_clean and not await self._view.is_usable():
                 self._awaits_rebuild = True
@@ -174,7 +164,7 @@ class Erasing(Generic[View]):
             return False
 
         async def is_needed() -> bool:
-            report = await self._view.report()
+            report = await self._view.report.load()
             return report is not None and report.has_personal_data
 
         failure = await Rebuild(self._parts, self._stop).run_if(is_needed, up_to_head=False)
@@ -239,32 +229,5 @@ class Erasing(Generic[View]):
                 await anyio.sleep(QUIET_SECONDS)
 
     async def _report(self, report: ErasureReport) -> None:
-        journal, name, target = self._parts.journal, self._parts.name, self._view.target
-        if not self._can_report:
-            return
-        has_own = report.has_personal_data and await self._report_own(report)
-        shared = await erasure_report(journal, name)
-        # A view that is behind holds erasures up with its own report, and only for as long as it exists.
-        if report != shared and not (has_own and shared is not None and shared.erasures > report.erasures):
-            await save_erasure_report(journal, name, report)
-        if report.has_personal_data and not isinstance(target, Claimable):
-            await list_view(journal, ListedView(name), is_new=shared is None or not shared.has_personal_data)
-        if not report.has_personal_data and isinstance(target, Claimable) and (view_id := await target.view_id(name)):
-            await delete_database_report(journal, (await own_report(journal, view_id, target.place()))[0])
-
-    async def _report_own(self, report: ErasureReport) -> bool:
-        """Save the report of this view apart from that of its projection; return False if it can have none."""
-        journal, name, target = self._parts.journal, self._parts.name, self._view.target
-        if isinstance(target, InMemory):
-            await save_worker_report(journal, name, target, report)
-        elif isinstance(target, Claimable):
-            original_id, place = await target.view_id(name, create=True), target.place()
-            view_id, own = await own_report(journal, original_id, place)
-            if own is None:  # after a restore, only the list tells a copy from its original
-                await adopt_views(journal)
-                view_id, own = await own_report(journal, original_id, place)
-            saved = report if own is None else own.report
-            # A higher number is that of a faster worker, unless the view has gone back to a backup.
-            if not report.erasures < saved.erasures <= (await self._view.read())[1].erasures:
-                await save_database_report(journal, view_id, ViewReport(name, "", report, place), original_id)
-        return isinstance(target, InMemory | Claimable)
+        if self._can_report:
+            await self._view.report.save(report)

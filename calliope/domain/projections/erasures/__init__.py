@@ -1,0 +1,1 @@
+"""Erases forgotten people from views, and reports that in the journal."""

@@ -7,9 +7,11 @@ written, the follower continues. A `Turn` cannot serve here, because most follow
 import logging
 import os
 import platform
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
 from uuid import uuid4
 
 import anyio
@@ -65,21 +67,38 @@ async def announced(journal: Journal, kind: str, name: str) -> AsyncIterator[Non
 async def _keep_note(journal: Journal, kind: str, name: str) -> None:
     prefix = f"{reserved_name('worker', f'{kind}:{name}')}:"
     note_id, worker = prefix + uuid4().hex, Worker(platform.node(), os.getpid(), this_program())
+
+    async def renew() -> None:
+        try:
+            await journal.snapshots.save_snapshot(note_id, worker, sequence_number=1)
+            for ended in [each async for each, living in _notes(journal, prefix) if living is None]:
+                await journal.snapshots.delete_snapshots(ended)
+        except CalliopeError as error:  # the journal is read-only, full or away
+            _logger.debug("%s %r cannot note that it runs: %s", kind, name, error)
+
+    await keep_renewed(renew, partial(journal.snapshots.delete_snapshots, note_id), RENEW_SECONDS)
+
+
+async def keep_renewed(
+    renew: Callable[[], Awaitable[object]], leave: Callable[[], Awaitable[object]], seconds: float
+) -> None:
+    """Renew a note now and after each pause, until that fails. When cancelled, make one short attempt to leave."""
     try:
         while True:
-            try:
-                await journal.snapshots.save_snapshot(note_id, worker, sequence_number=1)
-                for ended in [each async for each, living in _notes(journal, prefix) if living is None]:
-                    await journal.snapshots.delete_snapshots(ended)
-            except CalliopeError as error:  # the journal is read-only, full or away
-                _logger.debug("%s %r cannot note that it runs: %s", kind, name, error)
-            await anyio.sleep(RENEW_SECONDS)
-    finally:
+            await renew()
+            await anyio.sleep(seconds)
+    except anyio.get_cancelled_exc_class():
         with anyio.move_on_after(LEAVE_SECONDS_MAX, shield=True):
             try:
-                await journal.snapshots.delete_snapshots(note_id)
+                await leave()
             except CalliopeError as error:
-                _logger.debug("the note that %s %r runs stays until it expires: %s", kind, name, error)
+                _logger.debug("the note of a worker stays until it expires: %s", error)
+        raise
+
+
+def has_expired(journal: Journal, renewed: datetime, program: str, seconds: float) -> bool:
+    """Return whether a note has reached an age, or its process is known to have ended."""
+    return journal.now() / 1e6 - renewed.timestamp() >= seconds or is_gone(program)
 
 
 async def living_workers(journal: Journal) -> AsyncIterator[tuple[str, Worker]]:
@@ -93,5 +112,5 @@ async def _notes(journal: Journal, prefix: str) -> AsyncIterator[tuple[str, Work
     """Yield the id of each note with its worker, or with None if that has ended."""
     async for note_id in ids_with(journal.store, prefix):
         if (note := await journal.snapshots.load_snapshot(note_id, Worker)) is not None:
-            is_fresh = journal.now() / 1e6 - note.timestamp.timestamp() < LOST_SECONDS
-            yield note_id, note.state if is_fresh and not is_gone(note.state.program) else None
+            is_over = has_expired(journal, note.timestamp, note.state.program, LOST_SECONDS)
+            yield note_id, None if is_over else note.state

@@ -13,12 +13,7 @@ from typing import Generic, TypeVar
 
 import anyio
 
-from calliope.domain.projections.erasures.reports import (
-    LEAVE_SECONDS_MAX,
-    WORKER_RENEW_SECONDS,
-    ErasureReport,
-    save_worker_report,
-)
+from calliope.domain.projections.erasures.reports import WORKER_RENEW_SECONDS, ErasureReport
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.rebuild import Rebuild
@@ -78,21 +73,8 @@ class Erasing(Generic[View]):
         await self._report(announced)
 
     async def renew(self) -> None:
-        """Tell the journal that this worker still has its view in memory, until cancelled. The view then stays."""
-        if not self._can_report:
-            await anyio.sleep_forever()
-        save = partial(save_worker_report, self._parts.journal, self._parts.name, self._view.target)
-        try:
-            while True:
-                await save(renews=True)
-                await anyio.sleep(WORKER_RENEW_SECONDS)
-        except anyio.get_cancelled_exc_class():
-            with anyio.move_on_after(LEAVE_SECONDS_MAX, shield=True):
-                try:
-                    await save(renews=False)
-                except JournalError as error:
-                    _logger.debug("%s cannot report that it keeps its view: %s", self._parts.log.title, error)
-            raise
+        """Tell the journal that this worker runs the view, until cancelled."""
+        await (self._view.report.renew(WORKER_RENEW_SECONDS) if self._can_report else anyio.sleep_forever())
 
     async def keep(self, erasures: Erasures) -> None:
         """Wait for the next reason to erase, after one attempt to do all that is left. Repeat that while it fails."""

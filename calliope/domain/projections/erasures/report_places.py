@@ -3,8 +3,11 @@
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from hashlib import blake2b
 from typing import Protocol
+
+import anyio
 
 from calliope.domain.projections.erasures.reports import (
     ErasureReport,
@@ -21,6 +24,7 @@ from calliope.domain.projections.erasures.reports import (
 )
 from calliope.domain.projections.sql.places import has_file
 from calliope.domain.projections.target import Claimable, InMemory
+from calliope.domain.reacting.workers import keep_renewed
 from calliope.journal import Journal
 from calliope.personal.view_list import ListedView
 
@@ -40,6 +44,9 @@ class ReportPlace(Protocol):
 
     async def save(self, report: ErasureReport) -> None:
         """Replace the report."""
+
+    async def renew(self, seconds: float) -> None:
+        """Tell the journal at this interval that a worker runs the view, until cancelled."""
 
 
 def report_place(journal: Journal, name: str, target: object, reflected: Callable[[], Awaitable[int]]) -> ReportPlace:
@@ -64,6 +71,9 @@ class _ByName:
         if report.has_personal_data:
             await list_view(self.journal, ListedView(self.name), is_new=is_new)
 
+    async def renew(self, seconds: float) -> None:
+        await anyio.sleep_forever()
+
 
 @dataclass
 class _OfWorker:
@@ -82,6 +92,10 @@ class _OfWorker:
         is_new = await _save_shared(self.journal, self.name, report, has_own=report.has_personal_data)
         if report.has_personal_data:
             await list_view(self.journal, ListedView(self.name), is_new=is_new)
+
+    async def renew(self, seconds: float) -> None:
+        save = partial(save_worker_report, self.journal, self.name, self.target)
+        await keep_renewed(partial(save, renews=True), partial(save, renews=False), seconds)  # the view outlasts a run
 
 
 class _OfDatabase:
@@ -107,6 +121,9 @@ class _OfDatabase:
         await _save_shared(self._journal, self._name, report, has_own=report.has_personal_data)
         if not report.has_personal_data and (original_id := await self._target.view_id(self._name)):
             await delete_database_report(self._journal, (await self._find(original_id, self._target.place()))[0])
+
+    async def renew(self, seconds: float) -> None:
+        await anyio.sleep_forever()
 
     async def _find(self, original_id: str, place: str) -> tuple[str, ViewReport | None]:
         """Return the id under which the view reports, and its report."""

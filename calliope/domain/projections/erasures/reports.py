@@ -15,6 +15,7 @@ number 1, hides it. A view reports before it enters the list, so without a resto
 """
 
 import logging
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,7 +25,8 @@ from weakref import WeakKeyDictionary
 
 import anyio
 
-from calliope.domain.reacting.program import is_gone, this_program
+from calliope.domain.reacting.program import this_program
+from calliope.domain.reacting.workers import LEAVE_SECONDS_MAX, has_expired
 from calliope.errors import JournalError, ReadOnlyJournalError
 from calliope.event import event
 from calliope.journal import Journal
@@ -39,9 +41,6 @@ WORKER_RENEW_SECONDS = 15.0
 
 WORKER_LOST_SECONDS = 120.0
 """After this long without a renewal, a worker counts as dead. The margin covers clocks that differ between machines."""
-
-LEAVE_SECONDS_MAX = 1.0
-"""How long a worker that stops waits for the journal. A longer wait would delay a stop during an outage."""
 
 _ADOPTED_PREFIX = "calliope:adopted-view:"
 _ADOPTED = StoredType("calliope.adopted-view", 1)
@@ -265,14 +264,15 @@ async def _stored_views(journal: Journal) -> AsyncIterator[tuple[str, WorkerRepo
     """Yield each report with its id, and whether its view may still exist."""
     async for snapshot_id in ids_with(journal.store, VIEW_REPORT_PREFIX):
         if (saved := await journal.snapshots.load_snapshot(snapshot_id, WorkerReport | ViewReport)) is not None:
-            is_fresh = journal.now() / 1e6 - saved.timestamp.timestamp() < WORKER_LOST_SECONDS
-            counts = is_fresh or isinstance(saved.state, ViewReport)
-            yield snapshot_id, saved.state, counts and not _has_ended(snapshot_id, saved.state.program)
+            view, seconds = saved.state, WORKER_LOST_SECONDS if isinstance(saved.state, WorkerReport) else math.inf
+            is_over = has_expired(journal, saved.timestamp, view.program, seconds)
+            yield snapshot_id, view, not is_over and not _is_dropped(snapshot_id, view.program)
 
 
-def _has_ended(snapshot_id: str, program: str) -> bool:
+def _is_dropped(snapshot_id: str, program: str) -> bool:
+    """Return whether a report is that of a view which this process has had in memory, and no longer has."""
     if not program or program != this_program():
-        return is_gone(program)
+        return False
     return all(each.snapshot_id != snapshot_id for views in [*_workers.values()] for each in [*views.values()])
 
 

@@ -31,12 +31,19 @@ from calliope.domain.projections.sql.engine import options_of, sqlite_engine, tr
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
 from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
-from calliope.domain.projections.sql.offsets import Entry, entry_of, identify, keep_offset
+from calliope.domain.projections.sql.offsets import (
+    Entry,
+    entry_of,
+    has_place_on_server,
+    identify,
+    keep_offset,
+    place_on_server,
+)
 from calliope.domain.projections.sql.one_connection import warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.effects import routines_in
 from calliope.domain.projections.sql.orm.guards import reading_session
-from calliope.domain.projections.sql.places import place_of
+from calliope.domain.projections.sql.places import has_file, place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,
     drop_beside,
@@ -240,8 +247,22 @@ class SqlView:
             return await identify(connection, name)
 
     def place(self) -> str:
-        """Return where the SQLite file is; see `Claimable`."""
+        """Return where the SQLite file is; empty if there is none."""
         return "" if (path := self._file()) is None else place_of(path)
+
+    async def locate(self) -> str:
+        """Return where the view is; see `Claimable`."""
+        if self._usable(self._writing).dialect.name == "sqlite":
+            return self.place()
+        async with self._turn("offset"), self._querying(is_select=True) as connection:
+            return await place_on_server(connection)
+
+    async def has_place(self, place: str) -> bool | None:
+        """Return whether the place of another view exists; see `Claimable`."""
+        if self._usable(self._writing).dialect.name == "sqlite":
+            return has_file(place)
+        async with self._turn("offset"), self._querying(is_select=True) as connection:
+            return await has_place_on_server(connection, place)
 
     async def claim(self, name: str) -> None:
         """Record that a projection owns the tables.

@@ -10,6 +10,8 @@ from datetime import datetime
 from calliope.domain.projections.erasures.reports import (
     ErasureReport,
     adopt_views,
+    database_reports,
+    delete_database_report,
     delete_view_reports,
     erasure_reports,
     save_erasure_report,
@@ -57,7 +59,8 @@ async def give_up_view(journal: Journal, name: str) -> None:
     """Declare that the view of a projection is deleted, so that erasures no longer wait for it.
 
     This deletes nothing. If the projection runs again, erasures wait for it again. If it has views in several
-    databases or workers, and some are behind the others, only these are given up.
+    databases or workers, and some are behind the others, only these are given up. The places from which
+    it has moved are always given up; if it has some, and no erasure waits for it, only these are.
 
     Raises:
         LookupError: no projection of this name has used the journal; nothing was written.
@@ -70,6 +73,11 @@ async def give_up_view(journal: Journal, name: str) -> None:
         raise LookupError(
             f"there is no projection {name!r:.200}; this journal has {', '.join(map(repr, names)) or 'none'}"
         )
+    former = [key for key, each in (await database_reports(journal)).items() if each.name == name and each.is_former]
+    for view_id in former:
+        await delete_database_report(journal, view_id)
+    if former and name not in [each.name for each in await unfinished_views(journal)]:
+        return
     numbers = {each.report.erasures for each in await view_reports(journal) if each.name == name}
     if len(numbers) > 1:
         await delete_view_reports(journal, lambda each: each.name == name and each.report.erasures < max(numbers))

@@ -6,13 +6,14 @@ is done. The keys are read first: if they are gone, the erasures that are read a
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from uuid import UUID
 
 import anyio
 
 from calliope.domain.projections.erasures.reports import adopt_views
 from calliope.errors import CalliopeError, JournalBusyError
+from calliope.inspection.doubts import doubts_of
 from calliope.inspection.erasures import UnfinishedView, checked_erasures, personal_views, views_behind
 from calliope.inspection.lost_keys import lost_keys
 from calliope.journal import Journal
@@ -45,6 +46,8 @@ class Remains:
         lost_keys: how many keys the store of keys lacks. They may belong to these people, and exist elsewhere.
         removed_replicas: removed replicas that never confirmed. They do not count, because nothing reaches them.
         lacks_archive: the journal was opened without its archive, whose events may need lost keys.
+        doubts: once all views have reported, what the journal still cannot rule out, each with its remedy: a view
+            that is not running may have been restored or copied. They do not count, but `str` shows them.
     """
 
     keys: int = 0
@@ -55,12 +58,14 @@ class Remains:
     lost_keys: int = 0
     removed_replicas: tuple[str, ...] = ()
     lacks_archive: bool = False
+    doubts: tuple[str, ...] = field(default=(), compare=False)
 
     def __bool__(self) -> bool:
         return bool(self.lines())
 
     def __str__(self) -> str:
-        return "; ".join(self.lines()) or "nothing"
+        known = self.lines() or ["nothing is known to remain" if self.doubts else "nothing"]
+        return "; ".join([*known, *[f"in doubt: {each}" for each in self.doubts]])
 
     def lines(self) -> list[str]:
         """Return one line of text for each thing that remains."""
@@ -123,6 +128,8 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
     ledger = await ledger_of(journal.store)
     if journal.reader.archive is None and ledger is not None and any(gap.archive_id for gap in ledger.gaps):
         remains = replace(remains, lacks_archive=True)
+    last = max([each.number for each in theirs], default=0)
+    remains = replace(remains, doubts=await doubts_of(journal, erasures.keyring, reports, last))
     lost, shared = await lost_keys(journal), journal.shared_keys
     # The person of a pending key is known, so `_keys_of` has counted it if it matters.
     return replace(remains, lost_keys=sum(not (shared and shared.is_pending(bytes.fromhex(each))) for each in lost))

@@ -58,6 +58,7 @@ KINDS = {
     "calliope:restoring": Kind("never"),
     "calliope:timer:": Kind(),
     "calliope:turn:": Kind("never"),
+    "calliope:view-worker:": Kind("never"),
     "calliope:worker:": Kind("never"),
 }
 """The rules by id, or by the start of an id through its second colon."""

@@ -125,4 +125,6 @@ async def _show_until_done(journal: Journal, subjects: Sequence[str], seconds: f
         echo(f"replica {printable(replica_id)} was removed before it confirmed: {advice}")
     if remains:
         raise CalliopeError(f"personal data remain: {printable(str(remains))}")
-    echo("nothing remains in this journal, its views and its replicas")
+    for doubt in remains.doubts:
+        echo(f"in doubt: {printable(doubt)}")
+    echo(f"nothing {'is known to remain' if remains.doubts else 'remains'} in this journal, its views and its replicas")

@@ -137,8 +137,12 @@ class Claimable(Protocol):
         """Return the random id that the view keeps; empty if it has none, and `create` is not set."""
         ...
 
-    def place(self) -> str:
-        """Return a text that no other existing view of the projection has; empty if there is no such text."""
+    async def locate(self) -> str:
+        """Return the place of the view, see `sql/places.py`; empty if it is unknown."""
+        ...
+
+    async def has_place(self, place: str) -> bool | None:
+        """Return whether the place of another view still exists; None if that cannot be seen from here."""
         ...
 
     async def switch_after(self, name: str, rebuilt: Target[Any], finish: Callable[[int], Awaitable[bool]]) -> bool:

@@ -74,7 +74,9 @@ class Erasing(Generic[View]):
 
     async def renew(self) -> None:
         """Tell the journal that this worker runs the view, until cancelled."""
-        await (self._view.report.renew(WORKER_RENEW_SECONDS) if self._can_report else anyio.sleep_forever())
+        if not self._can_report:
+            await anyio.sleep_forever()
+        await self._view.report.renew(WORKER_RENEW_SECONDS, self._view.progress.needs.announce)
 
     async def keep(self, erasures: Erasures) -> None:
         """Wait for the next reason to erase, after one attempt to do all that is left. Repeat that while it fails."""

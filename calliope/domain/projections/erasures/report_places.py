@@ -2,34 +2,40 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from hashlib import blake2b
 from typing import Protocol
+from uuid import uuid4
 
 import anyio
 
 from calliope.domain.projections.erasures.reports import (
+    HEARTBEAT_PREFIX,
+    IN_MEMORY,
     ErasureReport,
+    Heartbeat,
     ViewReport,
     adopt_views,
     database_report,
     database_reports,
     delete_database_report,
     erasure_report,
+    heartbeats,
     list_view,
     save_database_report,
     save_erasure_report,
     save_worker_report,
 )
-from calliope.domain.projections.sql.places import has_file
+from calliope.domain.projections.sql.places import has_file, lasting, shown
 from calliope.domain.projections.target import Claimable, InMemory
+from calliope.domain.reacting.program import this_program
 from calliope.domain.reacting.workers import keep_renewed
 from calliope.journal import Journal
 from calliope.personal.view_list import ListedView
 
 _GONE_COPY = (
-    "erasures no longer wait for a copy of the view of projection %r, because its file is not found (%s). If it exists"
+    "erasures no longer wait for a copy of the view of projection %r, because it is not found (%s). If it exists"
     " elsewhere, delete it or run the projection on it"
 )
 
@@ -45,8 +51,11 @@ class ReportPlace(Protocol):
     async def save(self, report: ErasureReport) -> None:
         """Replace the report."""
 
-    async def renew(self, seconds: float) -> None:
-        """Tell the journal at this interval that a worker runs the view, until cancelled."""
+    async def renew(self, seconds: float, on_setback: Callable[[], None]) -> None:
+        """Tell the journal at this interval that a worker runs the view, until cancelled.
+
+        `on_setback` is called if the view has gone back to before an erasure.
+        """
 
 
 def report_place(journal: Journal, name: str, target: object, reflected: Callable[[], Awaitable[int]]) -> ReportPlace:
@@ -71,7 +80,7 @@ class _ByName:
         if report.has_personal_data:
             await list_view(self.journal, ListedView(self.name), is_new=is_new)
 
-    async def renew(self, seconds: float) -> None:
+    async def renew(self, seconds: float, on_setback: Callable[[], None]) -> None:
         await anyio.sleep_forever()
 
 
@@ -91,9 +100,9 @@ class _OfWorker:
             await save_worker_report(self.journal, self.name, self.target, report)
         is_new = await _save_shared(self.journal, self.name, report, has_own=report.has_personal_data)
         if report.has_personal_data:
-            await list_view(self.journal, ListedView(self.name), is_new=is_new)
+            await list_view(self.journal, ListedView(self.name, place=IN_MEMORY), is_new=is_new)
 
-    async def renew(self, seconds: float) -> None:
+    async def renew(self, seconds: float, on_setback: Callable[[], None]) -> None:
         save = partial(save_worker_report, self.journal, self.name, self.target)
         await keep_renewed(partial(save, renews=True), partial(save, renews=False), seconds)  # the view outlasts a run
 
@@ -106,40 +115,79 @@ class _OfDatabase:
         self._name = name
         self._target = target
         self._reflected = reflected
-        self._has_saved = False
+        self._seen: Heartbeat | None = None
+        self._heartbeat_id = ""
+        self._is_running = False
+        self._saving = anyio.Lock()
 
     async def load(self) -> ErasureReport | None:
-        original_id = await self._target.view_id(self._name)
-        if original_id and (own := (await self._find(original_id, self._target.place()))[1]) is not None:
-            return own.report
+        if original_id := await self._target.view_id(self._name):
+            place = await self._target.locate()
+            if (own := (await self._find(original_id, place))[1]) is not None:
+                if own.place != place and self._seen and self._seen.erasures < own.report.erasures:
+                    return ErasureReport(self._seen.erasures)  # a clone of the disk has purged only its own files
+                return own.marked(is_former=False).report
         shared = await erasure_report(self._journal, self._name)  # its number may be that of another database
         return shared and ErasureReport(0, has_personal_data=shared.has_personal_data)
 
     async def save(self, report: ErasureReport) -> None:
         if report.has_personal_data:
-            await self._save_own(report)
+            async with self._saving:
+                await self._save_own(report)
         await _save_shared(self._journal, self._name, report, has_own=report.has_personal_data)
         if not report.has_personal_data and (original_id := await self._target.view_id(self._name)):
-            await delete_database_report(self._journal, (await self._find(original_id, self._target.place()))[0])
+            await delete_database_report(self._journal, (await self._find(original_id, await self._target.locate()))[0])
 
-    async def renew(self, seconds: float) -> None:
-        await anyio.sleep_forever()
+    async def renew(self, seconds: float, on_setback: Callable[[], None]) -> None:
+        self._heartbeat_id = self._heartbeat_id or HEARTBEAT_PREFIX + uuid4().hex  # not earlier: workers may fork
+        leave = partial(self._journal.snapshots.delete_snapshots, self._heartbeat_id)
+
+        async def look() -> None:
+            async with self._saving:
+                if self._seen is None:
+                    return
+                try:
+                    reflected = await self._reflected()
+                except Exception as error:  # the feed deals with a view that is away or broken
+                    _logger.debug("projection %r cannot look at its view: %s", self._name, type(error).__name__)
+                    await leave()
+                    return
+                if reflected < self._seen.erasures:
+                    on_setback()
+                await self._beat(replace(self._seen, erasures=min(self._seen.erasures, reflected)))
+
+        self._is_running = True
+        try:
+            await keep_renewed(look, leave, seconds)
+        finally:
+            self._is_running = False
+
+    async def _beat(self, seen: Heartbeat) -> None:
+        if self._is_running:
+            await self._journal.snapshots.save_snapshot(self._heartbeat_id, seen, sequence_number=1)
+        self._seen = seen
 
     async def _find(self, original_id: str, place: str) -> tuple[str, ViewReport | None]:
         """Return the id under which the view reports, and its report."""
         saved = await database_report(self._journal, original_id)
-        if not place or (saved is not None and saved.place == place):
+        if not place or (saved is not None and lasting(saved.place) == lasting(place)):
             return original_id, saved
         copy_id = _copy_id(original_id, place)
         of_copy = await database_report(self._journal, copy_id)
-        return (copy_id, of_copy) if of_copy or (saved and has_file(saved.place)) else (original_id, saved)
+        is_copy = of_copy or (saved and saved.place and await self._target.has_place(saved.place) is not False)
+        return (copy_id, of_copy) if is_copy else (original_id, saved)
 
     async def _save_own(self, report: ErasureReport) -> None:
-        original_id, place = await self._target.view_id(self._name, create=True), self._target.place()
+        original_id, place = await self._target.view_id(self._name, create=True), await self._target.locate()
         view_id, before = await self._find(original_id, place)
         if before is None:  # after a restore, only the list tells a copy from its original
             await adopt_views(self._journal)
             view_id, before = await self._find(original_id, place)
+        is_first, seen = self._seen is None, Heartbeat(view_id, this_program(), place, report.erasures)
+        if is_first:
+            await heartbeats(self._journal, tidy=True)
+        if seen != self._seen:  # before the report, so that a caller who waits for that gets no doubt
+            await self._beat(seen)
         # A higher number is that of a faster worker, unless the view has gone back to a backup.
         if before is not None and report.erasures < before.report.erasures <= await self._reflected():
             return
@@ -147,24 +195,27 @@ class _OfDatabase:
         if own != before:
             await save_database_report(self._journal, view_id, own)
         await list_view(self._journal, ListedView(self._name, view_id, place), is_new=before is None)
-        if place and (own != before or not self._has_saved):
-            await self._review_others(original_id, view_id, place)
-        self._has_saved = True
+        if place and (own != before or is_first):
+            await self._review_others(original_id, view_id, place, is_new=before is None)
 
-    async def _review_others(self, original_id: str, view_id: str, place: str) -> None:
-        """Delete the reports of the files that this view has replaced, and of its lost copies."""
+    async def _review_others(self, original_id: str, view_id: str, place: str, *, is_new: bool) -> None:
+        """Delete the reports of replaced files and of lost copies. Mark the places that a new view may have left."""
         for other_id, other in (await database_reports(self._journal)).items():
             if other.name != self._name or other_id == view_id:
                 continue
-            if other.place == place:
+            if other.place == place and has_file(place):
                 await delete_database_report(self._journal, other_id)
-            elif other_id in (original_id, _copy_id(original_id, other.place)) and not has_file(other.place):
-                _logger.warning(_GONE_COPY, other.name, other.place)
-                await delete_database_report(self._journal, other_id)
+            elif other_id in (original_id, _copy_id(original_id, other.place)):
+                exists = await self._target.has_place(other.place)
+                if exists is False:
+                    _logger.warning(_GONE_COPY, other.name, shown(other.place))
+                    await delete_database_report(self._journal, other_id)
+                elif exists is None and is_new:
+                    await save_database_report(self._journal, other_id, other.marked(is_former=True))
 
 
 def _copy_id(view_id: str, place: str) -> str:
-    return blake2b(f"{view_id} {place}".encode(), digest_size=16).hexdigest()
+    return blake2b(f"{view_id} {lasting(place)!a}".encode(), digest_size=16).hexdigest()
 
 
 async def _save_shared(journal: Journal, name: str, report: ErasureReport, *, has_own: bool) -> bool:

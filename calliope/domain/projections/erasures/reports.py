@@ -7,6 +7,9 @@ A projection can have several views: in several databases, or in the memory of w
 report of its own, and the one that is furthest behind counts. That of a worker is deleted when the worker closes its
 journal or is known to have ended. Only a running worker renews its report, so only that report can expire.
 
+A view in a database has a report for each place. If it appears in a new place, and the old one cannot be seen from
+there, it was either moved or copied. The old report is then *former*: it is a doubt, and counts again with a worker.
+
 A restore takes the reports back, but not the views. So a view enters the `ViewList` before it gets personal data. The
 journal *adopts* each entry once: it saves the reports that it lacks, and then a note that it knows the entry.
 
@@ -18,13 +21,14 @@ import logging
 import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import anyio
 
+from calliope.domain.projections.sql.places import shown
 from calliope.domain.reacting.program import this_program
 from calliope.domain.reacting.workers import LEAVE_SECONDS_MAX, has_expired
 from calliope.errors import JournalError, ReadOnlyJournalError
@@ -41,6 +45,12 @@ WORKER_RENEW_SECONDS = 15.0
 
 WORKER_LOST_SECONDS = 120.0
 """After this long without a renewal, a worker counts as dead. The margin covers clocks that differ between machines."""
+
+HEARTBEAT_PREFIX = "calliope:view-worker:"
+"""The start of the id of a `Heartbeat`."""
+
+IN_MEMORY = "in memory"
+"""The place with which the views of workers are listed."""
 
 _ADOPTED_PREFIX = "calliope:adopted-view:"
 _ADOPTED = StoredType("calliope.adopted-view", 1)
@@ -107,13 +117,40 @@ class ViewReport:
         name: the projection.
         program: the worker's process, if the view ends with it; see `this_program`.
         report: what the view reflects.
-        place: where its file is; see `Claimable.place`.
+        place: where it is; see `Claimable.locate`.
     """
 
     name: str
     program: str
     report: ErasureReport
     place: str = ""
+
+    @property
+    def is_former(self) -> bool:
+        """Whether the view may have moved away. Only such a report denies personal data, so 0.3.0 skips it too."""
+        return not self.report.has_personal_data
+
+    def marked(self, *, is_former: bool) -> "ViewReport":
+        """Return this report as that of a former place, or of a current one."""
+        return replace(self, report=replace(self.report, has_personal_data=not is_former))
+
+
+@event("calliope.erasure.heartbeat")
+@dataclass(frozen=True)
+class Heartbeat:
+    """What a running worker has last seen of its view in a database. It expires.
+
+    Attributes:
+        view_id: the id under which the view reports.
+        program: the worker's process; see `this_program`.
+        place: where the worker finds the view.
+        erasures: how many erasures have left that view and its files.
+    """
+
+    view_id: str
+    program: str
+    place: str
+    erasures: int
 
 
 @dataclass
@@ -165,17 +202,21 @@ async def database_report(journal: Journal, view_id: str) -> ViewReport | None:
 
 async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None:
     """Make sure that a view is in the list. If it is new to the journal, an earlier entry may have been given up."""
-    known, key = _listed.setdefault(journal, set()), view[:2]
+    known, key = _listed.setdefault(journal, set()), _key(view)
     if journal.keyring is None or (key in known and not is_new):
         return
     listed = ViewList(journal.keyring, journal.id)
-    if is_new or key not in [each[:2] for each in await listed.views(await listed.entries())]:
+    if is_new or key not in [_key(each) for each in await listed.views(await listed.entries())]:
         try:
             await listed.add(view)
         except Exception as error:  # a projection needs only to read keys, and a program's own store raises any error
             _logger.warning(_CANNOT_LIST, view.name, error)
     await adopt_views(journal)
     known.add(key)
+
+
+def _key(view: ListedView) -> tuple[str, str]:
+    return view.name, view.view_id or view.place
 
 
 async def adopt_views(journal: Journal) -> None:
@@ -190,7 +231,7 @@ async def adopt_views(journal: Journal) -> None:
     for note_id, (name, view_id, place) in zip(entries, await listed.views([*entries.values()]), strict=True):
         own, shared = view_id and await database_report(journal, view_id), await erasure_report(journal, name)
         if not (own if view_id else shared and shared.has_personal_data):
-            _logger.warning(_UNKNOWN_VIEW, name, place or "no file")
+            _logger.warning(_UNKNOWN_VIEW, name, shown(place))
             if view_id:
                 await save(VIEW_REPORT_PREFIX + view_id, ViewReport(name, "", behind, place))
             elif shared is not None:  # it says that there is no personal data, and would hide an adopted report
@@ -249,8 +290,27 @@ async def save_worker_report(
 
 
 async def view_reports(journal: Journal) -> list[WorkerReport | ViewReport]:
-    """Return the reports of the views that may still exist."""
-    return [view async for _, view, may_exist in _stored_views(journal) if may_exist]
+    """Return the reports of the views that may still exist, except for former places without a worker."""
+    reports: list[WorkerReport | ViewReport] = []
+    async for snapshot_id, view, may_exist in _stored_views(journal):
+        if isinstance(view, ViewReport) and view.is_former:
+            if any(VIEW_REPORT_PREFIX + each.view_id == snapshot_id for each in await heartbeats(journal)):
+                reports.append(view.marked(is_former=False))
+        elif may_exist:
+            reports.append(view)
+    return reports
+
+
+async def heartbeats(journal: Journal, *, tidy: bool = False) -> list[Heartbeat]:
+    """Return the heartbeats of the living workers. `tidy` deletes the others."""
+    living = []
+    async for note_id in ids_with(journal.store, HEARTBEAT_PREFIX):
+        saved = await journal.snapshots.load_snapshot(note_id, Heartbeat)
+        if saved is not None and not has_expired(journal, saved.timestamp, saved.state.program, WORKER_LOST_SECONDS):
+            living.append(saved.state)
+        elif tidy:
+            await journal.snapshots.delete_snapshots(note_id)
+    return living
 
 
 async def delete_view_reports(journal: Journal, is_deleted: Callable[[WorkerReport | ViewReport], bool]) -> None:

@@ -1,6 +1,7 @@
 """The table with a row for each projection. It is in the database of the views, so one transaction changes both."""
 
 import json
+import platform
 from dataclasses import dataclass
 from typing import Any
 from uuid import uuid4
@@ -18,12 +19,14 @@ from sqlalchemy import (
     insert,
     inspect,
     select,
+    text,
     update,
 )
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.engine import translated
+from calliope.domain.projections.sql.places import lasting
 
 METADATA = MetaData()
 
@@ -42,6 +45,16 @@ OFFSETS = Table(
 # Built once, because that takes longer than running them, and a projection reads its entry often while it starts.
 _ENTRY = select(OFFSETS).where(OFFSETS.c.name == bindparam("name"))
 _LOCKED_ENTRY = _ENTRY.with_for_update()
+
+_PLACE = text(
+    "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), nspname,"
+    " has_function_privilege(to_regprocedure('pg_control_system()')::oid, 'EXECUTE')"
+    " FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
+    " WHERE pg_class.oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
+)
+_SERVER = text("SELECT system_identifier::text FROM pg_control_system()")
+_HAS_DATABASE = text("SELECT true FROM pg_database WHERE datname = :name")
+_HAS_TABLE = text("SELECT true FROM pg_tables WHERE schemaname = :name AND tablename = 'calliope_projection'")
 
 
 @dataclass(frozen=True)
@@ -103,6 +116,24 @@ async def identify(connection: AsyncConnection, name: str) -> str:
     if not view_id:
         await _keep(connection, name, view_id=(view_id := uuid4().hex))
     return view_id
+
+
+async def place_on_server(connection: AsyncConnection) -> str:
+    """Return where the table is; see `places.py`. PostgreSQL names itself, because many addresses can lead to it."""
+    dialect, url, schema = connection.dialect.name, connection.engine.url, translated(connection, None)
+    if dialect != "postgresql":
+        return ascii((platform.node(), dialect, f"{url.host}:{url.port}", url.database or "", schema or ""))
+    started, database, schema, may_ask = (await connection.execute(_PLACE, {"schema": schema})).one()
+    return ascii((started, dialect, await connection.scalar(_SERVER) if may_ask else "", database, schema))
+
+
+async def has_place_on_server(connection: AsyncConnection, place: str) -> bool | None:
+    """Return whether a place still exists; None if this server cannot tell."""
+    (server, database, _), there = lasting(await place_on_server(connection)), lasting(place)
+    if connection.dialect.name != "postgresql" or not server or there[:1] != (server,):
+        return None
+    query, name = (_HAS_TABLE, there[2]) if there[1] == database else (_HAS_DATABASE, there[1])
+    return bool(await connection.scalar(query, {"name": name}))
 
 
 async def keep_entry(connection: AsyncConnection, name: str, entry: Entry) -> None:

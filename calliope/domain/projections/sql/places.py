@@ -1,9 +1,18 @@
-"""Where a view is stored when it is given the URL of a journal. It never shares a journal's file."""
+"""Where a view is stored. It never shares a journal's file.
+
+A *place* is the text of a tuple:
+
+    a file     host, device, inode of the folder, path
+    a server   its start or its client, dialect, server, database, schema
+
+The first two values can change while the view stays, as in a new container. A clone of a disk differs only in these.
+"""
 
 import os
 import platform
 from ast import literal_eval
 from pathlib import Path
+from typing import Any
 
 from calliope.domain.sqlite_files import is_journal_or_keys
 
@@ -20,10 +29,29 @@ def place_of(path: Path) -> str:
     return ascii((platform.node(), folder.st_dev, folder.st_ino, str(real)))
 
 
-def has_file(place: str) -> bool:
-    """Return whether a text of `place_of` names a file that exists on this machine."""
+def lasting(place: str) -> tuple[Any, ...]:
+    """Return the values of a place that stay as long as the view does; none if the place is unknown."""
     try:
-        _, _, _, name = literal_eval(place)
-        return Path(name).exists() and place_of(Path(name)) == place
-    except (OSError, SyntaxError, TypeError, ValueError):  # a target of the user's has other texts
-        return False
+        return tuple(literal_eval(place)[2:])
+    except (SyntaxError, TypeError, ValueError):
+        return ()
+
+
+def has_file(place: str) -> bool | None:
+    """Return whether the file of a place exists; None if this machine cannot tell."""
+    try:
+        _, name = lasting(place)
+        here, exists = place_of(Path(name)), Path(name).exists()
+    except (OSError, ValueError):
+        return None
+    return exists if here == place or (exists and lasting(here) == lasting(place)) else None
+
+
+def shown(place: str) -> str:
+    """Return a place in words."""
+    match lasting(place):
+        case (_, path):
+            return f"{path} on {literal_eval(place)[0]}"
+        case (server, database, schema):
+            return f"database {database}" + (schema and f", schema {schema}") + (server and f", server {server}")
+    return place or "an unknown place"

@@ -11,7 +11,7 @@ import pytest
 from calliope import Journal
 from calliope.copying import back_up, restore
 from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection
-from calliope.domain.projections.erasures import erasing
+from calliope.domain.projections import erasing
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import give_up_view, remains_of, wait_until_forgotten
 from calliope.stores.protocol import StoredSnapshot

@@ -15,7 +15,7 @@ import pytest
 from calliope import Journal
 from calliope.copying import copy_journal
 from calliope.domain import InMemory, Projection
-from calliope.domain.projections.erasures import erasing
+from calliope.domain.projections import erasing
 from calliope.domain.projections.erasures.reports import WORKER_LOST_SECONDS, WorkerReport, view_reports
 from calliope.domain.projections.reports import REPORT_PREFIX, Report
 from calliope.domain.sql_view import SqlView

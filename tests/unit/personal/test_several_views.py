@@ -4,7 +4,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Projection
-from calliope.domain.projections.erasures import erasing
+from calliope.domain.projections import erasing
 from calliope.domain.projections.erasures.reports import WORKER_LOST_SECONDS
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.sql_view import SqlView

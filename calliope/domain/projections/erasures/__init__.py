@@ -1,1 +1,1 @@
-"""Erases forgotten people from views, and reports that in the journal."""
+"""What the journal knows of the erasures of views."""

@@ -139,8 +139,12 @@ class Claimable(Protocol):
         """Return the random id that the view keeps; empty if it has none, and `create` is not set."""
         ...
 
-    def place(self) -> str:
-        """Return a text that no other existing view of the projection has; empty if there is no such text."""
+    async def locate(self) -> str:
+        """Return the place of the view, see `sql/places.py`; empty if it is unknown."""
+        ...
+
+    async def has_place(self, place: str) -> bool | None:
+        """Return whether the place of another view still exists; None if that cannot be seen from here."""
         ...
 
     async def switch_after(self, name: str, rebuilt: Target[Any], finish: Callable[[int], Awaitable[bool]]) -> bool:
@@ -169,6 +173,13 @@ def saves_lineage(target: object) -> bool:
 def can_rebuild(target: object) -> bool:
     """Return whether a target can be rebuilt. For a `SqlView` that depends on the database."""
     return isinstance(target, Rebuildable) and getattr(target, "can_rebuild", True)
+
+
+def purge_of(target: object, name: str) -> Callable[[], Awaitable[None]] | None:
+    """Return the function that erases deleted data from the files of a projection's target; None if it has none."""
+    if isinstance(target, Claimable):
+        return lambda: target.purge(name)
+    return target.erase_deleted if isinstance(target, Erasable) else None
 
 
 class InMemory(Generic[View]):

@@ -7,6 +7,9 @@ A projection can have several views: in several databases, or in the memory of w
 report of its own, and the one that is furthest behind counts. That of a worker is deleted when the worker closes its
 journal or is known to have ended. Only a running worker renews its report, so only that report can expire.
 
+A view in a database has a report for each place. If it appears in a new place, and the old one cannot be seen from
+there, it was either moved or copied. The old report is then *former*: it is a doubt, and counts again with a worker.
+
 A restore takes the reports back, but not the views. So a view enters the `ViewList` before it gets personal data. The
 journal *adopts* each entry once: it saves the reports that it lacks, and then a note that it knows the entry.
 
@@ -15,18 +18,19 @@ number 1, hides it. A view reports before it enters the list, so without a resto
 """
 
 import logging
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from hashlib import blake2b
 from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import anyio
 
-from calliope.domain.projections.sql.places import has_file
-from calliope.domain.reacting.program import is_gone, this_program
+from calliope.domain.projections.sql.places import shown
+from calliope.domain.reacting.program import this_program
+from calliope.domain.reacting.workers import LEAVE_SECONDS_MAX, has_expired
 from calliope.errors import JournalError, ReadOnlyJournalError
 from calliope.event import event
 from calliope.journal import Journal
@@ -42,8 +46,11 @@ WORKER_RENEW_SECONDS = 15.0
 WORKER_LOST_SECONDS = 120.0
 """After this long without a renewal, a worker counts as dead. The margin covers clocks that differ between machines."""
 
-LEAVE_SECONDS_MAX = 1.0
-"""How long a worker that stops waits for the journal. A longer wait would delay a stop during an outage."""
+HEARTBEAT_PREFIX = "calliope:view-worker:"
+"""The start of the id of a `Heartbeat`."""
+
+IN_MEMORY = "in memory"
+"""The place with which the views of workers are listed."""
 
 _ADOPTED_PREFIX = "calliope:adopted-view:"
 _ADOPTED = StoredType("calliope.adopted-view", 1)
@@ -56,11 +63,6 @@ _CANNOT_LIST = (
 _UNKNOWN_VIEW = (
     "erasures now wait for a view of projection %r (%s), which has run after this journal's backup or on a copy of this"
     " journal. Run the projection on that view, or delete the view and call give_up_view"
-)
-
-_GONE_COPY = (
-    "erasures no longer wait for a copy of the view of projection %r, because its file is not found (%s). If it exists"
-    " elsewhere, delete it or run the projection on it"
 )
 
 _logger = logging.getLogger(__name__)
@@ -115,13 +117,40 @@ class ViewReport:
         name: the projection.
         program: the worker's process, if the view ends with it; see `this_program`.
         report: what the view reflects.
-        place: where its file is; see `Claimable.place`.
+        place: where it is; see `Claimable.locate`.
     """
 
     name: str
     program: str
     report: ErasureReport
     place: str = ""
+
+    @property
+    def is_former(self) -> bool:
+        """Whether the view may have moved away. Only such a report denies personal data, so 0.3.0 skips it too."""
+        return not self.report.has_personal_data
+
+    def marked(self, *, is_former: bool) -> "ViewReport":
+        """Return this report as that of a former place, or of a current one."""
+        return replace(self, report=replace(self.report, has_personal_data=not is_former))
+
+
+@event("calliope.erasure.heartbeat")
+@dataclass(frozen=True)
+class Heartbeat:
+    """What a running worker has last seen of its view in a database. It expires.
+
+    Attributes:
+        view_id: the id under which the view reports.
+        program: the worker's process; see `this_program`.
+        place: where the worker finds the view.
+        erasures: how many erasures have left that view and its files.
+    """
+
+    view_id: str
+    program: str
+    place: str
+    erasures: int
 
 
 @dataclass
@@ -171,36 +200,23 @@ async def database_report(journal: Journal, view_id: str) -> ViewReport | None:
     return None if saved is None else saved.state
 
 
-async def own_report(journal: Journal, view_id: str, place: str) -> tuple[str, ViewReport | None]:
-    """Return the id under which a view in a database reports, and its report.
-
-    A copy of a file contains the id of its original. It gets another one if the original is still in its place.
-    """
-    saved = await database_report(journal, view_id)
-    if not place or (saved is not None and saved.place == place):
-        return view_id, saved
-    copy_id = _copy_id(view_id, place)
-    of_copy = await database_report(journal, copy_id)
-    return (copy_id, of_copy) if of_copy or (saved and has_file(saved.place)) else (view_id, saved)
-
-
-def _copy_id(view_id: str, place: str) -> str:
-    return blake2b(f"{view_id} {place}".encode(), digest_size=16).hexdigest()
-
-
 async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None:
     """Make sure that a view is in the list. If it is new to the journal, an earlier entry may have been given up."""
-    known, key = _listed.setdefault(journal, set()), view[:2]
+    known, key = _listed.setdefault(journal, set()), _key(view)
     if journal.keyring is None or (key in known and not is_new):
         return
     listed = ViewList(journal.keyring, journal.id)
-    if is_new or key not in [each[:2] for each in await listed.views(await listed.entries())]:
+    if is_new or key not in [_key(each) for each in await listed.views(await listed.entries())]:
         try:
             await listed.add(view)
         except Exception as error:  # a projection needs only to read keys, and a program's own store raises any error
             _logger.warning(_CANNOT_LIST, view.name, error)
     await adopt_views(journal)
     known.add(key)
+
+
+def _key(view: ListedView) -> tuple[str, str]:
+    return view.name, view.view_id or view.place
 
 
 async def adopt_views(journal: Journal) -> None:
@@ -215,7 +231,7 @@ async def adopt_views(journal: Journal) -> None:
     for note_id, (name, view_id, place) in zip(entries, await listed.views([*entries.values()]), strict=True):
         own, shared = view_id and await database_report(journal, view_id), await erasure_report(journal, name)
         if not (own if view_id else shared and shared.has_personal_data):
-            _logger.warning(_UNKNOWN_VIEW, name, place or "no file")
+            _logger.warning(_UNKNOWN_VIEW, name, shown(place))
             if view_id:
                 await save(VIEW_REPORT_PREFIX + view_id, ViewReport(name, "", behind, place))
             elif shared is not None:  # it says that there is no personal data, and would hide an adopted report
@@ -225,30 +241,18 @@ async def adopt_views(journal: Journal) -> None:
         await journal.store.save_snapshot(StoredSnapshot(note_id, 0, _ADOPTED, journal.now(), encode_plain(None)))
 
 
-async def save_database_report(journal: Journal, view_id: str, report: ViewReport, original_id: str) -> None:
-    """Replace the report of a view in a database. Delete those of files that it has replaced, and of its lost copies.
+async def database_reports(journal: Journal) -> dict[str, ViewReport]:
+    """Return the reports that end with no process, by the ids of their views."""
+    return {
+        snapshot_id.removeprefix(VIEW_REPORT_PREFIX): view
+        async for snapshot_id, view, _ in _stored_views(journal)
+        if isinstance(view, ViewReport) and not view.program
+    }
 
-    Args:
-        journal: the journal.
-        view_id: the id under which the view reports; see `own_report`.
-        report: what it reflects.
-        original_id: the id in its database, which all its copies have too.
-    """
-    before, is_first = await database_report(journal, view_id), (report.name, view_id) not in _listed.get(journal, ())
-    if report != before:
-        await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, report, sequence_number=1)
-    await list_view(journal, ListedView(report.name, view_id, report.place), is_new=before is None)
-    if not report.place or (report == before and not is_first):
-        return
-    async for snapshot_id, other, _ in _stored_views(journal):
-        other_id = snapshot_id.removeprefix(VIEW_REPORT_PREFIX)
-        if not isinstance(other, ViewReport) or other.name != report.name or other_id == view_id:
-            continue
-        if other.place == report.place:
-            await delete_database_report(journal, other_id)
-        elif other_id in (original_id, _copy_id(original_id, other.place)) and not has_file(other.place):
-            _logger.warning(_GONE_COPY, other.name, other.place)
-            await delete_database_report(journal, other_id)
+
+async def save_database_report(journal: Journal, view_id: str, report: ViewReport) -> None:
+    """Replace the report of a view in a database."""
+    await journal.snapshots.save_snapshot(VIEW_REPORT_PREFIX + view_id, report, sequence_number=1)
 
 
 async def delete_database_report(journal: Journal, view_id: str) -> None:
@@ -286,8 +290,27 @@ async def save_worker_report(
 
 
 async def view_reports(journal: Journal) -> list[WorkerReport | ViewReport]:
-    """Return the reports of the views that may still exist."""
-    return [view async for _, view, may_exist in _stored_views(journal) if may_exist]
+    """Return the reports of the views that may still exist, except for former places without a worker."""
+    reports: list[WorkerReport | ViewReport] = []
+    async for snapshot_id, view, may_exist in _stored_views(journal):
+        if isinstance(view, ViewReport) and view.is_former:
+            if any(VIEW_REPORT_PREFIX + each.view_id == snapshot_id for each in await heartbeats(journal)):
+                reports.append(view.marked(is_former=False))
+        elif may_exist:
+            reports.append(view)
+    return reports
+
+
+async def heartbeats(journal: Journal, *, tidy: bool = False) -> list[Heartbeat]:
+    """Return the heartbeats of the living workers. `tidy` deletes the others."""
+    living = []
+    async for note_id in ids_with(journal.store, HEARTBEAT_PREFIX):
+        saved = await journal.snapshots.load_snapshot(note_id, Heartbeat)
+        if saved is not None and not has_expired(journal, saved.timestamp, saved.state.program, WORKER_LOST_SECONDS):
+            living.append(saved.state)
+        elif tidy:
+            await journal.snapshots.delete_snapshots(note_id)
+    return living
 
 
 async def delete_view_reports(journal: Journal, is_deleted: Callable[[WorkerReport | ViewReport], bool]) -> None:
@@ -301,14 +324,15 @@ async def _stored_views(journal: Journal) -> AsyncIterator[tuple[str, WorkerRepo
     """Yield each report with its id, and whether its view may still exist."""
     async for snapshot_id in ids_with(journal.store, VIEW_REPORT_PREFIX):
         if (saved := await journal.snapshots.load_snapshot(snapshot_id, WorkerReport | ViewReport)) is not None:
-            is_fresh = journal.now() / 1e6 - saved.timestamp.timestamp() < WORKER_LOST_SECONDS
-            counts = is_fresh or isinstance(saved.state, ViewReport)
-            yield snapshot_id, saved.state, counts and not _has_ended(snapshot_id, saved.state.program)
+            view, seconds = saved.state, WORKER_LOST_SECONDS if isinstance(saved.state, WorkerReport) else math.inf
+            is_over = has_expired(journal, saved.timestamp, view.program, seconds)
+            yield snapshot_id, view, not is_over and not _is_dropped(snapshot_id, view.program)
 
 
-def _has_ended(snapshot_id: str, program: str) -> bool:
+def _is_dropped(snapshot_id: str, program: str) -> bool:
+    """Return whether a report is that of a view which this process has had in memory, and no longer has."""
     if not program or program != this_program():
-        return is_gone(program)
+        return False
     return all(each.snapshot_id != snapshot_id for views in [*_workers.values()] for each in [*views.values()])
 
 

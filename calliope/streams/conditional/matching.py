@@ -93,8 +93,8 @@ class Matcher:
         if isinstance(after, Position) and after.read_by == self._id:
             is_lost = min(setbacks[after.setbacks :], default=number) < number  # then the store refuses the write
             return number, after.setbacks if is_lost else len(setbacks)
-        if number == 0:
-            return 0, len(setbacks)
+        if number == 0 or (type(after) is int and self._has_warned):
+            return number, len(setbacks)
         bookmark = _bookmark_of(after, [query.selection for query in queries])
         if not bookmark.is_bare or bookmark.number == 0:
             with suppress(EventsRemovedError):  # the reader may have seen these events, and then needs none of them

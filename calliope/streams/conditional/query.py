@@ -2,11 +2,12 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from types import NoneType
 from typing import Any, Generic, TypeVar
 
 from calliope.errors import shortened
-from calliope.event import definition_of
+from calliope.event import definition_of, type_attribute
 from calliope.events.bookmark import Bookmark
 from calliope.events.codec import Family, event_classes, stored_names
 from calliope.events.position import Position
@@ -14,6 +15,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.events.tagging import declared_tags
 from calliope.limits import QUERIES_MAX, TYPE_NAME_BYTES_MAX, checked_number, checked_text
 from calliope.stores.record import Selection
+from calliope.streams.persisting import checked_tags
 from calliope.streams.selecting import each_type, selection_of
 
 E = TypeVar("E")
@@ -50,23 +52,20 @@ class Query:
         # None would select every event, and a mapping would select by its keys alone.
         if type(tags) is not str and isinstance(tags, (NoneType, Mapping)):
             raise TypeError(f'tags must be a str such as "course:art", or a list of them, not {shortened(tags)}')
-        self._selection = selection_of(tags, types, "", skip_removed=skip_removed, may_select_unknown=False)
-        self.classes = [each for each in each_type(types) if not isinstance(each, str)]
-        self._family = self._present_family()
+        given = tuple(each_type(types))
+        self.classes = [each for each in given if not isinstance(each, str)]
+        plain = tuple(map(_plain_names, given))
+        names, self._family = _remembered_types(given, plain) if all(plain) else _types_of(given)
+        self._selection = Selection(types=names, tags=frozenset(checked_tags(tags)), skip_removed=skip_removed)
         self.ignore_unknown = None if ignore_unknown is None else _checked_names(ignore_unknown)
 
     @property
     def selection(self) -> Selection:
         """What a store reads. It includes the subclasses that were defined after the query."""
         if self._family.has_grown():
-            family, names = self._present_family(), self._selection.types.union(*map(stored_names, self.classes))
+            family, names = _family_of(self.classes), self._selection.types.union(*map(stored_names, self.classes))
             self._selection, self._family = replace(self._selection, types=names), family
         return self._selection
-
-    def _present_family(self) -> Family:
-        return Family(
-            [one for each in self.classes for one in ((each,) if type(each) is type else event_classes(each))]
-        )
 
     def matches(self, event: Any) -> bool:
         """Return whether the query selects an event that is stored with the tags that its class declares."""
@@ -160,6 +159,26 @@ def checked_queries(queries: Query | Sequence[Query]) -> tuple[Query, ...]:
     if not 1 <= len(several) <= QUERIES_MAX:
         raise ValueError(f"give 1 to {QUERIES_MAX} queries, not {len(several)}; Query() selects all events")
     return several
+
+
+def _types_of(types: Sequence[str | type]) -> tuple[frozenset[str], Family]:
+    return selection_of((), types, "", may_select_unknown=False).types, _family_of(types)
+
+
+@lru_cache(256)  # each decision builds its queries anew
+def _remembered_types(types: tuple[str | type, ...], _names: object) -> tuple[frozenset[str], Family]:
+    return _types_of(types)
+
+
+def _plain_names(given: object) -> object:
+    """Return the stored names of a type that is a name, or a class with `@event` and no subclasses; else None."""
+    if isinstance(given, type) and type_attribute in vars(given) and not type.__subclasses__(given):
+        return getattr(given, type_attribute).names
+    return given if isinstance(given, str) else None
+
+
+def _family_of(types: Sequence[str | type]) -> Family:
+    return Family([one for each in types if not isinstance(each, str) for one in event_classes(each)])
 
 
 def _checked_names(names: str | Collection[str]) -> frozenset[str]:

@@ -1,0 +1,1 @@
+"""What the journal knows of the erasures of views."""

@@ -5,16 +5,14 @@ from collections.abc import Awaitable, Collection, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar, cast
 
-from sqlalchemy import CursorResult, Executable, Table, event
+from sqlalchemy import CursorResult, Executable, Table
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.replay_trial import Step
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
 from calliope.domain.projections.sql.together import PlainText, Writes, can_send_together, send_together
-from calliope.domain.reacting.user_calls import finish
 
 T = TypeVar("T")
 
@@ -167,21 +165,6 @@ class SqlTransaction:
             if await send_together(self._connection, writes):
                 writes.clear()
         await self.flush()
-
-    async def _statements_of(self, steps: Sequence[Step]) -> set[str]:
-        """Call handlers, and return the SQL that they send."""
-        sent: set[str] = set()
-        listener = self._connection.sync_connection, "before_cursor_execute", lambda _, __, sql, *rest: sent.add(sql)
-        event.listen(*listener)
-        try:
-            for step in steps:
-                await finish(step(self))
-                await finish(self._after_handler())
-            await self.flush()
-        finally:
-            self._release()
-            event.remove(*listener)
-        return sent
 
     def _release(self) -> None:
         objects, self._objects = self._objects, None

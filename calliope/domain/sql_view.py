@@ -13,7 +13,6 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
-from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
@@ -25,7 +24,6 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
-from calliope.domain.projections.replay_trial import Step
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
@@ -45,7 +43,6 @@ from calliope.domain.projections.sql.one_connection import warn_of_one_connectio
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.orm.routines import Routines
-from calliope.domain.projections.sql.orm.uncleared import uncleared_tables
 from calliope.domain.projections.sql.places import has_file, place_of
 from calliope.domain.projections.sql.postgres import (
     check_spare_session,
@@ -306,21 +303,6 @@ class SqlView:
                 _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
             await keep_offset(connection, name, batch.reached, batch.lineage)
-
-    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step], *, thorough: bool) -> str:
-        """Try a replay, and roll it back; see `Triable`."""
-        if not self.can_rebuild:  # there, the user's own engine may commit each statement
-            return ""
-        async with transaction(self._usable(self._writing)) as connection:
-            await entry_of(connection, name, locked=True)
-            self._routines = await connection.run_sync(self._routines.current)
-            rows = SqlTransaction(connection, self._mapped_tables, self._routines)
-            clear, handle = (partial(rows._statements_of, each) for each in (clearing, handling))  # noqa: SLF001
-            tables = table_places(connection, self._definitions).values()
-            with holding_connection():
-                left = await uncleared_tables(connection, tables, self._routines, clear, handle, thorough=thorough)
-            await connection.rollback()
-        return " and ".join(f"table {each!r}" for each in left)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":

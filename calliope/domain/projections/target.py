@@ -5,9 +5,8 @@ counts exactly once. `AtLeastOnce` first calls the handlers and then saves the o
 them.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from contextvars import ContextVar
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from copy import copy
 from typing import Any, Generic, Protocol, Self, TypeVar, runtime_checkable
 
@@ -16,7 +15,6 @@ import anyio
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import Lineage, anchor_of
 from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queueing
-from calliope.domain.projections.replay_trial import Step, copy_of, leaves_something
 from calliope.domain.reacting.leader_election import Turn
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
@@ -175,10 +173,6 @@ def can_rebuild(target: object) -> bool:
     return isinstance(target, Rebuildable) and getattr(target, "can_rebuild", True)
 
 
-_tried: ContextVar[dict[int, Any]] = ContextVar("tried")
-"""Within the trial of a replay: the view of that trial, by the `id` of its `InMemory`."""
-
-
 def purge_of(target: object, name: str) -> Callable[[], Awaitable[None]] | None:
     """Return the function that erases deleted data from the files of a projection's target; None if it has none."""
     if isinstance(target, Claimable):
@@ -191,6 +185,9 @@ class InMemory(Generic[View]):
 
     Args:
         make: returns an empty view, such as `dict`. It must return a new one for each call.
+
+    Attributes:
+        view: the current view. A rebuild replaces it, so read this attribute again each time.
     """
 
     def __init__(self, make: Callable[[], View]) -> None:
@@ -199,16 +196,6 @@ class InMemory(Generic[View]):
         self._offset = 0
         self._lineage: str | None = None
         self.view = make()
-
-    @property
-    def view(self) -> View:
-        """The current view. A rebuild replaces it, so read this attribute again each time."""
-        view: View = _tried.get({}).get(id(self), self._view)
-        return view
-
-    @view.setter
-    def view(self, view: View) -> None:
-        self._view = view
 
     async def offset(self, name: str) -> int:
         """Return the position up to which the view includes the journal.
@@ -234,21 +221,6 @@ class InMemory(Generic[View]):
             yield transaction
         finally:
             self._offset, self._lineage = transaction.reached, transaction.lineage or self._lineage
-
-    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step], *, thorough: bool) -> str:
-        """Try a replay in a new view, and if `thorough` also in a copy of this one; see `Triable`."""
-        tried: dict[int, Any] = {}
-        token = _tried.set(tried)
-        try:
-            for make in (self._make, lambda: copy_of(self._view)) if thorough else (self._make,):
-                with suppress(Exception):  # in a new view, a handler may miss what other streams have stored
-                    view = tried[id(self)] = make()
-                    if view is not self._view and await leaves_something(view, clearing, handling):
-                        return "all that the handlers store"
-        finally:
-            tried.clear()  # a task that a handler has started keeps the context
-            _tried.reset(token)
-        return ""
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[InMemory[View]]":

@@ -54,7 +54,7 @@ def test_nodes_of_both_releases_have_equal_views(old, new, site, tmp_path):
     berlin.stop()
     work(new, tmp_path / "berlin.db", tmp_path / "berlin.view", "dies")
 
-    assert work(new, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 8, "error": ""}
+    assert work(new, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 5, "error": ""}
     assert work(old, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 7, "error": ""}
     assert work(old, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 0, "error": ""}
     assert work(new, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 0, "error": ""}

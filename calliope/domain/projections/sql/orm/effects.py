@@ -146,10 +146,8 @@ class Effects:
 
     def _may_change_parts(self, parts: list[Any]) -> bool:
         others = [each for each in parts if not isinstance(each, Column | GenericFunction)]
-        if any(
-            isinstance(each, Select | TextClause | ColumnClause | Function) for each in others
-        ):  # may read any table
-            return bool(self.changes)
+        if any(isinstance(each, Select | TextClause | ColumnClause | Function) for each in others):
+            return bool(self.changes)  # these may read any table
         return any(self.may_change(each) for each in parts if isinstance(each, Column))
 
 

@@ -1,7 +1,7 @@
 """`Decisions`: runs a `Decider` over the events that queries select, instead of over one stream."""
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -32,10 +32,13 @@ State = TypeVar("State")
 Command = TypeVar("Command")
 Event = TypeVar("Event")
 
+_Shape = tuple[type | None, frozenset[str]]  # a class that a query names, and its kinds of tags
+
 _NEVER_READ = (
     "a decision stored a %s with the tags %s. Its queries %s ask for that class under other tags, and have never found"
     " one, so it may overlook all of them. Spell the tags as @event(tags=…) does. If they differ on purpose, add a"
-    " query that selects the new event. This is logged once"
+    " query that selects the new event by the same kind of tag, or take its class out of their types."
+    " This is logged once"
 )
 _logger = logging.getLogger(__name__)
 _queues = WeakKeyDictionary[Journal, DecisionQueue]()
@@ -102,7 +105,7 @@ class Decisions(Generic[State, Command, Event]):
         self._conflict_retries = checked_number("conflict_retries", conflict_retries)
         self._wall_clock = wall_clock
         self._queue = _queues.setdefault(journal, DecisionQueue())
-        self._found = set[type]()  # the classes that its queries have found
+        self._found = set[_Shape]()  # of the queries that have found an event
         self._reported = _reported.setdefault(journal, set())
 
     async def execute(
@@ -184,8 +187,7 @@ class Decisions(Generic[State, Command, Event]):
                     raise ConflictError(stream.stream_id, conflicts) from error
                 continue
             if instruction.event_id is None or instruction.wrote(reply.records[0].metadata):
-                if not self._found.issuperset(map(type, events)):
-                    self._check_tags(queries, reply.records)
+                self._check_tags(queries, reply.records)
                 return Decided(events, reply.position)
             return Decided(tuple(record.data for record in reply.records), reply.position, duplicate=True)
 
@@ -193,19 +195,31 @@ class Decisions(Generic[State, Command, Event]):
         """Apply the selected events after a position, a page at a time; return the state and the last page."""
         while True:
             seen = await self._journal.read(*queries, after=after, limit=PAGE_RECORDS, event_type=self._event_type)
-            self._found.update(map(type, seen.events))
+            self._note_found(queries, seen.records)
             state, after = self._decider.state_after(seen.events, state), seen.position
             if seen.complete:
                 return state, seen
 
+    def _note_found(self, queries: Sequence[Query], records: Sequence[RecordedEvent[Event]]) -> None:
+        for query in queries if records else ():
+            tags = query.selection.tags
+            classes = {type(record.data) for record in records if len(queries) == 1 or tags <= record.tags}
+            self._found.update([_shape_of(query, each) for each in classes])
+
     def _check_tags(self, queries: Sequence[Query], records: Sequence[RecordedEvent[Event]]) -> None:
-        """Report a class whose new events the queries ask for, but cannot find: a tag may be misspelt or missing."""
-        for event_class in {type(record.data) for record in records} - self._found - self._reported:
-            asking = [query for query in queries if definition_of(event_class).name in query.selection.types]
-            tags = [record.tags for record in records if type(record.data) is event_class]
-            if asking and not any(query.selection.tags <= each for query in asking for each in tags):
+        """Report a class whose new events a query asks for, but cannot find: a tag may be misspelt or missing."""
+        for event_class in {type(record.data) for record in records} - self._reported:
+            tags = {tag for record in records if type(record.data) is event_class for tag in record.tags}
+            if not (missing := [query for query in queries if not query.selection.tags <= tags]):
+                continue
+            name = definition_of(event_class).name
+            asking = [query for query in queries if name in query.selection.types or not query.selection.types]
+            if matching := [query for query in asking if query not in missing]:
+                asking = [query for query in asking if query.selection.types and not _has_other_role(query, tags)]
+            proven = self._found | {_shape_of(query, event_class) for query in matching}
+            if blind := [query for query in asking if _shape_of(query, event_class) not in proven]:
                 self._reported.add(event_class)
-                _logger.warning(_NEVER_READ, event_class.__name__, sorted(tags[0]), asking)
+                _logger.warning(_NEVER_READ, event_class.__name__, sorted(tags), blind)
 
     async def _earlier(self, stream: EventStream[Event], instruction: Instruction) -> Decided[Event] | None:
         """Return the outcome of an earlier execution of the command, or None."""
@@ -216,3 +230,17 @@ class Decisions(Generic[State, Command, Event]):
             instruction.event_id
         )
         return None if stored is None else Decided(stored.events, stored.position, duplicate=True)
+
+
+def _shape_of(query: Query, event_class: type) -> _Shape:
+    return event_class if query.selection.types else None, _kinds_of(query.selection.tags)
+
+
+def _kinds_of(tags: Iterable[str]) -> frozenset[str]:
+    return frozenset([tag.rpartition(":")[0].partition(":")[0] for tag in tags])
+
+
+def _has_other_role(query: Query, tags: set[str]) -> bool:
+    """Return whether some tags spell each kind and value as a query does: `from:ada` and `to:ben` for `to:ada`."""
+    wanted, values = query.selection.tags, {tag.partition(":")[2] for tag in tags}
+    return _kinds_of(wanted) <= _kinds_of(tags) and all(tag.partition(":")[2] in values for tag in wanted)

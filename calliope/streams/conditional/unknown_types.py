@@ -8,8 +8,6 @@ A type can be new while a write waits for the journal's lock. The store then ref
 """
 
 import logging
-from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import replace
 
 import anyio
@@ -37,7 +35,7 @@ QUERIES_REMEMBERED_MAX = 1_024
 
 _UNDER_OTHER_TAGS = (
     "the journal has the unknown types %s. %s notices only events with its tags, so it overlooks a class that was"
-    " renamed together with its tag. Check each type. %s"
+    " renamed together with its tag, or had no tag then. Check each type. %s"
 )
 _NAME_REUSED = (
     "the class of type %r cannot read the first event of that type, at position %d of stream %r. If that event is of a"
@@ -71,7 +69,6 @@ class UnknownTypes:
         self._listing = Listing(reader)
         self._reading = anyio.Lock()
         self._mentioned = set[str]()
-        self._tag_kinds: dict[str, set[str]] = {}  # of the first event of each unknown type
         self._tried = set[str]()
         self._unknown = set[str]()
         self._suspects: dict[object, frozenset[str] | None] = {}
@@ -139,7 +136,7 @@ class UnknownTypes:
             elif page.complete:
                 break
         if self._unknown and query.ignore_unknown is None:  # with that option, `_suspects_of` reports all of them
-            await self._check_other_tags(query)
+            self._mention_others(query)
 
     async def _check_names(self, query: Query) -> None:
         """Report the other listed types whose class cannot read their first event: it may only have the same name."""
@@ -157,21 +154,16 @@ class UnknownTypes:
                 self._tried.discard(name)
                 raise
 
-    async def _check_other_tags(self, query: Query) -> None:
-        """Report the unknown types that have tags, but lack a kind of tag that a query needs: it never meets them."""
-        for name in sorted(self._unknown - self._reported - self._mentioned - query.selection.types):
-            if name not in self._tag_kinds:
-                records = []
-                with suppress(CorruptRecordError):  # its readers get this error
-                    records = await self._first_of(name)
-                self._tag_kinds[name] = _kinds_of(records[0].attributes.tags if records else ())
-            kinds = self._tag_kinds[name]
-            if kinds and not kinds >= _kinds_of(query.selection.tags):
-                self._classify(name)
-                is_subclass = not _names_of(query).isdisjoint(self.bases.get(name, ()))  # it gets the tags of its base
-                if name in self._unknown and name not in self._mentioned and not is_subclass:
-                    self._mentioned.add(name)
-                    _logger.warning(_UNDER_OTHER_TAGS, [name], query, _remedy(name))
+    def _mention_others(self, query: Query) -> None:
+        """Report the unknown types that no query has met: their events may have other tags than today, or none."""
+        names = self._unknown - self._reported - self._removed_reported - self._mentioned - query.selection.types
+        # A subclass gets the tags of its base.
+        names = {name for name in names if _names_of(query).isdisjoint(self.bases.get(name, ()))}
+        for name in names:
+            self._classify(name)
+        if new := names & self._unknown:
+            self._mentioned |= new
+            _logger.warning(_UNDER_OTHER_TAGS, sorted(new), query, _remedy(min(new)))
 
     async def _first_of(self, name: str) -> list[StoredRecord]:
         """Return the first record of a type, if it has one and is not one of Calliope's own."""
@@ -260,10 +252,6 @@ def _remedy(name: str) -> str:
         f"If its class was renamed or has no @event, give it @event({name!r}). If it is new, deploy or import its"
         " class. If it does not concern the decision, name it in Query(ignore_unknown=[…])"
     )
-
-
-def _kinds_of(tags: Iterable[str]) -> set[str]:
-    return {tag.partition(":")[0] for tag in tags}
 
 
 def _names_of(query: Query) -> set[str]:

@@ -349,7 +349,7 @@ async def test_a_class_that_was_renamed_with_its_tag_is_logged_by_default(journa
     await journal.event_stream("untagged", UntypedEvent).persist(UntypedEvent("Swept", {}))
     for seat in (7, 8):
         await journal.read(Query(tags=f"seat:{seat}", types=Booked, ignore_unknown=ignored and [*ignored, "Swept"]))
-    assert ["['Reserved']" in message for message in caplog.messages] == [True] * count
+    assert ["['Reserved', 'Swept']" in message for message in caplog.messages] == [True] * count
 
 
 @pytest.mark.parametrize(("tag", "count"), [("seats:7", 1), ("seat:7", 0), ("seat:1", 0)])
@@ -359,4 +359,29 @@ async def test_a_decision_that_cannot_find_its_own_events_is_logged(journal, cap
     decisions = Decisions(journal, decider, Booked, reads=lambda _: Query(tags=tag, types=Booked), stream=str)
     for _ in range(2):
         await decisions.execute(7)
+    assert ["have never found" in message for message in caplog.messages] == [True] * count
+
+
+@event("unknown.moved", tags=["from:{source}", "to:{target}"])
+@dataclass
+class Moved:
+    source: int
+    target: int
+
+
+@pytest.mark.parametrize(
+    ("tags", "types", "count"),
+    [
+        ("from:1 too:2", Moved, 1),
+        ("from:1 to:02", Moved, 1),
+        ("form:1", (), 1),
+        ("from:1 to:1", Moved, 0),
+        ("from:1 from:3", Moved, 0),
+        ("from:1 blocked:1", (), 0),
+    ],
+)
+async def test_each_query_of_a_decision_is_checked_for_misspelt_tags(journal, caplog, tags, types, count):
+    queries = [Query(tags=tag, types=types) for tag in tags.split()]
+    decider = Decider(0, lambda *_: Moved(1, 2), lambda *_: 0)
+    await Decisions(journal, decider, Moved, reads=lambda _: queries, stream=str).execute(1)
     assert ["have never found" in message for message in caplog.messages] == [True] * count

@@ -2,12 +2,14 @@
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from copy import copy, deepcopy
 from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from enum import Enum, auto
 from functools import lru_cache
 from gc import get_referents
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from logging import Logger
 from numbers import Number
 from pathlib import PurePath
@@ -17,6 +19,7 @@ from types import BuiltinFunctionType, FunctionType, MappingProxyType, MemberDes
 from typing import Any, TypeVar
 from uuid import UUID
 
+from calliope.domain.identity import Identifier
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
 
 T = TypeVar("T")
@@ -24,7 +27,8 @@ T = TypeVar("T")
 SCALARS = frozenset({str, int, float, bool, bytes, type(None), date, datetime, Decimal, UUID, object})
 """The usual classes of values without parts."""
 
-_CONSTANTS = (Enum, Number, date, time, timedelta, tzinfo, range, PurePath, Pattern, Logger)
+_CONSTANTS = (Enum, Number, date, time, timedelta, tzinfo, range, PurePath, Pattern, Logger, type(...))
+_ADDRESSES = (IPv4Address, IPv4Network, IPv6Address, IPv6Network)
 _CODE = (type, FunctionType, BuiltinFunctionType)
 
 COLLECTIONS = (dict, MappingProxyType, tuple, list, frozenset, set, deque)
@@ -62,14 +66,27 @@ def unshared_event(event: T) -> T:
 
 
 def detach_error(error: Exception, state: Any) -> None:
-    """Replace those arguments and attributes of an error with copies that contain mutable parts of a state."""
-    if not needs_copy((*error.args, *vars(error).values())) or not (own := mutable_parts(state)):
+    """Let an error, its causes and the members of its group hold copies instead of the mutable parts of a state."""
+    waiting, seen = list[BaseException | None]([error]), set[int]()
+    for each in waiting:
+        if each is not None and id(each) not in seen:
+            seen.add(id(each))
+            _detach(each, state)
+            waiting += [each.__cause__, each.__context__]
+            waiting += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+
+
+def _detach(error: BaseException, state: Any) -> None:
+    if not needs_copy((*error.args, *members_of(error))) or not (own := mutable_parts(state)):
         return
 
     def detached(value: Any) -> Any:
         return value if own.keys().isdisjoint(mutable_parts(value)) else unshared(value)
 
     vars(error).update({name: detached(value) for name, value in vars(error).items()})
+    for slot in layout_of(type(error))[0]:
+        with suppress(AttributeError):  # it is not set
+            slot.__set__(error, detached(slot.__get__(error)))
     object.__setattr__(error, "args", tuple(map(detached, error.args)))  # the error may be a frozen dataclass
 
 
@@ -216,21 +233,34 @@ def layout_of(value_class: Any) -> tuple[tuple[MemberDescriptorType, ...], bool]
 
 
 @for_each_class
+def cached_names_of(value_class: Any) -> frozenset[str]:
+    """Return the names of the cached properties of a class."""
+    attributes = [each for base in value_class.__mro__ for each in vars(base).items()]
+    # By name, because Django and other libraries have their own.
+    names = {name for name, attribute in attributes if type(attribute).__name__ == "cached_property"}
+    if hasattr(value_class, "__attrs_attrs__") and hasattr(value_class, "__getattr__"):  # attrs turns them into slots
+        fields = {field.name for field in value_class.__attrs_attrs__}
+        names |= {slot.__name__ for slot in layout_of(value_class)[0]} - fields
+    return frozenset(names)
+
+
+@for_each_class
 def _kind_of(value_class: Any) -> _Kind:
-    if value_class in SCALARS or issubclass(value_class, _CONSTANTS + _CODE):
+    if value_class in SCALARS or issubclass(value_class, _CONSTANTS + _ADDRESSES + _CODE):
         return _Kind.CONSTANT
-    if issubclass(value_class, (tuple, frozenset, MappingProxyType)):
+    if issubclass(value_class, (tuple, frozenset, MappingProxyType, Identifier)):
         is_frozen = True
     elif hasattr(value_class, "__dataclass_params__"):
         is_own = "__dataclass_params__" in vars(value_class)  # a plain subclass can set further attributes
         is_frozen = is_own and value_class.__dataclass_params__.frozen
     elif hasattr(value_class, "__struct_config__"):
         is_frozen = value_class.__struct_config__.frozen
+    elif hasattr(value_class, "__attrs_attrs__"):
+        is_frozen = value_class.__setattr__.__name__ == "_frozen_setattrs"
     else:  # pydantic lets a program set the private attributes of a frozen model
         has_private = getattr(value_class, "__private_attributes__", None)
-        is_frozen = not has_private and bool(getattr(value_class, "model_config", {}).get("frozen"))
+        config = getattr(value_class, "model_config", None)
+        is_frozen = not has_private and isinstance(config, dict) and bool(config.get("frozen"))
     if not is_frozen or hasattr(value_class, "__del__"):
         return _Kind.MUTABLE
-    # By name, because Django and other libraries have their own.
-    kinds = {type(attribute).__name__ for base in value_class.__mro__ for attribute in vars(base).values()}
-    return _Kind.CACHING if "cached_property" in kinds else _Kind.FROZEN
+    return _Kind.CACHING if cached_names_of(value_class) else _Kind.FROZEN

@@ -64,18 +64,22 @@ class EarlierStates(Generic[State, Event]):
             return self._loaded(self.decider.new_state(), 0)
         state, version = await self._start(stream_id, last.sequence_number)
         state, position = evolution_of(self.decider).restored(state), 0
+        events: list[Event] = []  # each call of `state_after` checks the whole state
 
         def apply(record: RecordedEvent[Event]) -> None:
             nonlocal state, position
             if record.sequence_number > version:
-                state = self.decider.state_after([record.data], state)
+                events.append(record.data)
+            if len(events) == PAGE_RECORDS_MAX:
+                state = self.decider.state_after(events, state)
+                events.clear()
             position = record.position
 
         stream = self.journal.event_stream(stream_id, self.event_type)
         await stream.records(min(version, last.sequence_number - 1), last.sequence_number).run_for_each(apply)
         if position != last.position:
             raise _deleted(stream_id, "it was deleted meanwhile")
-        return self._loaded(state, last.sequence_number)
+        return self._loaded(self.decider.state_after(events, state), last.sequence_number)
 
     async def replicated(
         self, stream_id: str, position: int, replica_id: str, policy: ConflictPolicy[State, Event]

@@ -16,6 +16,7 @@ Invariant: histories of the same changes have the same state, whatever the order
 """
 
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -41,6 +42,7 @@ CHANGES_MAX = 256
 """The number of remembered changes. A change that comes before all of these needs a complete recalculation."""
 
 _place = attrgetter("place")
+_SKIPPED: Any = []  # in place of a state within a run. It is mutable, so `_after_first` computes that state
 
 
 @dataclass(frozen=True)
@@ -129,8 +131,7 @@ class History(Generic[State, Event]):
         ordered = sorted(changes, key=_place)
         count = self._superfluous(len(ordered))
         if count:  # these are never applied again, so their events need no copies
-            for change in ordered[:count]:
-                self._fold(change, self._decider.state_after)
+            self._fold(ordered[:count], self._decider.state_after)
             self._begin_at(self._boundary_after(count, ordered[count:]), self.state, [])
         self._fold_all(ordered[count:])
 
@@ -173,8 +174,8 @@ class History(Generic[State, Event]):
         if not is_mutable(folded.state):
             return folded
         state = evolution_of(self._decider).fork(self._beginning.state)
-        for earlier in self._folded[:count]:
-            state = self._after_copies(earlier.events, state)
+        if events := [event for earlier in self._folded[:count] for event in earlier.events]:
+            state = self._after_copies(events, state)
         return replace(folded, state=state)
 
     def _after_copies(self, events: Iterable[Event], state: State) -> State:
@@ -191,8 +192,7 @@ class History(Generic[State, Event]):
         self._keep(folded)
 
     def _fold_all(self, changes: Iterable[Change[Event]]) -> None:
-        for change in changes:
-            self._fold(change, self._after_copies)
+        self._fold(changes, self._after_copies)
         if count := self._superfluous(len(self._folded)):
             self._begin_at(*self.first(count), self._folded[count:])
 
@@ -200,15 +200,22 @@ class History(Generic[State, Event]):
         """Return how many of so many changes are not remembered. They are dropped in batches."""
         return change_count - self._changes_max if change_count > 2 * self._changes_max else 0
 
-    def _fold(self, change: Change[Event], state_after: Callable[[Sequence[Event], State], State]) -> None:
-        before = self._last
-        events = self._counting_events(before, change)
-        if not events:
-            self._folded.append(_Folded(change, before.state, before.counting, ()))
-            return
-        state = state_after(events, before.state)
-        self._folded.append(_Folded(change, state, before.counting.merge(change.version), events))
-        self._versions.setdefault(change.id, []).append(change.version)
+    def _fold(self, changes: Iterable[Change[Event]], state_after: Callable[[Sequence[Event], State], State]) -> None:
+        """Apply changes. A *run* is a change and those after it without a conflict: it needs one check of the state."""
+        waiting, evolution = deque(changes), evolution_of(self._decider)
+        while waiting:
+            before, change = self._last, waiting.popleft()
+            if not (events := self._counting_events(before, change)):
+                self._folded.append(_Folded(change, before.state, before.counting, ()))
+                continue
+            run = [(change, counting := before.counting.merge(change.version), events)]
+            while waiting and evolution.prefers_batches and waiting[0].version.descends(counting):
+                change = waiting.popleft()
+                run.append((change, counting := change.version, change.events))
+            state = state_after([event for _, _, events in run for event in events], before.state)
+            for each, counting, events in run:
+                self._folded.append(_Folded(each, state if each is change else _SKIPPED, counting, events))
+                self._versions.setdefault(each.id, []).append(each.version)
 
     def _counting_events(self, before: _Folded[State, Event], change: Change[Event]) -> Sequence[Event]:
         if change.version.descends(before.counting):

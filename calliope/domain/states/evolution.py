@@ -109,6 +109,11 @@ class Evolution(Generic[State, Event]):
         again = partial(Evolution, check_states=self._check_states)
         return again, (self._initial, self._evolve, self._reader)  # the ids mean nothing to a copy
 
+    @property
+    def prefers_batches(self) -> bool:
+        """Whether each call of `state_after` searches the whole state, however few events it gets."""
+        return self._watch is not None and self._watch.searches_states
+
     def new_state(self) -> State:
         """Return the state before the first event."""
         initial = self._initial

@@ -3,24 +3,27 @@
 The objects of one class are handled together, with `map`: a loop over single objects takes several times as long.
 """
 
-from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Container, Iterable
 from itertools import chain, compress, repeat
 from math import inf
 from operator import is_, is_not, ne
 from sys import getrefcount
+from types import BuiltinMethodType, MappingProxyType, MethodType
 from typing import Any
 from weakref import getweakrefcount
 
 from calliope.domain.states.constants import defaults_of, is_data
+from calliope.domain.states.hidden import WRAPPERS, is_array, wrapped_by
 from calliope.domain.unshared import (
     COLLECTIONS,
     SCALARS,
     attributes_of,
+    cached_names_of,
     for_each_class,
     is_constant,
     is_frozen_class,
+    is_mutable,
     layout_of,
     members_of,
 )
@@ -51,6 +54,8 @@ def parts_of(values: Iterable[Any], skipped: Container[int] = (), size_max: floa
         level = []
         for value_class, group in _by_class(new.values()).items():
             if is_constant(group[0]):
+                if value_class in WRAPPERS:
+                    parts.update({id(each): each for each in group if wrapped_by(each)})
                 continue
             size_max -= OBJECT_COST * len(group) + (sum(map(len, group)) if issubclass(value_class, COLLECTIONS) else 0)
             if size_max < 0:
@@ -73,6 +78,8 @@ def _members_of_all(group: list[Any]) -> Iterable[Any]:
     """Return the members of some objects of one class."""
     if _has_only_a_dict(type(group[0])):
         return _flat(map(dict.values, map(_vars, group)))
+    if type(group[0]) is MappingProxyType:
+        return _flat([wrapped_by(view) or members_of(view) for view in group])
     return _flat(map(members_of, group))
 
 
@@ -96,7 +103,11 @@ def is_still_frozen(state: Any, earlier: Any) -> bool:
     """Return whether nothing in a state can change. What it has from an earlier, frozen state is not searched."""
     waiting, known = [(state, earlier)], {id(earlier)}
     for new, old in waiting:
-        if type(new) in SCALARS or id(new) in known or is_constant(new):
+        if type(new) in SCALARS or id(new) in known:
+            continue
+        if type(new) in WRAPPERS and wrapped_by(new):
+            return False
+        if is_constant(new):
             continue
         if not _is_frozen_with_its_class(type(new)):
             return False
@@ -131,6 +142,7 @@ def held_elsewhere(parts: Parts, keys: Collection[int], holders: Iterable[Any]) 
     members = _flat(map(_members_of_all, _by_class(chain(parts.values(), holders)).values()))
     explained = Counter(filter(keys.__contains__, map(id, members)))
     del members  # it may still hold parts
+    explained.update([id(part.__self__) for part in parts.values() if type(part) in (MethodType, BuiltinMethodType)])
     probe = {0: object()}
     own = getrefcount(probe[0])  # depends on the version of Python
     return [parts[key] for key in keys if getrefcount(parts[key]) - own > explained[key] or getweakrefcount(parts[key])]
@@ -147,7 +159,7 @@ class Imprint:
         attributes = map(dict.copy, map(_vars, group)) if _has_only_a_dict(value_class) else map(attributes_of, group)
         self._attributes: list[dict[str, Any]] = list(attributes)
         self._elements = list(map(_elements_of, group)) if issubclass(value_class, COLLECTIONS) else []
-        self._bytes = list(map(_bytes_of, group)) if _is_array(value_class) else []
+        self._bytes = list(map(_bytes_of, group)) if is_array(value_class) else []
 
     def changed(self, *, surely: bool = False) -> list[Any]:
         """Return the objects that have other members. The first value of a cached property does not count.
@@ -158,27 +170,41 @@ class Imprint:
         now, group = Imprint(self._group), self._group
         changed = list(compress(group, map(ne, self._bytes, now._bytes)))
         for value, old, new in zip(group, self._elements, now._elements, strict=False):
-            if not _are_same(old, new[: len(old)] if surely and isinstance(value, defaultdict) else new):
+            if not are_same(old, new[: len(old)] if surely and isinstance(value, defaultdict) else new):
                 changed.append(value)
-        if not _are_same([*_flat(map(dict.values, self._attributes))], [*_flat(map(dict.values, now._attributes))]):
+        if not are_same([*_flat(map(dict.values, self._attributes))], [*_flat(map(dict.values, now._attributes))]):
             for value, before, after in zip(group, self._attributes, now._attributes, strict=True):
                 if any(not (surely and name.startswith("_")) for name in _changed_names(type(value), before, after)):
                     changed.append(value)
         return changed
 
+    def newly_caching(self) -> list[Any]:
+        """Return the objects with a new cached value that may be wrong, because it or the object can change."""
+        if not (names := cached_names_of(type(self._group[0]))):
+            return []
+        pairs = zip(self._group, self._attributes, strict=True)
+        return [each for each, before in pairs if names & (attributes_of(each).keys() - before) and is_mutable(each)]
 
-def imprints_of(parts: Parts) -> list[Imprint]:
-    """Return the imprints of the parts that can change."""
-    return [Imprint(group) for each, group in _by_class(parts.values()).items() if not is_frozen_class(each)]
+
+def imprints_of(parts: Parts, *, with_frozen: bool = False) -> list[Imprint]:
+    """Return the imprints of the parts that can change. `object.__setattr__` can change even the frozen ones."""
+    groups = _by_class(parts.values())
+    return [Imprint(groups[each]) for each in groups if not is_frozen_class(each) or (with_frozen and is_record(each))]
+
+
+@for_each_class
+def is_record(value_class: type) -> bool:
+    """Return whether a class is frozen, and keeps its members as attributes."""
+    return is_frozen_class(value_class) and not issubclass(value_class, COLLECTIONS)
 
 
 def _changed_names(value_class: type, before: dict[str, Any], after: dict[str, Any]) -> list[str]:
-    added = after.keys() - before.keys()
-    names = [name for name in added if type(getattr(value_class, name, None)).__name__ != "cached_property"]
+    names = list(after.keys() - before.keys() - cached_names_of(value_class))
     return names + [name for name, member in before.items() if name not in after or after[name] is not member]
 
 
-def _are_same(first: Collection[Any], second: Collection[Any]) -> bool:
+def are_same(first: Collection[Any], second: Collection[Any]) -> bool:
+    """Return whether two collections have the very same objects, in the same order."""
     return len(first) == len(second) and (not first or all(map(is_, first, second)))
 
 
@@ -186,12 +212,6 @@ def _elements_of(value: Any) -> list[Any]:
     if not issubclass(type(value), COLLECTIONS):
         return []
     return list(_flat(value.items()) if isinstance(value, dict) else value)
-
-
-@for_each_class
-def _is_array(value_class: type) -> bool:
-    is_of_numpy = hasattr(value_class, "__array_interface__") and hasattr(value_class, "tobytes")
-    return is_of_numpy or issubclass(value_class, (bytearray, array))
 
 
 def _bytes_of(value: Any) -> bytes:

@@ -1,7 +1,7 @@
 """`Watch`: checks every call of `evolve` and `decide`, with the whole state, or says that it does not.
 
-* While all states of a decider are frozen, nothing can go wrong. Only the new parts of each state are looked at.
-* `decide` must leave every part of its state as it was.
+* While all states of a decider are frozen, only the new parts of each state and its own fields are looked at.
+* `decide` must leave every part of its state as it was, and put none into its command.
 * An object that `evolve` puts into a state is new, comes from an event, or is *common*: something else holds it too.
   `evolve` must not change a common object. One that was not known before the call may have changed already.
 
@@ -18,22 +18,25 @@ from math import inf
 from typing import Any, TypeVar
 
 from calliope.domain.errors import SharedStateWarning
+from calliope.domain.states.hidden import opaque_among
 from calliope.domain.states.parts import (
     Imprint,
     Parts,
+    are_same,
     held_elsewhere,
     imprints_of,
+    is_record,
     is_still_frozen,
     parts_of,
     public_parts_of,
 )
-from calliope.domain.unshared import deep_copy, is_frozen_class
+from calliope.domain.unshared import SCALARS, attributes_of, deep_copy, is_constant, is_frozen_class, members_of
 
 State = TypeVar("State")
 Result = TypeVar("Result")
 
-CHECKED_SIZE_MAX = 10_000
-"""The size of the largest mutable state that is checked by default: about 10,000 numbers or 900 objects."""
+CHECKED_SIZE_MAX = 1_000
+"""The size of the largest mutable state that is checked by default: about 1,000 numbers or 90 objects."""
 
 CHANGED = (
     "a {} that belongs to the initial state, a constant or the defaults of a class was changed in place, so one"
@@ -49,6 +52,18 @@ _COMMON = (
 _TOO_LARGE = (
     "a {} is too large to check on each call that it shares nothing mutable with other states, and that only evolve"
     " changes it. Make all states immutable, or pass check_states=True, which is slow. If both rules hold"
+)
+_OPAQUE = (
+    "a state holds a {}, whose contents cannot be checked. Keep plain data in the state instead. If it shares nothing"
+    " mutable with other states, and only evolve changes it"
+)
+_CACHED = (
+    "{} filled a cached property of a {}. If that value or its object is changed, the state in memory no longer"
+    " results from the stored events. Use a plain property, or make both immutable. If the value is always up to date"
+)
+_HANDED_OUT = (
+    "after {}, its {} holds a {} of the state, through which the caller can change the state. Hand out a copy, or read"
+    " the state of the result. If it is never used later"
 )
 _logger = logging.getLogger(__name__)
 
@@ -99,6 +114,11 @@ class Watch:
         self._first_imprints = {key: Imprint([part]) for key, part in constants.items()}
         self._common: Parts = {id(initial): initial}  # those that a state has held
 
+    @property
+    def searches_states(self) -> bool:
+        """Whether each call searches the whole state."""
+        return not self._are_frozen
+
     def admit(self, state: Any) -> None:
         """Note a state that `evolve` has not returned."""
         if self._are_frozen and not is_still_frozen(state, None):
@@ -106,14 +126,23 @@ class Watch:
 
     def read(self, name: str, state: Any, cause: Any, function: Callable[..., Result], *arguments: Any) -> Result:
         """Call a function that must only read a state. Reports give its name and the class of `cause`."""
-        if self._are_frozen or (parts := self._parts_of([state])) is None:
+        if self._are_frozen and self._size_max < inf:
+            fields = attributes_of(state) if is_record(type(state)) else None
+            try:
+                return function(*arguments)
+            finally:
+                if fields is not None and not are_same(fields.values(), (now := attributes_of(state)).values()):
+                    is_sure = any(now[key] is not fields.get(key) for key in now if not key.startswith("_"))
+                    self._report_reader(name, cause, state, is_sure=is_sure)
+        if (parts := self._parts_of([state])) is None:
             return function(*arguments)
-        imprints = imprints_of(parts)
+        imprints = imprints_of(parts, with_frozen=True)
         try:
             return function(*arguments)
         finally:
-            if changed := list(filter(Imprint.changed, imprints)):
-                self._report_reader(name, state, cause, changed)
+            self._check_read(name, state, cause, imprints)
+            self._check_caches(name, imprints)
+            self._check_cause(name, cause, parts)
 
     def evolved(self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State) -> State:
         """Return the state that `apply` computes from events and a state."""
@@ -121,7 +150,7 @@ class Watch:
         if self._are_frozen:
             result = [apply(events, state)]  # a variable would be a reference that `held_elsewhere` cannot explain
             if state is self._initial and id(state) in self._first_imprints:  # `object.__setattr__` can change it
-                self._check_unchanged([self._first_imprints[id(state)]])
+                self._check_unchanged([self._first_imprints[id(state)]], surely=True)
             if is_still_frozen(result[0], state):
                 return result[0]
             self._are_frozen = False
@@ -133,6 +162,7 @@ class Watch:
         imprints = imprints_of(common)  # anew, because the program may update its tables
         result = [apply(events, state)]
         self._check_unchanged(imprints)
+        self._check_caches("evolve", imprints)
         self._check_entered(result, given | common, events)
         return result[0]
 
@@ -152,25 +182,42 @@ class Watch:
             if id(part) in self._first_imprints:
                 self._common[id(part)] = part
                 self._check_unchanged([self._first_imprints[id(part)]])
+                self._check_caches("evolve", [self._first_imprints[id(part)]])
             elif "common" not in self._reports.topics:  # only the first is kept, because a cache may have any number
                 self._common[id(part)] = part
                 self._reports.doubt(_COMMON.format(type(part).__name__), topic="common")
 
-    def _check_unchanged(self, imprints: list[Imprint]) -> None:
+    def _check_unchanged(self, imprints: list[Imprint], *, surely: bool = False) -> None:
         for imprint in imprints:
-            for part in imprint.changed():
+            for part in imprint.changed(surely=surely):
                 self._reports.fault(CHANGED.format(type(part).__name__))
 
-    def _report_reader(self, name: str, state: Any, cause: Any, changed: list[Imprint]) -> None:
-        public = public_parts_of(state)
-        sure = [part for each in changed for part in each.changed(surely=True) if id(part) in public]
-        part = (sure or changed[0].changed())[0]
+    def _check_caches(self, name: str, imprints: list[Imprint]) -> None:
+        for imprint in imprints:
+            for part in imprint.newly_caching():
+                self._reports.doubt(_CACHED.format(name, type(part).__name__), topic="cached property")
+
+    def _check_cause(self, name: str, cause: Any, parts: Parts) -> None:
+        """Report the mutable parts of a state that are among the data of a command."""
+        if is_constant(cause) or SCALARS.issuperset(map(type, members_of(cause))):
+            return
+        held = [each for holder in public_parts_of(cause).values() for each in members_of(holder) if id(each) in parts]
+        for part in _mutable_among(parts_of(held, {*self._services, *self._common}) or {}):
+            self._reports.doubt(_HANDED_OUT.format(name, type(cause).__name__, type(part).__name__), topic="handed out")
+
+    def _check_read(self, name: str, state: Any, cause: Any, imprints: list[Imprint]) -> None:
+        if changed := [part for each in imprints for part in each.changed()]:
+            public = public_parts_of(state)
+            sure = [part for each in imprints for part in each.changed(surely=True) if id(part) in public]
+            self._report_reader(name, cause, (sure or changed)[0], is_sure=bool(sure))
+
+    def _report_reader(self, name: str, cause: Any, part: Any, *, is_sure: bool) -> None:
         message = (
             f"{name} changed a {type(part).__name__} of its state for a {type(cause).__name__},"
             f" so the state in memory no longer results from the stored events. Let {name} only read the state, and"
             " make the change in evolve"
         )
-        if sure:
+        if is_sure:
             self._reports.fault(message, topic=name)
         else:
             self._reports.doubt(f"{message}. If the change does not matter, as in a cache", topic="cache")
@@ -178,6 +225,8 @@ class Watch:
     def _parts_of(self, values: list[Any]) -> Parts | None:
         if (parts := parts_of(values, self._services, self._size_max)) is None:
             self._reports.doubt(_TOO_LARGE.format(type(values[-1]).__name__), topic="large")
+        elif "opaque" not in self._reports.topics and (opaque := opaque_among(parts)):
+            self._reports.doubt(_OPAQUE.format(type(opaque[0]).__name__), topic="opaque")
         return parts
 
 

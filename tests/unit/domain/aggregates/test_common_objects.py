@@ -234,7 +234,7 @@ def test_a_changed_constant_causes_a_warning_however_evolve_finds_it(steps, empt
             state.name.append(event.item)
         return state
 
-    decider = decider_of(None, lambda state, event: apply(event, state))
+    decider = replace(decider_of(None, lambda state, event: apply(event, state)), check_states=True)
     *harmless, last = steps.split()
     for name, item in harmless:
         states[name] = decider.state_after([Added(int(item))], states.get(name))
@@ -259,7 +259,7 @@ def test_a_part_that_moves_within_a_large_state_is_not_common():
         lines[0].append(event.item)
         return lines[::-1]
 
-    decider, lines = decider_of(None, evolve), None
+    decider, lines = replace(decider_of(None, evolve), check_states=True), None
     for item in range(5):
         lines = decider.state_after([Added(item)], lines)
 

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from calliope.domain import Change, Decider, all_stand
+from calliope.domain import Change, Decider, SharedStateWarning, all_stand
 from calliope.domain.aggregates.history import History
 from crdts import VersionVector
 
@@ -143,3 +143,19 @@ def test_evolve_may_change_a_part_of_an_event_that_it_has_put_into_the_state(
     if not all(history.add([each]) for each in arrived()[first_count:]):
         history.begin(arrived())
     assert history.state == expected
+
+
+def test_a_policy_that_changes_its_state_causes_a_warning() -> None:
+    decider = Decider[list[int], int, int]([], lambda *_: None, lambda amounts, amount: [*amounts, amount])
+    history = History(decider, lambda amounts, _: amounts.pop())
+    with pytest.warns(SharedStateWarning, match="the conflict policy changed a list"):
+        history.begin([change(1, {"berlin": 1}, "berlin"), change(2, {"lisbon": 1}, "lisbon")])
+
+
+def test_a_late_change_within_a_run_is_judged_on_the_state_before_it() -> None:
+    decider = Decider[list[int], int, int]([], lambda *_: None, lambda amounts, amount: amounts.__iadd__([amount]))
+    history = History(decider, lambda amounts, _: -len(amounts))
+    history.begin([change(number, {"berlin": number}, "berlin") for number in (1, 2, 3, 4)])
+    assert history.first(3)[1] == [1, 2, 3]
+    assert history.add([change(9, {"berlin": 1, "lisbon": 1}, "lisbon")])
+    assert history.state == [1, 2, -2, -3, -4]

@@ -2,13 +2,20 @@
 
 from collections import OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field
+from functools import cached_property
+from io import StringIO
+from ipaddress import ip_network
+from itertools import count
+from random import Random
+from types import MappingProxyType, SimpleNamespace
 from typing import Any
 from weakref import WeakValueDictionary
 
+import attrs
 import pytest
 
 from calliope import Journal
-from calliope.domain import Decider, Process, Repository, SharedStateWarning
+from calliope.domain import Decider, Identifier, Process, Repository, SharedStateWarning
 from calliope.domain.states.watch import CHECKED_SIZE_MAX
 
 
@@ -33,7 +40,7 @@ def only_message(caplog):
 
 
 @pytest.mark.parametrize("cache_class", [dict, WeakValueDictionary])
-@pytest.mark.parametrize("initial", [None, [Line() for _ in range(300)]], ids=["frozen", "mutable"])
+@pytest.mark.parametrize("initial", [None, [Line() for _ in range(30)]], ids=["frozen", "mutable"])
 def test_an_object_from_a_cache_is_logged_when_it_first_enters_a_state(caplog, cache_class, initial):
     cache = cache_class()
 
@@ -89,9 +96,9 @@ def test_a_large_frozen_state_is_logged_only_when_it_gets_a_mutable_part(caplog,
     assert "too large" in only_message(caplog)
 
 
-@pytest.mark.parametrize("part", [[0] * 2_000, bytearray(3), {-1: 0}], ids=type)
+@pytest.mark.parametrize("part", [[0] * 200, bytearray(3), {-1: 0}], ids=type)
 def test_one_change_by_decide_at_the_end_of_a_state_causes_a_warning(part):
-    decider = Decider([*map(Frozen, range(200)), part], lambda _, state: state[-1].__setitem__(-1, 1), nothing)
+    decider = Decider([*map(Frozen, range(20)), part], lambda _, state: state[-1].__setitem__(-1, 1), nothing)
     with pytest.warns(SharedStateWarning, match="decide changed"):
         decider.events_of(None, decider.new_state())
 
@@ -123,3 +130,118 @@ async def test_the_first_mutable_state_may_come_from_a_snapshot(journal: Journal
 def test_check_states_must_be_a_bool():
     with pytest.raises(TypeError, match="check_states must be"):
         Decider(0, nothing, nothing, check_states="no")
+
+
+class Handlers:
+    model_config = "not of pydantic"
+
+    def __init__(self):
+        self.notes = []
+        self.handlers = [self.notes.append, self.__init__]
+
+
+def closure_of(value):
+    return lambda: value
+
+
+@pytest.mark.parametrize("make", [StringIO, Random, count, lambda: [].append, lambda: closure_of([])])
+def test_a_part_that_cannot_be_looked_into_is_logged(caplog, make):
+    Decider(None, nothing, lambda *_: Frozen(make())).state_of([1])
+    assert "contents cannot be checked" in only_message(caplog)
+
+
+def test_ordinary_parts_are_not_logged(caplog):
+    table = MappingProxyType({1: 30})
+
+    def evolve(*_):
+        return [Handlers(), SimpleNamespace(), ip_network("10.0.0.0/8"), closure_of(1), len, table, ...]
+
+    decider = Decider(None, nothing, evolve)
+    decider.events_of(Line(), decider.state_of([1]))
+    assert not caplog.messages
+
+
+def test_a_large_state_of_views_and_frozen_attrs_is_immutable(caplog):
+    row = attrs.make_class("Row", ["number"], frozen=True)
+    Decider(None, nothing, lambda *_: MappingProxyType({number: row(number) for number in range(500)})).state_of([1])
+    assert not caplog.messages
+
+
+def test_a_large_state_of_identifiers_is_immutable(caplog):
+    class OrderId(Identifier):
+        prefix = "order"
+
+    Decider((), nothing, lambda ids, name: (*ids, OrderId.from_name(name))).state_of(map(str, range(200)))
+    assert not caplog.messages
+
+
+def test_a_change_behind_a_view_causes_a_warning():
+    table = {}
+    decider = Decider(Frozen(MappingProxyType(table)), nothing, lambda state, event: table.update(a=event) or state)
+    with pytest.warns(SharedStateWarning, match="a dict that belongs"):
+        decider.state_of([1])
+
+
+@pytest.mark.parametrize(("is_frozen", "make", "lines"), [(True, list, 1), (False, int, 1), (True, int, 0)])
+def test_a_cached_value_that_can_become_wrong_is_logged(caplog, is_frozen, make, lines):
+    @dataclass(frozen=is_frozen)
+    class Caching:
+        value = cached_property(lambda _: make())
+
+    decider = Decider(Caching(), lambda _, state: state.value, nothing)
+    decider.events_of(1, decider.new_state())
+    assert ["decide filled a cached property" in message for message in caplog.messages] == [True] * lines
+
+
+@pytest.mark.skipif(attrs.__version_info__ < (23, 2), reason="older slotted classes have no cached properties")
+def test_a_cached_property_of_attrs_is_no_change(caplog):
+    @attrs.frozen
+    class Caching:
+        value = cached_property(lambda _: 1)
+
+    decider = Decider(Caching(), lambda _, state: state.value, nothing)
+    assert decider.events_of(1, decider.new_state()) == (1,)
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize(("holder", "check_states"), [(None, None), (list, None), (tuple, True)])
+def test_decide_that_forces_a_frozen_object_causes_a_warning(holder, check_states):
+    def decide(_, state):
+        object.__setattr__(state[0] if holder else state, "value", 1)
+
+    decider = Decider(holder([Frozen()]) if holder else Frozen(), decide, nothing, check_states=check_states)
+    with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
+        decider.events_of(1, decider.new_state())
+
+
+def test_a_private_cache_of_a_frozen_initial_state_is_only_logged(caplog):
+    decider = Decider(Frozen(), lambda _, state: object.__setattr__(state, "_total", 1), nothing)
+    decider.events_of(1, decider.new_state())
+    decider.state_of([1])
+    assert "as in a cache" in only_message(caplog)
+
+
+def test_decide_that_puts_its_state_into_the_command_is_logged(caplog):
+    decider = Decider(Line(), lambda command, line: command.notes.append(line.notes), nothing)
+    decider.events_of(Line(), decider.new_state())
+    assert "its Line holds a list of the state" in only_message(caplog)
+
+
+@pytest.mark.anyio
+async def test_no_part_of_an_error_holds_the_state(journal: Journal):
+    @dataclass(slots=True)
+    class FullError(Exception):
+        notes: list[int]
+
+    def decide(rejects, notes):
+        if rejects:
+            raise ExceptionGroup("rules", [FullError(notes)]) from ValueError(notes)
+        return Frozen()
+
+    repository = Repository(journal, Decider([], decide, lambda *_: [1]), Frozen)
+    await repository.execute("a", False)
+    with pytest.raises(ExceptionGroup) as caught:
+        await repository.execute("a", True)
+    caught.value.exceptions[0].notes.clear()
+    caught.value.__cause__.args[0].clear()
+    assert (await repository.load("a")).state == [1]

@@ -1,5 +1,6 @@
 """`Position`: the int that `Journal.read` returns. It remembers its read, so that a condition notices a restore."""
 
+import sys
 from collections.abc import Iterable
 from enum import EnumType
 from typing import Any, Self
@@ -15,6 +16,12 @@ Asked = tuple[tuple[frozenset[str], frozenset[str]], ...]
 # would not do, because other libraries store enums by name. So this metaclass is an `EnumType` that acts like `type`.
 _OF_TYPE = ("__new__", "__prepare__", "__call__", "__setattr__", "__delattr__", "__dir__", "__repr__")
 _Encodable: Any = type("_Encodable", (EnumType,), {name: vars(type)[name] for name in _OF_TYPE})
+
+# These look up the exact class of a value. They are no dependencies, so only those that the program uses are told.
+_YAML_WRITERS = {
+    "yaml": ("SafeDumper", "Dumper", "CSafeDumper", "CDumper"),
+    "ruamel.yaml": ("SafeRepresenter", "Representer", "RoundTripRepresenter"),
+}
 
 
 class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  # mypy cannot follow a call of `type`
@@ -42,6 +49,7 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
         self = super().__new__(cls, number)
         self.bookmark = Bookmark(*bookmark or [number])
         self.asked, self.read_by, self.setbacks = asked, read_by, setbacks
+        _register_with_yaml()
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -56,3 +64,11 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
         return any(
             tags <= other.tags and (not types or frozenset() < other.types <= types) for tags, types in self.asked
         )
+
+
+def _register_with_yaml() -> None:
+    """Let YAML write a position as its number. `add_representer` would detach a dumper from its parent's table."""
+    for module, names in _YAML_WRITERS.items():
+        for name in names if module in sys.modules else ():
+            if writer := getattr(sys.modules[module], name, None):
+                writer.yaml_representers[Position] = writer.yaml_representers[int]

@@ -57,6 +57,12 @@ def test_a_position_acts_as_its_number(use):
     assert use(SEVEN) == use(7)
 
 
+def test_yaml_writes_a_position_as_its_number():
+    yaml = pytest.importorskip("yaml")
+    twice = [Position(7)] * 2
+    assert yaml.safe_dump(twice) == yaml.dump(twice) == "- 7\n- 7\n"
+
+
 def test_a_copy_keeps_the_bookmark():
     assert copy.copy(SEVEN).bookmark == copy.deepcopy(SEVEN).bookmark == (5, 1, 2)
 

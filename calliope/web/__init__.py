@@ -13,9 +13,10 @@ origins.py      the origins that an application lists
 protocol.py     the types of ASGI
 """
 
+from calliope.web.feed_ids import feed_id
 from calliope.web.feeds import feed
 from calliope.web.lifespans import lifespan
 from calliope.web.mounting import mounted
 from calliope.web.stopping import until_stopped
 
-__all__ = ["feed", "lifespan", "mounted", "until_stopped"]
+__all__ = ["feed", "feed_id", "lifespan", "mounted", "until_stopped"]

@@ -12,6 +12,7 @@ from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.events.bookmark import Bookmark
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
+from calliope.limits import checked_number
 from calliope.retention.reader import WholeReader
 from calliope.retention.same_event import bookmark_at, is_same_event, warn_of_uncompared
 from calliope.retention.stream_ends import last_removed
@@ -29,6 +30,21 @@ Numbered = Journal | EventStream[Any] | ReplicatedEventStream[Any] | DerivedStre
 _CLIENT = "a feed's client"
 
 _logger = logging.getLogger(__name__)
+
+
+async def feed_id(events: Numbered, number: int) -> str:
+    """Return a text for `after` of a feed. Unlike the number, it notices a later restore or deletion of its stream.
+
+    Args:
+        events: the journal or the stream of the feed.
+        number: the last position or sequence number that a page shows. Call this when you build that page.
+
+    Raises:
+        TypeError, ValueError: an argument is invalid.
+    """
+    if not isinstance(events, Journal | EventStream | ReplicatedEventStream | DerivedStream):
+        raise TypeError(f"expected the journal or the stream of a feed, not {events!r:.100}")
+    return str(await id_at(events, checked_number("number", number)))
 
 
 async def id_at(events: Numbered, number: int) -> Bookmark:

@@ -66,7 +66,7 @@ def feed(
     request: object,
     query: Callable[[int], Source[T]] | Source[T],
     *,
-    after: int = 0,
+    after: int | str = 0,
     records_of: Numbered | None = None,
     number: Callable[[T], int] | None = None,
     data: Callable[[T], object] = lambda element: element,
@@ -78,13 +78,14 @@ def feed(
     A client that reconnects continues after the last event that it received. The feed ends when the client leaves, the
     query ends or the server is told to stop. If the query fails, the error is logged, and the client receives an event
     named `failure`. So does a client whose last event was replaced, after a restore or a deletion of its stream. An
-    invalid `Last-Event-ID` is answered with 400.
+    invalid id, in `Last-Event-ID` or in `after`, is answered with 400.
 
     Args:
         request: the request of FastAPI, Starlette, Litestar or Django. The response belongs to the same framework.
         query: a function that returns the elements after a number, such as `stream.live_records` or
             `partial(journal.live_records, prefix="order-")`. With `restarts`, a source.
-        after: where a client begins that has not been connected before.
+        after: where a client begins that has not been connected before: a text from `feed_id`. A number above 0 works
+            too, but cannot show a restore, so one warning is logged.
         records_of: for a function of your own: the journal or the stream whose records it yields. The feed checks there
             whether a client can continue.
         number: returns the number of an element, which `query` receives to continue after it. Only a function of your
@@ -102,7 +103,7 @@ def feed(
     last = header(scope_of(request), b"last-event-id")
     if framework_of(request) == "django":
         check_django(is_endless=limit is None)
-    checked_number("after", after)
+    asked = Bookmark.parse(after) if isinstance(after, str) else Bookmark(checked_number("after", after))
     if isinstance(query, Source) != restarts:
         raise TypeError(
             f"expected a function such as `stream.live_records`, or a source and restarts=True, not {query!r:.100} and "
@@ -123,22 +124,33 @@ def feed(
         return _response(request, body(_ALIVE, query.map(lambda element: _message(data(element)))))
     events = _numbered_by(query, records_of)
     number_of = number or _number_in(query, events)
-    start = Bookmark.parse(last) if last else Bookmark(after)
-    if start is None:
-        error = {"error": f"Last-Event-ID must be the id of an event of this feed, not {last!r:.100}"}
+    start = Bookmark.parse(last) if last else asked
+    if start is None or asked is None:
+        name, text = ("after", after) if asked is None else ("Last-Event-ID", last)
+        error = {"error": f"{name} must be the id of an event of this feed, not {text!r:.100}"}
         refusal = Source.single(msgspec.json.encode(error))
         return streaming_response(request, 400, {"content-type": "application/json"}, aiter(refusal))
-    if last and start.number and start.is_bare:
-        warn_of_bare_id("Let the query yield records, convert them with `data`, and pass `records_of`")
+    if start.number and start.is_bare:
+        warn_of_bare_id("Pass `records_of`" if last else "Give the page a text from `feed_id`, and pass it as `after`")
 
     def id_of(element: T) -> Bookmark:
         record = element.record if isinstance(element, DerivedRecord) else element
         found = number_of(element)
         return Bookmark.of(found, record) if isinstance(record, RecordedEvent) else Bookmark(found)
 
+    def message(element: T, found: Bookmark) -> bytes:
+        return f"id: {found}\n".encode() + _message(data(element))
+
+    async def looked_up(events: Numbered, element: T) -> bytes:
+        found = id_of(element)
+        return message(element, await id_at(events, found.number) if found.is_bare else found)
+
     elements = _continued(query, start, id_of) if events is None else query(start.number)
-    messages = elements.map(lambda element: f"id: {id_of(element)}\n".encode() + _message(data(element)))
-    heads = Source.single(start).map_async(partial(_checked_start, events, after), 1)
+    if events is None or number is None:
+        messages = elements.map(lambda element: message(element, id_of(element)))
+    else:
+        messages = elements.map_async(partial(looked_up, events), 1)
+    heads = Source.single(start).map_async(partial(_checked_start, events, asked.number), 1)
     bodies = heads.flat_map(lambda head: body(f"id: {head}\n\n".encode(), messages))
     # A failure names the id too: a client may forget its id when it receives an event before any id.
     return _response(request, bodies.recover(lambda error: [f"id: {start}\n\n".encode(), *_failure(error)]))

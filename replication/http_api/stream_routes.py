@@ -228,8 +228,8 @@ async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmar
     if not start.is_bare:
         return start
     is_checked = flag_in(request, "checked_ids")
-    if start.number and (start is not asked or not (is_checked or text == "now")):
-        warn_of_bare_id("Open the feed with checked_ids=true, and continue after the id or the feed_id of an event")
+    if start.number and (start is not asked or text != "now"):
+        warn_of_bare_id("Open the feed with checked_ids=true, and after `now`, or the id or feed_id of an event")
     return await id_at(events, start.number) if is_checked else start
 
 

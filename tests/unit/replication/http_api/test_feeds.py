@@ -137,7 +137,8 @@ async def test_a_checked_id_is_refused_after_its_stream_began_again(after):
                 assert f"{last} names an event that was replaced" in (await response.json())["error"]
 
 
-async def test_json_lines_continue_after_a_feed_id_and_a_bare_number_is_logged_once(caplog):
+@pytest.mark.parametrize("flag", ["", "&checked_ids=true"])
+async def test_json_lines_continue_after_a_feed_id_and_a_bare_number_is_logged_once(caplog, flag):
     warn_of_bare_id.cache_clear()
     async with api() as berlin:
         for text in "12":
@@ -145,7 +146,7 @@ async def test_json_lines_continue_after_a_feed_id_and_a_bare_number_is_logged_o
         async with feed(berlin, "/feed?checked_ids=true") as response:
             first = await next_element(response)
         for name, warnings in [("feed_id", 0), ("position", 1), ("position", 1)]:
-            async with feed(berlin, f"/feed?after={first[name]}") as response:
+            async with feed(berlin, f"/feed?after={first[name]}{flag}") as response:
                 assert await next_text(response) == "2"
             assert caplog.text.count("checked_ids=true, and") == warnings
 

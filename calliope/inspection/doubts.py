@@ -14,6 +14,16 @@ from calliope.personal.keyring import Keyring
 from calliope.personal.view_list import ViewList
 from calliope.stores.restoring import last_restore
 
+NOT_CHECKED = (
+    "not checked: backups of views, views and copies on which no worker reports, views restored without their offset"
+    " or a moment ago, and the doubts of other replicas (ask each of them)"
+)
+"""What no answer can rule out, because it leaves no trace in this journal."""
+
+_LEFT_BEHIND = (
+    "view {}: it is erased elsewhere, but no worker runs it in {}. Run its projection there, or delete it there and"
+    " call give_up_view (--give-up-view)"
+)
 _UNCONFIRMED = (
     "view {}: no running worker confirms it in {}, so it may have been restored or copied. Ask again while its"
     " projection runs there and on each copy"
@@ -54,6 +64,17 @@ async def doubts_of(journal: Journal, keyring: Keyring, names: Collection[str], 
         if not all(f"projection:{each}" in running for each in divisions.names("projection", name)):
             doubts.append(_NOT_RUNNING.format(name))
     return tuple(sorted(set(doubts)))
+
+
+async def places_left_behind(journal: Journal, erasure: int) -> tuple[str, ...]:
+    """Return the places that hold an erasure up although their projection has carried it out, with the remedy."""
+    reports = {
+        key: each for key, each in (await database_reports(journal)).items() if each.place and not each.is_former
+    }
+    done = {each.name for each in reports.values() if each.report.reflects(erasure)}
+    behind = {key for key, each in reports.items() if each.name in done and not each.report.reflects(erasure)}
+    idle = behind and behind - {each.view_id for each in await heartbeats(journal)}
+    return tuple(sorted({_LEFT_BEHIND.format(reports[key].name, shown(reports[key].place)) for key in idle}))
 
 
 def _of_database(view: ViewReport, beats: list[Heartbeat], erasure: int) -> list[str]:

@@ -3,6 +3,7 @@
 It compares the journal's record of erasures with the report of each projection. It needs neither keys nor views.
 """
 
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -24,6 +25,13 @@ from calliope.journal import Journal
 from calliope.personal.forgetting import Erasure, Erasures, KeysDestroyed, erasure_of
 from calliope.personal.payloads import NO_KEYS
 from calliope.shared_keys.forgotten import Forgotten
+
+_STILL_WAITING = (
+    "only the former places of view %r were given up, and erasures still wait for its present one. Run its projection."
+    " If you deleted the view there too, give it up again"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -59,8 +67,8 @@ async def give_up_view(journal: Journal, name: str) -> None:
     """Declare that the view of a projection is deleted, so that erasures no longer wait for it.
 
     This deletes nothing. If the projection runs again, erasures wait for it again. If it has views in several
-    databases or workers, and some are behind the others, only these are given up. The places from which
-    it has moved are always given up; if it has some, and no erasure waits for it, only these are.
+    databases or workers, and some are behind the others, only these are given up. If it has moved, the first call
+    gives up only its former places.
 
     Raises:
         LookupError: no projection of this name has used the journal; nothing was written.
@@ -76,7 +84,9 @@ async def give_up_view(journal: Journal, name: str) -> None:
     former = [key for key, each in (await database_reports(journal)).items() if each.name == name and each.is_former]
     for view_id in former:
         await delete_database_report(journal, view_id)
-    if former and name not in [each.name for each in await unfinished_views(journal)]:
+    if former:
+        if name in [each.name for each in await unfinished_views(journal)]:
+            _logger.warning(_STILL_WAITING, name)
         return
     numbers = {each.report.erasures for each in await view_reports(journal) if each.name == name}
     if len(numbers) > 1:

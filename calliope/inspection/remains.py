@@ -13,7 +13,7 @@ import anyio
 
 from calliope.domain.projections.erasures.reports import adopt_views
 from calliope.errors import CalliopeError, JournalBusyError
-from calliope.inspection.doubts import doubts_of
+from calliope.inspection.doubts import NOT_CHECKED, doubts_of, places_left_behind
 from calliope.inspection.erasures import UnfinishedView, checked_erasures, personal_views, views_behind
 from calliope.inspection.lost_keys import lost_keys
 from calliope.journal import Journal
@@ -46,8 +46,8 @@ class Remains:
         lost_keys: how many keys the store of keys lacks. They may belong to these people, and exist elsewhere.
         removed_replicas: removed replicas that never confirmed. They do not count, because nothing reaches them.
         lacks_archive: the journal was opened without its archive, whose events may need lost keys.
-        doubts: once all views have reported, what the journal still cannot rule out, each with its remedy: a view
-            that is not running may have been restored or copied. They do not count, but `str` shows them.
+        doubts: what the journal cannot tell about a view, each with its remedy: one that is not running may have been
+            restored, copied or deleted. They do not count, but the text of an empty answer shows them.
     """
 
     keys: int = 0
@@ -64,8 +64,7 @@ class Remains:
         return bool(self.lines())
 
     def __str__(self) -> str:
-        known = self.lines() or ["nothing is known to remain" if self.doubts else "nothing"]
-        return "; ".join([*known, *[f"in doubt: {each}" for each in self.doubts]])
+        return "; ".join(self.lines()) or f"nothing is known to remain{_in_doubt(self)}; {NOT_CHECKED}"
 
     def lines(self) -> list[str]:
         """Return one line of text for each thing that remains."""
@@ -80,6 +79,10 @@ class Remains:
         ]
 
 
+def _in_doubt(remains: Remains) -> str:
+    return "".join(f"; in doubt: {each}" for each in remains.doubts)
+
+
 class ErasureTimeoutError(CalliopeError, TimeoutError):
     """Data of a person remained after the timeout. The erasure continues.
 
@@ -89,7 +92,7 @@ class ErasureTimeoutError(CalliopeError, TimeoutError):
 
     def __init__(self, remains: Remains, timeout: float) -> None:
         self.remains = remains
-        super().__init__(f"personal data remain after {timeout:g} seconds: {remains}")
+        super().__init__(f"personal data remain after {timeout:g} seconds: {remains}{_in_doubt(remains)}")
 
 
 async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
@@ -118,8 +121,9 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
         every_view = tuple([views.get(name, UnfinishedView(name)) for name in reports])
         return Remains(len(key_ids), "", snapshots, every_view, replicas, removed_replicas=removed)
     remains = Remains(views=tuple(views.values()), replicas=replicas, removed_replicas=removed)
+    last = max([each.number for each in theirs], default=0)
     if remains:  # the other questions take longer, and only matter at the end
-        return remains
+        return replace(remains, doubts=await places_left_behind(journal, last))
     try:
         await erasures.keyring.overwrite_destroyed()
     except JournalBusyError as error:
@@ -128,7 +132,6 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
     ledger = await ledger_of(journal.store)
     if journal.reader.archive is None and ledger is not None and any(gap.archive_id for gap in ledger.gaps):
         remains = replace(remains, lacks_archive=True)
-    last = max([each.number for each in theirs], default=0)
     remains = replace(remains, doubts=await doubts_of(journal, erasures.keyring, reports, last))
     lost, shared = await lost_keys(journal), journal.shared_keys
     # The person of a pending key is known, so `_keys_of` has counted it if it matters.
@@ -169,7 +172,7 @@ async def changing_remains(journal: Journal, subjects: Collection[Subject], time
         began = anyio.current_time()
         remains = await remains_of(journal, *subjects)
         now = anyio.current_time()
-        if remains != last:
+        if last is None or (remains, remains.doubts) != (last, last.doubts):
             yield (last := remains)
         if not remains or now >= end:
             return

@@ -9,6 +9,8 @@ import click
 
 from calliope.errors import CalliopeError, KeyStoreError
 from calliope.inspection import Remains, give_up_keys, give_up_view, lost_keys
+from calliope.inspection.doubts import NOT_CHECKED
+from calliope.inspection.erasures import unfinished_views
 from calliope.inspection.remains import changing_remains
 from calliope.journal import Journal
 from calliope.stores.opening import is_on_server, is_there
@@ -105,7 +107,10 @@ async def _give_up(journal: Journal, key_ids: Sequence[str], views: Sequence[str
             echo(f"lost keys given up: {await give_up_keys(journal, *key_ids)}")
         for name in views:
             await give_up_view(journal, name.removeprefix("projection:"))
-            echo(f"erasures no longer wait for the view {printable(name)}")
+            if name.removeprefix("projection:") in [each.name for each in await unfinished_views(journal)]:
+                echo(f"erasures still wait for another place of the view {printable(name)}")
+            else:
+                echo(f"erasures no longer wait for the view {printable(name)}")
     except (LookupError, ValueError) as error:
         raise click.UsageError(f"{error}.") from None
 
@@ -123,8 +128,9 @@ async def _show_until_done(journal: Journal, subjects: Sequence[str], seconds: f
     for replica_id in remains.removed_replicas:
         advice = "run this command on its journal too; delete its keys and views only if nothing in them is needed"
         echo(f"replica {printable(replica_id)} was removed before it confirmed: {advice}")
-    if remains:
-        raise CalliopeError(f"personal data remain: {printable(str(remains))}")
     for doubt in remains.doubts:
         echo(f"in doubt: {printable(doubt)}")
+    if remains:
+        raise CalliopeError(f"personal data remain: {printable(str(remains))}")
+    echo(NOT_CHECKED)
     echo(f"nothing {'is known to remain' if remains.doubts else 'remains'} in this journal, its views and its replicas")

@@ -12,8 +12,10 @@ from calliope import Journal
 from calliope.copying import back_up, restore
 from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection
 from calliope.domain.projections import erasing
+from calliope.domain.projections.erasures.reports import heartbeats
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import give_up_view, remains_of, wait_until_forgotten
+from calliope.inspection.doubts import NOT_CHECKED
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
 from tests import postgres
@@ -24,6 +26,7 @@ from tests.unit.personal.test_erasures_for_operators import forget
 pytestmark = pytest.mark.anyio
 
 PATIENCE = 60
+NOTHING = f"nothing is known to remain; {NOT_CHECKED}"
 
 
 @pytest.fixture
@@ -79,29 +82,79 @@ async def test_a_copy_in_postgresql_counts_apart_from_its_original(journal, post
 
 
 @pytest.mark.parametrize("original", ["runs again", "was deleted"])
-async def test_the_original_on_another_machine_is_named_until_it_runs_or_is_given_up(journal, tmp_path, original):
+async def test_the_original_on_another_machine_is_named_until_it_runs_or_is_given_up(
+    journal, tmp_path, original, monkeypatch
+):
     (away := tmp_path / "away").mkdir()
     await project(journal, away / "view.db")
     copy = shutil.copy(away / "view.db", tmp_path / "view.db")
     hidden = away.rename(tmp_path / "hidden")
     await project(journal, copy)
     if original == "runs again":
-        await project(journal, hidden.rename(away) / "view.db")
+        with monkeypatch.context() as patch:
+            patch.setattr("platform.node", lambda: "another machine")
+            await project(journal, hidden.rename(away) / "view.db")
         away.rename(hidden)
     await journal.forget("17")
     async with running(journal, copy):
         if original == "runs again":
             assert await views_left(journal) == ["members"]
+            with pytest.raises(TimeoutError, match=f"no worker runs it in {away}"):
+                await wait_until_forgotten(journal, "17", timeout=0)
             return
         await until(journal, lambda remains: len(remains.doubts) == 1)
         remains = await remains_of(journal, "17")
         assert not remains
         assert f"moved or copied from {away}" in str(remains)
         await give_up_view(journal, "members")
-        assert str(await remains_of(journal, "17")) == "nothing"
+        assert str(await remains_of(journal, "17")) == NOTHING
     await sign_up(journal)
     await journal.forget("17")
     assert await views_left(journal) == ["members"]
+
+
+@pytest.mark.parametrize("story", ["the original is deleted", "the copy is deleted", "moved back"])
+async def test_a_folder_that_is_gone_is_a_doubt_and_holds_no_erasure_up(journal, tmp_path, story):
+    (first := tmp_path / "first").mkdir()
+    await project(journal, first / "view.db")
+    (shutil.move if story == "moved back" else shutil.copytree)(first, second := tmp_path / "second")
+    await project(journal, second / "view.db")
+    gone, kept = (first, second) if story == "the original is deleted" else (second, first)
+    if story == "moved back":
+        gone.rename(kept)
+    else:
+        shutil.rmtree(gone)
+    await journal.forget("17")
+    await project(journal, kept / "view.db")
+    assert f"moved or copied from {gone}" in str(await wait_until_forgotten(journal, "17", timeout=0))
+
+
+async def test_giving_up_a_former_place_keeps_the_present_one_that_has_not_erased_yet(journal, tmp_path, caplog):
+    (old := tmp_path / "old").mkdir()
+    await project(journal, old / "view.db")
+    await project(journal, old.rename(tmp_path / "new") / "view.db")
+    await journal.forget("17")
+    await give_up_view(journal, "members")
+    assert await views_left(journal) == ["members"]
+    assert "give it up again" in caplog.text
+    await give_up_view(journal, "members")
+    assert await views_left(journal) == []
+
+
+async def test_an_original_that_ran_beside_its_copy_counts_after_it_has_stopped(journal, tmp_path):
+    one, two = (ascii((host, 1, 2, f"/{host}/view.db")) for host in ("one", "two"))
+    async with running(journal, tmp_path / "one.db", place=one):
+        pass
+    copy = shutil.copy(tmp_path / "one.db", tmp_path / "two.db")
+    async with running(journal, tmp_path / "one.db", place=one):
+        with anyio.fail_after(PATIENCE):
+            while not await heartbeats(journal):  # noqa: ASYNC110
+                await anyio.sleep(0.01)
+        async with running(journal, copy, place=two):
+            pass
+    await journal.forget("17")
+    async with running(journal, copy, place=two):
+        assert await views_left(journal) == ["members"]
 
 
 async def test_a_volume_in_a_new_container_stays_one_view(journal, tmp_path, monkeypatch, caplog):
@@ -109,7 +162,7 @@ async def test_a_volume_in_a_new_container_stays_one_view(journal, tmp_path, mon
     monkeypatch.setattr("platform.node", lambda: "next container")
     async with running(journal, tmp_path / "view.db"):
         await journal.forget("17")
-        assert str(await wait_until_forgotten(journal, "17")) == "nothing"
+        assert str(await wait_until_forgotten(journal, "17")) == NOTHING
     assert not caplog.messages
 
 
@@ -123,7 +176,7 @@ async def test_a_running_clone_of_a_disk_is_named_until_it_has_purged_its_own_fi
         async with running(journal, tmp_path / "one.db", place=one):
             await until(journal, lambda remains: remains or "on two" in str(remains))
             may_erase.set()
-            await until(journal, lambda remains: str(remains) == "nothing")
+            await until(journal, lambda remains: str(remains) == NOTHING)
             assert b"ada@example.org" not in clone.read_bytes()
 
 
@@ -138,8 +191,9 @@ async def test_a_restored_view_is_named_until_its_projection_runs(journal, tmp_p
     for answer in (str(remains), result.stdout):
         assert f"view members: no running worker confirms it in {path}" in answer
         assert "nothing remains" not in answer
+        assert NOT_CHECKED in answer
     async with running(journal, path):
-        await until(journal, lambda remains: str(remains) == "nothing")
+        await until(journal, lambda remains: str(remains) == NOTHING)
     assert (await remains_of(journal, "17")).doubts
 
 

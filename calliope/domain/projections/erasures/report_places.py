@@ -27,7 +27,7 @@ from calliope.domain.projections.erasures.reports import (
     save_erasure_report,
     save_worker_report,
 )
-from calliope.domain.projections.sql.places import has_file, lasting, shown
+from calliope.domain.projections.sql.places import has_file, is_on_this_host, lasting, shown
 from calliope.domain.projections.target import Claimable, InMemory
 from calliope.domain.reacting.program import this_program
 from calliope.domain.reacting.workers import keep_renewed
@@ -199,7 +199,10 @@ class _OfDatabase:
             await self._review_others(original_id, view_id, place, is_new=before is None)
 
     async def _review_others(self, original_id: str, view_id: str, place: str, *, is_new: bool) -> None:
-        """Delete the reports of replaced files and of lost copies. Mark the places that a new view may have left."""
+        """Delete the reports of replaced files and of lost copies. Mark the places that the view may have left.
+
+        A folder that this host no longer has may have been renamed, so its place is only marked.
+        """
         for other_id, other in (await database_reports(self._journal)).items():
             if other.name != self._name or other_id == view_id:
                 continue
@@ -210,8 +213,10 @@ class _OfDatabase:
                 if exists is False:
                     _logger.warning(_GONE_COPY, other.name, shown(other.place))
                     await delete_database_report(self._journal, other_id)
-                elif exists is None and is_new:
-                    await save_database_report(self._journal, other_id, other.marked(is_former=True))
+                elif exists is None and (is_new or is_on_this_host(other.place)) and not other.is_former:
+                    running = {each.view_id for each in await heartbeats(self._journal)}
+                    if other_id not in running:
+                        await save_database_report(self._journal, other_id, other.marked(is_former=True))
 
 
 def _copy_id(view_id: str, place: str) -> str:

@@ -47,6 +47,11 @@ def has_file(place: str) -> bool | None:
     return exists if here == place or (exists and lasting(here) == lasting(place)) else None
 
 
+def is_on_this_host(place: str) -> bool:
+    """Return whether a place is that of a file on a machine with this host name."""
+    return len(lasting(place)) == 2 and literal_eval(place)[0] == platform.node()
+
+
 def shown(place: str) -> str:
     """Return a place in words."""
     match lasting(place):

@@ -96,11 +96,15 @@ class CoreAgreement:
         for event in self._waiting.values():
             event.set()
 
+    def required(self, replicas: Replicas) -> int:
+        """Return how many replicas that is among the current members."""
+        return required(replicas, self._core.member_count)
+
     def _is_held(self, log_id: str, number: int, replicas: Replicas) -> bool:
-        return len(self._core.holders(log_id, number)) >= required(replicas, self._core.member_count)
+        return len(self._core.holders(log_id, number)) >= self.required(replicas)
 
     def _error(self, replicas: Replicas, answered: set[str]) -> QuorumTimeoutError:
-        needed = required(replicas, self._core.member_count)  # the members may have changed during the wait
+        needed = self.required(replicas)  # the members may have changed during the wait
         if self._core.is_removed:
             return ReplicaRemovedError(self._core.replica_id, needed, answered)
         reasons = reasons_for(self._core, self._clock(), needed, answered, self.refusals, self.unanswered())

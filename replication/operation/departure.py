@@ -21,6 +21,7 @@ from replication.complaints import printable
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.engine import Engine
 from replication.errors import HandoverError, WriteRefusedError
+from replication.operation.waits import reach_other_processes
 from replication.personal.exchange import KeyExchange
 from replication.personal.handover import KeyHandover
 
@@ -127,6 +128,7 @@ class Departure:
         try:
             with anyio.CancelScope(deadline=max(deadline, anyio.current_time() + LOOK_SECONDS)):
                 await self._journal.gate.drained()
+                await reach_other_processes(self._store)
                 await self._hand_over(keys, deadline, abandon_keys=abandon_keys)
         finally:
             if self._checked is None and not self._core.is_removed:

@@ -138,15 +138,16 @@ class RunningNode:
     async def wait_until_held(self, replicas: Replicas, timeout: float = 5.0) -> None:
         """Wait until enough replicas have durably stored the keys and replicated events that this replica holds now.
 
-        Use it after `persist` on a replicated stream. It does not cover plain streams, which never leave their journal.
+        Use it after `persist` on a replicated stream, in any process. Plain streams never leave their journal.
         The wait includes the keys of personal data, except for replicas that are just carrying out a `forget`.
 
         Args:
             replicas: how many replicas, this one included: a number, "majority" or "all".
-            timeout: how many seconds to wait at most.
+            timeout: how many seconds to wait at most. A journal that does not answer gets at least five.
 
         Raises:
             QuorumTimeoutError: too few replicas confirmed in time. The entries stay stored here and still spread.
+            JournalError: the log cannot be read.
             TypeError, ValueError: `replicas` is not a positive number, "majority" or "all", or `timeout` is not a
                 number of seconds.
 

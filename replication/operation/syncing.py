@@ -23,7 +23,7 @@ from replication.core.replica import ReplicaCore
 from replication.engine.engine import Engine
 from replication.errors import PeerRefusedError, QuorumTimeoutError
 from replication.operation.confirmations import Confirmations
-from replication.operation.waits import Waits
+from replication.operation.waits import Waits, reach_other_processes
 
 PATIENCE_SECONDS = 15.0
 """How long `sync` waits without a connection to a member, or without progress after the exchange has begun again. A
@@ -83,7 +83,7 @@ class Syncing:
     async def sync(self, timeout: float | None) -> None:
         """Fetch, and then send. Without a timeout, wait while the exchange goes on."""
         deadline = inf if timeout is None else anyio.current_time() + timeout
-        await self._reach_other_processes()
+        await reach_other_processes(self._store)
         call = _Call(deadline, has_begun=bool(self._links.connections), dialled_at=self._links.dial_now())
         await self._wait(self._fetch, self._received, call)
         call.has_begun = True
@@ -91,12 +91,6 @@ class Syncing:
         met = set(self._engine.connected)
         await self._wait(partial(self._send, target, met), lambda: self._delivered(target), call)
         await self._confirmations.save()
-
-    async def _reach_other_processes(self) -> None:
-        """Wait until the node has noticed the entries that other processes have written to its journal."""
-        tail = self._store.log_tail
-        page = await self._store.read_log(have=self._store.vector, after=tail.position, bytes_max=1)
-        await tail.wait(page.head - 1)
 
     async def _wait(
         self, step: Callable[[float], Awaitable[None]], progress: Callable[[], object], call: _Call
@@ -123,7 +117,7 @@ class Syncing:
             raise QuorumTimeoutError(2, error.acknowledged, [f"this replica is catching up: {reason}"]) from None
 
     async def _send(self, target: VersionVector, met: set[str], timeout: float) -> None:
-        await self._waits.until_held(2, timeout)
+        await self._waits.until_noticed_is_held(2, timeout)
         # That also counts members that were last heard long ago, while the one that has just answered may be restored.
         while not self._is_held(target, met):
             if not timeout:

@@ -13,7 +13,17 @@ from calliope.stores.replica_store import ReplicaStore
 from crdts.causality.version_vector import LARGE, VersionVector
 from replication.core.agreement import Replicas
 from replication.engine.engine import Engine
+from replication.errors import QuorumTimeoutError
 from replication.personal.exchange import KeyExchange
+
+READ_SECONDS = 5.0
+"""How long a node may read the end of its own log, even if the caller has less time."""
+
+
+async def reach_other_processes(store: ReplicaStore) -> None:
+    """Wait until the node has noticed the entries that other processes have written to its journal."""
+    page = await store.read_log(have=store.vector, after=store.log_tail.position, bytes_max=1)
+    await store.log_tail.wait(page.head - 1)
 
 
 class Waits:
@@ -31,7 +41,18 @@ class Waits:
         self._key_exchange = key_exchange
 
     async def until_held(self, replicas: Replicas, timeout: float) -> None:
-        """Wait until enough replicas have stored all entries that the journal holds now."""
+        """Wait until enough replicas have stored all entries that the journal holds now, from any process."""
+        end = anyio.current_time() + timeout
+        with anyio.move_on_after(max(timeout, READ_SECONDS)) as reading:
+            await reach_other_processes(cast(ReplicaStore, self._journal.store))
+        if reading.cancelled_caught:
+            raise QuorumTimeoutError(
+                self._engine.agreement.required(replicas), (), ["this node cannot read its journal"]
+            )
+        await self.until_noticed_is_held(replicas, max(0.0, end - anyio.current_time()))
+
+    async def until_noticed_is_held(self, replicas: Replicas, timeout: float) -> None:
+        """Wait until enough replicas have stored the entries that this node has noticed."""
         end = anyio.current_time() + timeout
         if self._key_exchange is not None and self._key_exchange.has_keys:
             await self._engine.agreement.caught_up(replicas, timeout)  # a new member may be waiting for keys

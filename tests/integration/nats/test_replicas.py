@@ -32,6 +32,7 @@ from tests.integration.nodes.replicas_on_servers import (
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
     check_that_a_removed_replica_refuses_other_processes,
+    check_that_waits_cover_other_processes,
     check_two_writers_with_one_replica_id,
 )
 from tests.nats import OwnServer, new_journal, own_server, url_of_journal
@@ -320,3 +321,7 @@ async def test_a_node_keeps_its_log_over_restarts_on_one_host(url: str, tmp_path
 
 async def test_a_removed_replica_refuses_other_processes(url: str) -> None:
     await check_that_a_removed_replica_refuses_other_processes(url)
+
+
+async def test_waits_cover_other_processes(url: str) -> None:
+    await check_that_waits_cover_other_processes(url)

@@ -242,3 +242,20 @@ async def check_that_a_removed_replica_refuses_other_processes(url: str) -> None
             await stream.persist(Written("after"))
             await same([berlin, other])
         assert await names(berlin) == ["before", "after"]
+
+
+async def check_that_waits_cover_other_processes(url: str) -> None:
+    """`wait_until_held` and `leave` include a commit that the node has not noticed yet."""
+    async with (
+        Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0") as berlin,
+        Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo,
+        Journal.open(url) as other,
+    ):
+        stream = other.replicated_event_stream("s", Written, replica_id="clerk")
+        for count in range(1, 6):
+            await stream.persist(Written("held"))
+            await oslo.wait_until_held(2, PATIENCE_SECONDS)
+            assert len(await names(berlin)) == count
+        await stream.persist(Written("last"))
+        await oslo.leave(PATIENCE_SECONDS)
+        assert "last" in await names(berlin)

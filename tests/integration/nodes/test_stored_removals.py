@@ -8,7 +8,10 @@ import pytest
 from calliope import Journal, StorageError
 from crdts import GCounter
 from replication import Node
-from tests.integration.nodes.replicas_on_servers import check_that_a_removed_replica_refuses_other_processes
+from tests.integration.nodes.replicas_on_servers import (
+    check_that_a_removed_replica_refuses_other_processes,
+    check_that_waits_cover_other_processes,
+)
 
 pytestmark = pytest.mark.anyio
 
@@ -61,3 +64,7 @@ async def test_the_journal_of_a_removed_replica_still_forgets_a_person(tmp_path)
         before = journal.store.vector
         await journal.forget("ana")
         assert journal.store.vector != before
+
+
+async def test_waits_cover_other_processes(tmp_path):
+    await check_that_waits_cover_other_processes(str(tmp_path / "oslo.db"))

@@ -5,7 +5,9 @@ Connections are recognised by the names of their classes, so no library is impor
 
 import logging
 import os
+import sqlite3
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
@@ -239,7 +241,8 @@ def _check_files(statements: Statements, dialect: str, execute: Callable[[str], 
         for row in execute("PRAGMA database_list").fetchall():
             file = row["file"] if isinstance(row, Mapping) else row[2]  # the application chooses the form of rows
             if file:
-                check_file(Path(os.fsdecode(file)))
+                with suppress(sqlite3.DatabaseError):  # a new file has no header before its first commit
+                    check_file(Path(os.fsdecode(file)))
                 OVERWRITES.look(os.path.realpath(os.fsdecode(file)))
 
 

@@ -43,7 +43,8 @@ class Overwrites:
             _logger.warning(
                 "%s was written by another program than SQLite. If a backup was copied over it while a connection was"
                 " open, it may be a mix of both contents: stop all programs that use it, move it to another folder"
-                " with its -wal, -shm and -journal files, and copy the backup again",
+                " with its -wal, -shm and -journal files, and copy the backup again. To replace a closed database"
+                " without this warning, move it away first",
                 path,
             )
 

@@ -70,6 +70,8 @@ def emptying_of(database: Borrowed, log: Borrowed | None = None) -> Emptying | N
         return known
     if _libc is None or (descriptor := database.descriptor) is None:
         return None
+    if database.part(0, 1) == b"\0":  # it has no commit yet, so a rollback empties it
+        return None
     address = _libc.mmap(None, 1, _READ_AND_WRITE, _PRIVATE, descriptor, 0)
     if address == ctypes.c_void_p(-1).value:
         return None

@@ -80,3 +80,22 @@ async def test_a_relay_reports_a_copy_without_any_add(tmp_path, caplog, anyio_ba
         shutil.copy(backup, path)
         await database.execute("SELECT n FROM t")
     assert caplog.text.count(WARNING) == 1
+
+
+def test_a_large_first_transaction_and_its_rollback_are_no_copy(tmp_path, caplog):
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as connection:
+        for _ in range(2):  # SQLite writes the header last, and a rollback empties the file again
+            connection.executescript("PRAGMA cache_size=5; BEGIN; CREATE TABLE t AS SELECT zeroblob(200000)")
+            Outbox(Placed).create_table(connection)
+            Outbox(Placed).add(connection, "order", Placed(1))
+            connection.rollback()
+    assert not caplog.messages
+
+
+def test_a_template_that_replaces_a_deleted_file_is_not_reported(tmp_path, caplog):
+    template = shop_at(tmp_path / "template.db")
+    for _ in range(2):
+        with closing(sqlite3.connect(path := shutil.copy(template, tmp_path / "shop.db"))) as connection:
+            add_with(connection)
+        path.unlink()
+    assert not caplog.messages

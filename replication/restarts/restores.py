@@ -7,7 +7,8 @@ doubted (`core/quorums/recovery.py`).
 
 A disk image shows no sign. Nor does the mark rule one out: it names only the node's own last entry, and the image may
 lack entries of others. So a checked replica (`core/quorums/unchecked.py`) that stops cleanly writes a random *seal* to
-its journal and to its mark file. If the next start finds it in both, the journal has lost nothing.
+its journal and to its mark file. If the next start finds it in both, the journal has lost nothing. That proves
+nothing if one image can include both, so a mark file that may be on the journal's file system gets no seal.
 """
 
 import os
@@ -21,6 +22,7 @@ from calliope.errors import JournalError
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
+from replication.addresses import is_loopback
 from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
 from replication.core.quorums.unchecked import Unchecked
 from replication.restarts.mark import Mark
@@ -76,6 +78,14 @@ async def note_stop(store: EventStore) -> None:
         await _outdate_copies(store, {})
 
 
+def are_apart(store: EventStore, mark_file: Path) -> bool:
+    """Return whether a journal is on another file system than a mark file. That of a local server is unknown."""
+    if (file := file_of(store)) is not None:
+        return _device(file) != _device(mark_file)
+    hosts = getattr(getattr(store, "address", None), "hosts", [""])  # the stores of servers are optional imports
+    return not any(host[:1] in ("", "/", "@") or is_loopback(host) for host in hosts)
+
+
 def heed_seal(facts: dict[str, bytes], mark: Mark, unchecked: Unchecked) -> None:
     """Count this replica as checked if its journal has the seal of its mark file."""
     if mark.last_seal and facts.get(SEAL) == mark.last_seal.encode():
@@ -97,6 +107,10 @@ async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
         with suppress(PermissionError):  # another user made the file
             os.utime(lock)
         await _remember(store, facts, LOCK_CHANGED, _changed(lock))
+
+
+def _device(file: Path) -> int:
+    return file.stat().st_dev
 
 
 def _changed(lock: Path) -> bytes:

@@ -62,9 +62,7 @@ def doubt_report(doubted: Doubted, own_id: str) -> str:
         return (
             f"reads at a majority rely on replica {name}, and too few members have been there since its start to check"
             " it. If it has lost its disk, or runs on a disk image or a copy, such reads can miss updates: start the"
-            ' missing members, or read at "all". After a first start or a restart, nothing is wrong. With a mark_file'
-            " that no backup includes, on another file system than the journal or on another host than its server, a"
-            " checked replica of this release stays checked after a clean stop"
+            ' missing members, or read at "all". After a first start or a restart, nothing is wrong'
         )
     if doubted.evidence == "proven":
         return (

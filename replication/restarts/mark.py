@@ -39,14 +39,10 @@ class Mark:
 
     Attributes:
         is_missed: whether the mark file shows a clean stop at another entry than the one given to `take`.
-        last_seal: the seal of the last stop (`restores.py`); empty if it left none, and None without a mark file.
-        seal: what `close` writes as the seal of this stop.
     """
 
     def __init__(self, place: str, file: MarkFile | None = None) -> None:
         self.is_missed = False
-        self.last_seal = None if file is None else file.seal
-        self.seal = ""
         self._place = place
         self._file = file
         self._log_id = ""
@@ -95,7 +91,7 @@ class Mark:
             if self._file is not None and self._log_id:
                 try:
                     self._leave_memory()
-                    self._file.write(f"{mark_of(_IN_FILE, self._log_id, self._number)} {self.seal}")
+                    self._file.write(mark_of(_IN_FILE, self._log_id, self._number))
                 except OSError as error:
                     _log.warning("the mark file was not written, so the next start may begin a new log: %s", error)
 

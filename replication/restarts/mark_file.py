@@ -3,9 +3,7 @@
 Only the user knows a place that no backup and no disk image includes, so the user must name the file.
 
 The file contains `HEADER` and one line: `RUNNING` while a node uses it, and the mark after a clean stop. So commits do
-not wait for it. A seal may follow the mark (`restores.py`).
-
-A file that is lost or torn costs one new log and nothing else.
+not wait for it. A file that is lost or torn costs one new log and nothing else.
 """
 
 import os
@@ -55,12 +53,7 @@ class MarkFile:
 
     def said(self, line: str) -> bool:
         """Return whether the file contained this mark, or `RUNNING`, when it was opened."""
-        return self._content == _content_of(f"{line} {self.seal}")
-
-    @property
-    def seal(self) -> str:
-        """The seal that the file contained when it was opened; empty if it had none."""
-        return self._content.removeprefix(HEADER).partition(b" ")[2].strip().decode("ascii", "replace")
+        return self._content == _content_of(line)
 
     @property
     def has_mark(self) -> bool:

@@ -4,11 +4,6 @@ A journal records a restore by `calliope restore` or by SQLite. A plain copy of 
 each start and each stop changes that file, and the journal remembers the time of this change, which no program can set
 or copy. A journal that was only moved to another disk, or given another owner or mode, looks the same. So it is only
 doubted (`core/quorums/recovery.py`).
-
-A disk image shows no sign. Nor does the mark rule one out: it names only the node's own last entry, and the image may
-lack entries of others. So a checked replica (`core/quorums/unchecked.py`) that stops cleanly writes a random *seal* to
-its journal and to its mark file. If the next start finds it in both, the journal has lost nothing. That proves
-nothing if one image can include both, so a mark file that may be on the journal's file system gets no seal.
 """
 
 import os
@@ -22,10 +17,7 @@ from calliope.errors import JournalError
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
-from replication.addresses import is_loopback
 from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
-from replication.core.quorums.unchecked import Unchecked
-from replication.restarts.mark import Mark
 from replication.restarts.node_lock import file_of, lock_file_of
 
 KNOWN_RESTORE = "known_restore"
@@ -34,11 +26,8 @@ KNOWN_RESTORE = "known_restore"
 LOCK_CHANGED = "lock_changed"
 """The name of the fact that says when the last node changed the lock file, in nanoseconds as text."""
 
-SEAL = "seal"
-"""The name of the fact that has the last seal."""
-
 STOP_SECONDS = 5.0
-"""How long a stop waits to store each of these facts."""
+"""How long a stop waits to store that time."""
 
 
 async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
@@ -78,28 +67,6 @@ async def note_stop(store: EventStore) -> None:
         await _outdate_copies(store, {})
 
 
-def are_apart(store: EventStore, mark_file: Path) -> bool:
-    """Return whether a journal is on another file system than a mark file. That of a local server is unknown."""
-    if (file := file_of(store)) is not None:
-        return _device(file) != _device(mark_file)
-    hosts = getattr(getattr(store, "address", None), "hosts", [""])  # the stores of servers are optional imports
-    return not any(host[:1] in ("", "/", "@") or is_loopback(host) for host in hosts)
-
-
-def heed_seal(facts: dict[str, bytes], mark: Mark, unchecked: Unchecked) -> None:
-    """Count this replica as checked if its journal has the seal of its mark file."""
-    if mark.last_seal and facts.get(SEAL) == mark.last_seal.encode():
-        unchecked.trust_journal()
-
-
-async def seal(store: EventStore, mark: Mark, unchecked: Unchecked) -> None:
-    """Seal the journal of a checked replica that acknowledges nothing more. If this fails, it starts unchecked."""
-    if mark.last_seal is not None and unchecked.is_journal_checked():
-        mark.seal = os.urandom(8).hex()
-        with anyio.move_on_after(STOP_SECONDS, shield=True), suppress(JournalError, OSError):
-            await _remember(store, {}, SEAL, mark.seal.encode())
-
-
 async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
     """Change the lock file, so that no earlier copy of the journal fits it. This node must hold the lock."""
     if (file := file_of(store)) is not None:
@@ -107,10 +74,6 @@ async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
         with suppress(PermissionError):  # another user made the file
             os.utime(lock)
         await _remember(store, facts, LOCK_CHANGED, _changed(lock))
-
-
-def _device(file: Path) -> int:
-    return file.stat().st_dev
 
 
 def _changed(lock: Path) -> bytes:

@@ -2,7 +2,7 @@
 
 A disk image looks like a restart, and an empty disk like a first start. Any other member may have the only copy of what
 such a replica has lost. So the replica is *unchecked* until it holds what each member has held at some time since that
-start. Only the seal in a mark file spares it this (`restarts/restores.py`).
+start. A mark file does not spare it this: the mark names only its own entries, and may be restored too.
 
 It counts meanwhile: otherwise an ordinary restart would end all reads while another member is away. The warning does
 not wait for that member, whose return does not mend an earlier read.
@@ -50,15 +50,6 @@ class Unchecked:
     def add(self, peer: str, now: float) -> None:
         """Note that a peer may have started again."""
         self._started_at[peer] = self._last_start = now
-
-    def trust_journal(self) -> None:
-        """Note that this journal has lost nothing since it was last checked."""
-        self._started_at.pop(self._replica_id, None)
-
-    def is_journal_checked(self) -> bool:
-        """Return whether this replica is known to hold all that it has ever acknowledged."""
-        self.update()
-        return self._replica_id not in self._started_at
 
     def hear(self, member: str, at: float, held: VersionVector) -> None:
         """Note what a member held at some time."""

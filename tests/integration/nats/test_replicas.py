@@ -2,14 +2,12 @@
 
 import asyncio
 from pathlib import Path
-from types import SimpleNamespace
 
 import anyio
 import pytest
 
 from calliope import Journal, JournalBusyError, StorageError, StorageFullError
 from calliope.stores.nats import NatsStore
-from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.connection import Pauses
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.reader import NatsReader
@@ -26,7 +24,6 @@ from calliope.testing.everything import everything
 from calliope.testing.log_entries import entries_of, events, operations, whole_log
 from calliope.testing.requests import append_of, writing_of
 from replication import Node
-from replication.restarts.restores import are_apart
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
     check_logs_without_a_mark_file,
@@ -328,8 +325,3 @@ async def test_a_removed_replica_refuses_other_processes(url: str) -> None:
 
 async def test_waits_cover_other_processes(url: str) -> None:
     await check_that_waits_cover_other_processes(url)
-
-
-@pytest.mark.parametrize(("address", "is_apart"), [("nats://db,db2/j", True), ("nats://db,[::1]:4222/j", False)])
-def test_only_a_server_on_another_host_is_apart_from_a_mark_file(address: str, is_apart: bool) -> None:
-    assert are_apart(SimpleNamespace(address=NatsAddress.parse(address)), Path("mark")) == is_apart

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from urllib.parse import urlsplit, urlunsplit
 
 import anyio
@@ -21,7 +20,6 @@ from calliope.testing.log_entries import entries_of, whole_log
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
 from replication.errors import StaleValueError
-from replication.restarts.restores import are_apart
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
     Written,
@@ -376,16 +374,3 @@ async def test_a_removed_replica_refuses_other_processes(url: str) -> None:
 
 async def test_waits_cover_other_processes(url: str) -> None:
     await check_that_waits_cover_other_processes(url)
-
-
-@pytest.mark.parametrize(
-    ("address", "is_apart"),
-    [
-        ("postgresql://db/j", True),
-        ("postgresql://db,localhost/j", False),
-        ("postgresql:///j", False),
-        ("postgresql:///j?host=/run/postgresql", False),
-    ],
-)
-def test_only_a_server_on_another_host_is_apart_from_a_mark_file(address: str, is_apart: bool) -> None:
-    assert are_apart(SimpleNamespace(address=PostgresAddress.parse(address)), Path("mark")) == is_apart

@@ -48,11 +48,6 @@ class NatsAddress:
     replicas: int = 1
     timeout_seconds: float = TIMEOUT_SECONDS
 
-    @property
-    def hosts(self) -> list[str]:
-        """The hosts of the servers."""
-        return [urlsplit(server).hostname or "" for server in self.servers]
-
     @classmethod
     def parse(cls, url: str) -> "NatsAddress":
         """Return the address in a URL: `nats://user:password@host:4222,host2:4222/name?replicas=3&timeout=30`.

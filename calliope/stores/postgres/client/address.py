@@ -106,12 +106,6 @@ class PostgresAddress:
         return cls(conninfo, shown, schema, int(readers), timeout, statement_timeout, durable, read_only, pool_mode)
 
     @property
-    def hosts(self) -> list[str]:
-        """The hosts of the servers, or the folders of their sockets. An empty one stands for libpq's default."""
-        given = conninfo_to_dict(self.conninfo)
-        return str(given.get("hostaddr") or given.get("host", "")).split(",")
-
-    @property
     def channel(self) -> str:
         """The channel on which commits are notified."""
         return f"{self.schema}-journal"

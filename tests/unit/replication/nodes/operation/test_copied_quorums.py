@@ -31,11 +31,6 @@ def anyio_backend():
     return "asyncio"
 
 
-@pytest.fixture
-def mark_on_another_disk(monkeypatch):
-    monkeypatch.setattr(restores, "_device", lambda file: int(file.name == "mark"))
-
-
 @asynccontextmanager
 async def nodes_in(folder, **options_of_b):
     """Yield a function that opens a, b or c. Only a and b have the milk, and "backup" has the files of b without it."""
@@ -286,8 +281,7 @@ async def test_a_replica_catches_up_with_a_member_through_another_one(cluster, c
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("is_image", [False, True])
-@pytest.mark.usefixtures("mark_on_another_disk")
-async def test_a_mark_file_tells_a_restart_from_an_image_that_lacks_only_writes_of_others(
+async def test_a_read_warns_despite_a_mark_file_because_an_image_may_lack_only_writes_of_others(
     tmp_path, caplog, monkeypatch, is_image
 ):
     monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
@@ -303,34 +297,4 @@ async def test_a_mark_file_tells_a_restart_from_an_image_that_lacks_only_writes_
         for run in (1, 2):  # a clean stop of the image proves nothing
             async with node("b") as b, node("c"):
                 assert ("eggs" not in await read(b)) == is_image
-            assert caplog.text.count(UNCHECKED) == run * is_image
-
-
-@pytest.mark.anyio
-@pytest.mark.usefixtures("mark_on_another_disk")
-async def test_a_stored_seal_is_accepted(tmp_path, caplog):
-    sample = json.loads(SAMPLE.with_name("seal-1.json").read_text())
-    async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:
-        content = (tmp_path / "mark").read_text()
-        (tmp_path / "mark").write_text(sample["mark_file"].replace(sample["mark_file"].split()[3], content.split()[3]))
-        async with Journal.open(tmp_path / "b/j.db") as journal:
-            await journal.store.remember("seal", sample["seal"].encode())
-        async with node("b") as b, node("c"):
-            await read(b)
-    assert "replica b" not in caplog.text
-
-
-@pytest.mark.anyio
-async def test_an_image_that_includes_its_mark_file_is_not_trusted(tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
-    async with nodes_in(tmp_path, mark_file=tmp_path / "b/mark") as node:
-        async with node("a") as a:
-            async with node("b") as b, node("c"):
-                await read(b, "all")
-            shutil.copytree(tmp_path / "b", tmp_path / "image")
-            async with node("b"):
-                await add(a, "eggs", replicas=2)
-        shutil.copytree(tmp_path / "image", tmp_path / "b", dirs_exist_ok=True)
-        async with node("b") as b, node("c"):
-            assert "eggs" not in await read(b)
-    assert caplog.text.count(UNCHECKED) == 1
+            assert caplog.text.count(UNCHECKED) == run

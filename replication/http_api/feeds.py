@@ -15,7 +15,8 @@ A client that does not read delays no other client: its feed waits for it, and e
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -24,11 +25,12 @@ from aiohttp import web
 
 from calliope import CalliopeError, Source
 from calliope.limits import POSITION_MAX
-from calliope.runtime.background_tasks import owned
+from calliope.runtime.background_tasks import first_error, owned
 from calliope.web.feed_ids import FeedId
 from replication.complaints import printable
 from replication.http_api.answers import RefusedRequestError, encoded
-from replication.http_api.guard.callers import check_still_admitted, check_token_still_valid, refused_to
+from replication.http_api.guard.callers import SENT_TOKEN, check_still_admitted, check_token_still_valid, refused_to
+from replication.http_api.rights import RIGHTS
 from replication.http_api.tokens import TOKEN
 
 FEEDS_MAX = 256
@@ -52,27 +54,42 @@ class Feeds:
 
     def __init__(self) -> None:
         self.limit: int | None = None
-        self._scopes: set[anyio.CancelScope] = set()
+        self._scopes: dict[anyio.CancelScope, Hashable] = {}
 
     def __len__(self) -> int:
         return len(self._scopes)
 
     @contextmanager
-    def admitted(self) -> Iterator[None]:
+    def admitted(self, caller: Hashable = None) -> Iterator[None]:
         """Count a feed as open for the duration of the block. `end` cancels the block.
 
+        At the limit, the caller with the most feeds loses its newest one to a caller with at least two fewer.
+
         Raises:
-            RefusedRequestError: too many feeds are open.
+            RefusedRequestError: too many feeds are open, or the block was cancelled for the feed of another caller.
         """
-        if len(self._scopes) >= (limit := self.limit or FEEDS_MAX):
-            raise RefusedRequestError(503, f"{limit} feeds are open, which is the limit; try again later")
+        limit = self.limit or FEEDS_MAX
+        refusal = f"{limit} feeds are open, which is the limit; try again later"
+        if len(self._scopes) >= limit and not self._make_room(caller):
+            raise RefusedRequestError(503, refusal)
         scope = anyio.CancelScope()
-        self._scopes.add(scope)
+        self._scopes[scope] = caller
         try:
             with scope:
                 yield
+            if scope.cancelled_caught and scope not in self._scopes:
+                raise RefusedRequestError(503, refusal)
         finally:
-            self._scopes.discard(scope)
+            self._scopes.pop(scope, None)
+
+    def _make_room(self, caller: Hashable) -> bool:
+        counts = Counter(self._scopes.values())
+        newest = max(reversed(self._scopes), key=lambda scope: counts[self._scopes[scope]])
+        if counts[self._scopes[newest]] < counts[caller] + 2:
+            return False
+        del self._scopes[newest]
+        newest.cancel()
+        return True
 
     async def end(self, _: web.Application) -> None:
         """End all feeds."""
@@ -94,16 +111,12 @@ async def feed(
         start: the id to continue after until the first element, if the same URL would begin elsewhere later.
     """
     writer = _Writer(request)
-    with request.app[FEEDS].admitted():
-        await writer.response.prepare(request)
-        if request.method == "HEAD":
-            return writer.response
-        try:
-            await writer.send_all(source, start)
-        except TimeoutError:
-            writer.abort()
-        except ConnectionError:
-            pass  # the client has left
+    try:
+        await writer.serve(source, start)
+    except TimeoutError:
+        writer.abort()
+    except ConnectionError:
+        pass  # the client has left
     return writer.response
 
 
@@ -125,12 +138,25 @@ class _Writer:
         # Without X-Accel-Buffering, nginx holds a feed back until a buffer is full.
         self.response = web.StreamResponse(headers={"Content-Type": content_type, "X-Accel-Buffering": "no"})
 
-    async def send_all(self, source: Source[tuple[FeedId | None, dict[str, Any]]], start: FeedId | None) -> None:
+    async def serve(self, source: Source[tuple[FeedId | None, dict[str, Any]]], start: FeedId | None) -> None:
+        request = self._request
+        try:
+            with request.app[FEEDS].admitted(request.get(SENT_TOKEN) or request.get(RIGHTS)):
+                await self.response.prepare(request)
+                if request.method != "HEAD":
+                    await self._send_all(source, start)
+        except RefusedRequestError as error:
+            if not self.response.prepared:
+                raise
+            await self._fail(error)
+
+    async def _send_all(self, source: Source[tuple[FeedId | None, dict[str, Any]]], start: FeedId | None) -> None:
         try:
             if start is not None and self._is_event_stream:
                 await self._send(f"id: {start}\n\n".encode())
-            async with owned(self._say_alive):
-                await source.run_for_each(self._write)
+            with first_error():  # both tasks can notice a withdrawn token, or a client that has left
+                async with owned(self._say_alive):
+                    await source.run_for_each(self._write)
         except RefusedRequestError as error:
             await self._fail(error)
         except CalliopeError as error:

@@ -18,7 +18,7 @@ from yarl import URL
 
 from calliope.errors import CalliopeError
 from replication.errors import SpaceUnavailableError
-from replication.http_api.access import Handler
+from replication.http_api.access import Handler, sending
 from replication.http_api.answers import RefusedRequestError, answer, refusal
 from replication.http_api.bodies import BODY_BYTES_MAX
 from replication.http_api.guard.tickets import token_of_ticket
@@ -51,6 +51,7 @@ class Routes:
         self._reception = Reception(tables, spaces)
         locked = guarded(secrets.token_bytes(32), lambda transport: None, lambda request: False)
         locked.add_routes(page_routes.routes)
+        locked.middlewares.insert(locked.middlewares.index(sending) + 1, _closing)
         self._locked = _handler_of(locked)
         self._apis: WeakKeyDictionary[OpenSpace, tuple[str | None, Handler]] = WeakKeyDictionary()
 
@@ -83,7 +84,7 @@ class Routes:
         except CalliopeError:  # the hub's own look at the registry logs the reason, which names a path
             return _refused(503, "the registry of the hub cannot be read; see its log")
         if row is None or row.token is None or not _has_token(inner, Tokens(row.token.encode())):
-            return _last(await self._locked(inner))
+            return await self._locked(inner)
         try:
             async with self._spaces.used(row) as space:
                 return await self._serve_in(space, row, inner)
@@ -98,7 +99,7 @@ class Routes:
             try:
                 # The hub ends the listed requests of a replaced token. This check covers the time before.
                 if (now := await self._tables.space(row.name)) is None or now.token != row.token:
-                    return _last(await self._locked(request))
+                    return await self._locked(request)
                 if _adds_data(request) and await space.is_full():
                     return _refused(507, f"the space {row.name!r} is full; nothing was written")
                 return await self._api(space, row)(request)
@@ -142,6 +143,12 @@ async def _leave_expectation(request: web.Request) -> None:
 
 def _refused(status: int, reason: str) -> web.StreamResponse:
     return _last(refusal(RefusedRequestError(status, reason)))
+
+
+@web.middleware
+async def _closing(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Mark an answer as the last one before it is sent, so that its headers say so."""
+    return _last(await handler(request))
 
 
 def _last(response: web.StreamResponse) -> web.StreamResponse:

@@ -137,3 +137,13 @@ async def test_the_workers_of_an_asgi_server_share_one_hub(tmp_path, caplog):
                 assert (await asked(f"{server.url}/sync/spaces/acme/keys/items"))[0] == 401
                 await registry.revoke("acme", "ana")
                 await told(caplog, "this device was revoked")
+
+
+async def test_a_refusal_announces_that_its_connection_closes(tmp_path):
+    async with (
+        hub_in(tmp_path) as hub,
+        aiohttp.request(
+            "GET", f"http://{hub.address}/spaces/acme/keys", headers={"Connection": "keep-alive"}
+        ) as response,
+    ):
+        assert (response.status, response.headers["Connection"]) == (401, "close")

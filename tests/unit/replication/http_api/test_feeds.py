@@ -6,13 +6,14 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import anyio
 import pytest
-from aiohttp import ClientError
+from aiohttp import ClientError, ClientSession
 
 from calliope import CorruptRecordError, UntypedEvent
 from crdts import ORSet
+from replication import Node
 from replication.http_api import feeds
 from replication.http_api.feeds import FEEDS
-from replication.http_api.server import serving
+from replication.http_api.server import Access, serving
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.keys.replicators import written
 
@@ -176,6 +177,45 @@ async def test_feeds_are_bounded_in_number(monkeypatch):
     async with api() as berlin, feed(berlin, "/feed"):
         assert "1 feeds" in (await berlin.get("/feed", 503))["error"]
         await berlin.get("/health")
+
+
+def bearer(token: bytes) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token.decode()}"}
+
+
+async def test_at_the_limit_the_token_with_the_most_feeds_loses_its_newest(monkeypatch):
+    monkeypatch.setattr(feeds, "FEEDS_MAX", 3)
+    ana, ben = b"a" * 32, b"b" * 32
+    async with (
+        Node.open("memory://", replica_id="web") as node,
+        serving(node, "127.0.0.1:0", Access(ana, ben)) as url,
+        ClientSession(url) as client,
+    ):
+        opened = [await client.get("/feed", headers=bearer(token)) for token in (ana, ana, ana, ana, ben, ben, ana)]
+        assert [each.status for each in opened] == [200, 200, 200, 503, 200, 503, 503]
+        assert "3 feeds" in (await next_element(opened[2]))["error"]
+        for each in opened:
+            each.close()
+
+
+async def test_a_busy_feed_ends_with_its_error_when_its_token_is_withdrawn():
+    access, token = Access(), b"a" * 32
+    async with (
+        Node.open("memory://", replica_id="web") as node,
+        serving(node, "127.0.0.1:0", access) as url,
+        ClientSession(url, headers=bearer(token)) as client,
+    ):
+        stream = node.journal.event_stream("ticks", UntypedEvent)
+        for turns in range(6):
+            access.replace(token)
+            response = await client.get("/feed?after=now")
+            await stream.persist(UntypedEvent("Ticked", {}))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            access.replace()
+            await stream.persist(UntypedEvent("Ticked", {}))
+            with anyio.fail_after(PATIENCE_SECONDS):
+                assert "withdrawn" in await response.text()
 
 
 async def test_damage_ends_a_feed_with_an_error():

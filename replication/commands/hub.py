@@ -151,6 +151,19 @@ def revoke(data: str, space: str, device: str) -> None:
     note(f"device {device} of {space} revoked")
 
 
+@hub.command("restored")
+@_folder_option
+@click.argument("space", required=False)
+def restored(data: str, space: str | None) -> None:
+    """Tell the hub that SPACE, or every space, was restored.
+
+    The hub notices restored files by itself, but not a disk image. Each writing device may then bring back, once,
+    removals and the writes of removed devices.
+    """
+    _call(data, lambda registry: registry.note_restore(space))
+    note("the devices may now bring back what the hub has lost")
+
+
 @hub.command("token")
 @_folder_option
 @click.argument("space")

@@ -59,6 +59,9 @@ class Syncing:
         waits: waits until another replica holds everything.
         confirmations: what the members have reported.
         listens: whether other replicas can connect to this one.
+
+    Attributes:
+        sends: False for a reader, from which its hub takes nothing.
     """
 
     def __init__(
@@ -72,6 +75,7 @@ class Syncing:
         *,
         listens: bool,
     ) -> None:
+        self.sends = True
         self._listens = listens
         self._core = core
         self._engine = engine
@@ -89,7 +93,8 @@ class Syncing:
         call.has_begun = True
         target = self._store.vector
         met = set(self._engine.connected)
-        await self._wait(partial(self._send, target, met), lambda: self._delivered(target), call)
+        if self.sends:
+            await self._wait(partial(self._send, target, met), lambda: self._delivered(target), call)
         await self._confirmations.save()
 
     async def _reach_other_processes(self) -> None:

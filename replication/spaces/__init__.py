@@ -5,6 +5,7 @@ Start reading at `hub.py`.
     device ──► `reception` (handshake) ──► `guard` (what it may send) ──► the node of its space
     HTTP   ──► `routes` (token) ─────────────────────────────────────────► the HTTP API of that node
     `registry`: spaces, devices, secrets     `open_spaces`, `space`: open and close nodes     `due`: when to wake one
+    `restores`: what devices may bring back after a restore
 """
 
 from replication.errors import SpaceError, SpaceUnavailableError

@@ -39,6 +39,14 @@ class Folder:
         """Return the file of a space's keys."""
         return self.path / "keys" / space_id / "keys.db"
 
+    def space_ids(self) -> set[str]:
+        """Return the ids of the spaces that have a journal."""
+        return {journal.parent.name for journal in self.path.glob("spaces/*/journal.db")}
+
+    def has_lost_registry(self) -> bool:
+        """Return whether there are journals, but the registry is missing or an empty file."""
+        return not _size(self.registry) and bool(self.space_ids())
+
     def create(self) -> None:
         """Create the folder and an empty file for the registry. Only their owner can read them."""
         self.path.mkdir(0o700, parents=True, exist_ok=True)
@@ -67,6 +75,11 @@ class Folder:
             return ""
         return f"{status.st_size} {status.st_mtime_ns}"
 
+    def is_untouched(self, space_id: str, stamp: str) -> bool:
+        """Return whether a closed journal is the file that got a stamp. A copy keeps only one of its two times."""
+        status = self.journal(space_id).stat()
+        return stamp == self.stamp(space_id) and (os.name != "posix" or status.st_ctime_ns == status.st_mtime_ns)
+
     def file_bytes(self, space_id: str) -> int:
         """Return the size of a journal's file and its write-ahead log."""
         journal = self.journal(space_id)
@@ -80,6 +93,13 @@ class Folder:
         # Not with `sqlite3`: closing its connection would release the locks of the open journal.
         with closing(new_connection(journal, str(journal), apsw.SQLITE_OPEN_READONLY)) as connection:
             return int(connection.execute(query).get)
+
+    def lock_changed(self) -> int:
+        """Return when the lock file was created or changed, in nanoseconds. No copy of the folder keeps this time."""
+        lock = self.path / "hub.lock"
+        if not lock.exists():
+            os.close(open_beside(lock, self.registry))
+        return lock.stat().st_ctime_ns
 
     def has_hub(self) -> bool:
         """Return whether the hub's lock is taken. A hub that starts later reads all that the registry has now."""

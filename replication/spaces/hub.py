@@ -109,6 +109,7 @@ class Hub:
             TypeError, ValueError: an argument is invalid; the error names it.
 
         Entering raises `JournalBusyError` if another hub uses the folder, and `ListenError` if the hub cannot listen.
+        It raises `SpaceError` if the folder has journals of spaces but no registry.
         """
         _check_positive("open_max", open_max, int)
         _check_positive("idle_seconds", idle_seconds, int, float)

@@ -1,17 +1,31 @@
 """The two nodes that spaces add: the hub's own node in a space, and the node of a device that only reads."""
 
-from typing import Self, cast
+import logging
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AsyncExitStack
+from typing import Any, Self, cast
 
 from calliope.errors import ReadOnlyJournalError
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.restoring import last_restore
 from crdts import VersionVector
 from replication.node import Node
+from replication.restarts.mark import Mark
+from replication.restarts.node_lock import file_of, lock_file_of
+from replication.restarts.restores import KNOWN_RESTORE, LOCK_CHANGED
 from replication.transports.protocol import Accept, Connection
 
 HUB_ID = "hub"
 """The replica id of the hub in every space."""
 
+AHEAD_REMEDY = (
+    "the hub takes nothing from a reader. Unless a writing device brings them back, keep the reader's journal,"
+    " and connect a copy of it once as a new writing device"
+)
+
 _NEVER_DIALS = "a hub connects to no address: its devices connect to it"
+
+_log = logging.getLogger("calliope.replication")
 
 
 class Reader(Node):
@@ -22,6 +36,7 @@ class Reader(Node):
     """
 
     _writes = False
+    _has_compared = False
 
     async def __aenter__(self) -> Self:
         if self.journal.keyring is not None:
@@ -30,9 +45,46 @@ class Reader(Node):
         self.journal.gate.close(lambda: ReadOnlyJournalError(refusal))
         return await super().__aenter__()
 
+    def _hear_report(self, peer: str, is_whole: bool) -> None:  # noqa: FBT001 - a callback
+        """Warn if the hub lacks entries when it connects. Later, entries can arrive before its report of them."""
+        self._confirmations.hear(peer, is_whole)
+        if peer != HUB_ID:
+            return
+        report = self._core.peer_reports.of(peer)
+        if report is not None and not self._has_compared and not report.vector.descends(self._core.vector):
+            _log.warning("the reader %s shows writes that its space lacks; %s", self.replica_id, AHEAD_REMEDY)
+        self._has_compared = report is not None and peer in self._engine.connected
+
+    async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        await super()._start(stack, mark, watch)
+        self._engine.tell_of_reports(self._hear_report)
+        self._syncing.sends = False
+
 
 class SpaceNode(Node):
-    """The hub's node in a space."""
+    """The hub's node in a space.
+
+    Attributes:
+        on_restore: called if the journal was restored or copied, before the start overwrites the signs of that.
+        was_touched: whether the file may be a copy. It decides for an empty file, and for a journal of release 0.3.0.
+    """
+
+    on_restore: Callable[[], Awaitable[None]]
+    was_touched = False
+
+    async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        store = self.journal.store
+        facts, is_copy = await cast(ReplicaStore, store).remembered(), self.was_touched
+        if LOCK_CHANGED in facts and (file := file_of(store)) is not None:
+            is_copy = int(facts[LOCK_CHANGED]) != lock_file_of(file).stat().st_ctime_ns
+        if is_copy or (await last_restore(store)).name.encode() != facts.get(KNOWN_RESTORE, b""):
+            await self.on_restore()
+        await super()._start(stack, mark, watch)
+
+    @property
+    def written_log(self) -> str:
+        """The log that the hub writes now."""
+        return cast(ReplicaStore, self.journal.store).log_id
 
     @property
     def held(self) -> VersionVector:

@@ -87,6 +87,7 @@ class OpenSpaces:
                 await self._look()
                 if not has_begun:
                     await self._find_replaced()
+                    await self._report_unknown()
                 has_begun, complaint = True, ""
             except (CalliopeError, OSError) as error:
                 if complaint != (complaint := str(error)):
@@ -190,6 +191,14 @@ class OpenSpaces:
         self._registry.folder.erase(space_id)
         if self._rules.marks is not None:
             (self._rules.marks / space_id).unlink(missing_ok=True)
+
+    async def _report_unknown(self) -> None:
+        """Warn of journals that belong to no space, as after a restore of the registry alone."""
+        folder = self._registry.folder
+        found = await anyio.to_thread.run_sync(folder.space_ids)
+        for space_id in sorted(found - {id_ for (id_,) in await self._tables.rows("SELECT id FROM spaces")}):
+            remedy = "restore a newer registry, or add the space again and move these files to its folder"
+            _log.warning("%s is not served, because the registry lacks its space; %s", folder.journal(space_id), remedy)
 
     async def _find_replaced(self) -> None:
         """Make the spaces due whose journals were restored while no hub ran: they may have other timers now."""

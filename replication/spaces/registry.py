@@ -4,6 +4,7 @@ import os
 import re
 import secrets
 import sqlite3
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Self
@@ -14,6 +15,7 @@ import anyio.to_thread
 from replication.errors import SpaceError
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID
+from replication.spaces.restores import note_folder, settle_if_new, unsettle_all, unsettle_if_lost
 from replication.spaces.tables import Device, DeviceRow, SpaceSummary, Tables
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
@@ -43,7 +45,8 @@ class Registry:
 
         Args:
             folder: the folder.
-            create: whether to create a missing registry. Otherwise entering raises `SpaceError`.
+            create: whether to create a missing registry. Otherwise entering raises `SpaceError`, as it always does if
+                the folder has journals of spaces but no registry.
         """
         if not isinstance(folder, str | os.PathLike):
             raise TypeError(f"folder must be a path, not {folder!r:.100}")
@@ -52,11 +55,21 @@ class Registry:
         return cls(Folder(Path(folder).absolute()), create=create)
 
     async def __aenter__(self) -> Self:
+        if await anyio.to_thread.run_sync(self.folder.has_lost_registry):
+            raise SpaceError(
+                f"the registry {self.folder.registry} is missing or empty, but the folder has journals of spaces;"
+                " nothing was changed. Restore the registry. Without a backup, keep this folder and begin a new one"
+            )
         if self._create:
             await anyio.to_thread.run_sync(self.folder.create)
         elif not self.folder.registry.exists():
             raise SpaceError(f"{self.folder.path} is not the folder of a hub: it has no registry")
         await self.tables.open()
+        try:
+            await self.tables.transaction(lambda connection: note_folder(connection, self.folder.lock_changed()))
+        except BaseException:
+            await self.tables.aclose()
+            raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -75,6 +88,7 @@ class Registry:
                 why = "was deleted, and its old devices could bring its data back" if found[0] else "exists already"
                 raise SpaceError(f"the space {space!r} {why}; choose another name")
             connection.execute("INSERT INTO spaces (name, id) VALUES (?, ?)", (space, secrets.token_hex(12)))
+            unsettle_if_lost(connection, _id_of(connection, space))
 
         await self.tables.transaction(add)
 
@@ -99,6 +113,7 @@ class Registry:
             row = _id_of(connection, space), device, secret, reader
             if not connection.execute("INSERT OR IGNORE INTO devices VALUES (?, ?, ?, ?, 0, NULL)", row).rowcount:
                 raise SpaceError(f"the space {space!r} has or had a device {device!r}; choose another name")
+            settle_if_new(connection, row[0], device)
 
         await self.tables.transaction(add)
         return secret
@@ -119,6 +134,25 @@ class Registry:
 
         await self._change(space, revoke)
 
+    async def note_restore(self, space: str | None = None) -> None:
+        """Tell the hub of a restore that its files do not show, such as that of a disk image. None means all spaces.
+
+        Each writing device may then bring back, once, removals and the writes of removed devices.
+
+        Raises:
+            SpaceError: the space is unknown.
+        """
+
+        def note(connection: sqlite3.Connection) -> None:
+            if space is not None:
+                unsettle_all(connection, _id_of(connection, space))
+                return
+            connection.execute("UPDATE folder SET noted_at = ?", (time.time(),))
+            for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
+                unsettle_all(connection, space_id)
+
+        await self.tables.transaction(note)
+
     async def new_token(self, space: str) -> str:
         """Return a new token for the HTTP API and the web page of a space. The earlier token and its feeds end.
 
@@ -138,7 +172,8 @@ class Registry:
         """
 
         def delete(connection: sqlite3.Connection, space_id: str) -> None:
-            connection.execute("DELETE FROM devices WHERE space = ?", (space_id,))
+            for table in ("devices", "restores", "settled"):
+                connection.execute(f"DELETE FROM {table} WHERE space = ?", (space_id,))
             connection.execute("UPDATE spaces SET is_deleted = 1, token = NULL, due = NULL WHERE id = ?", (space_id,))
 
         await self._change(space, delete, without_hub=self.folder.erase)

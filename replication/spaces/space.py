@@ -27,6 +27,7 @@ from replication.node import Node
 from replication.spaces.due import next_expiry, next_work
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
 from replication.spaces.registry import Registry
+from replication.spaces.restores import unsettle_members
 from replication.spaces.tables import DeviceRow, SpaceRow
 from replication.transports.protocol import Connection
 from replication.transports.room import Room
@@ -224,7 +225,7 @@ class OpenSpace:
         folder.make_room(folder.journal(space_id))
         if rules.keys:
             folder.make_room(folder.keys(space_id))
-        return SpaceNode.open(
+        node = SpaceNode.open(
             folder.journal(space_id),
             replica_id=HUB_ID,
             transport=self.doorway,
@@ -232,6 +233,9 @@ class OpenSpace:
             keys=folder.keys(space_id) if rules.keys else None,
             mark_file=None if rules.marks is None else rules.marks / space_id,
         )
+        node.was_touched = bool(self.row.stamp) and not folder.is_untouched(space_id, self.row.stamp)
+        node.on_restore = lambda: self._tables.transaction(lambda connection: unsettle_members(connection, space_id))
+        return node
 
     async def _until_idle(self) -> bool:
         """Wait until the space is idle or asked to close. Return False if the application may have work left."""

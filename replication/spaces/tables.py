@@ -50,6 +50,13 @@ _SCHEMA = (
     f"PRAGMA user_version = {FORMAT}",
 )
 
+_ADDED = (
+    "CREATE TABLE IF NOT EXISTS folder (lock_changed INTEGER NOT NULL, noted_at REAL)",
+    "CREATE TABLE IF NOT EXISTS restores (space TEXT PRIMARY KEY, noted_at REAL NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS settled (space TEXT, name TEXT, PRIMARY KEY (space, name)) WITHOUT ROWID",
+)
+"""The tables of `restores.py`. Release 0.3.0 lacks and ignores them."""
+
 _PROGRESS = """SELECT (SELECT count(*) FROM spaces), (SELECT coalesce(max(seq), 0) FROM sqlite_sequence),
     (SELECT count(*) FROM devices)"""
 """Never falls, as a tuple: spaces keep their rows, and devices lose theirs only together with a numbered change."""
@@ -221,6 +228,8 @@ class Tables:
                         connection.execute(statement)
             for setting in ("journal_mode = WAL", "synchronous = FULL", "fullfsync = ON", "secure_delete = ON"):
                 connection.execute(f"PRAGMA {setting}")
+            for statement in _ADDED:
+                connection.execute(statement)
             connection.execute(MAIN_FILE).fetchall()
             self._open_file = OpenFile(self._file, self._has_all_rows)
         except BaseException:

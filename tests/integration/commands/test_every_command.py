@@ -52,6 +52,7 @@ USES = {
     "hub revoke": "acme ana --data hub",
     "hub token": "acme --data hub",
     "hub list": "--data hub",
+    "hub restored": "acme --data hub",
     "hub delete-space": "acme --data hub --yes",
 }
 """Arguments with which each command succeeds; {} is the journal."""

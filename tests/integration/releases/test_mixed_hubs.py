@@ -1,5 +1,7 @@
 """A hub serves devices of 0.3.0 and of this release, whichever of the two it runs itself."""
 
+import shutil
+
 import pytest
 
 from tests.integration.releases.driver import Replica, eventually
@@ -53,6 +55,41 @@ def test_a_hub_serves_devices_of_both_releases(releases, site, ledger):
     members = hub.do("members")
     assert (members["till"], members["van"]) == ("removed", "removed")
     has_keys_of(screen, hub)
+
+
+@pytest.mark.parametrize("revokes_first", [False, True])
+def test_old_devices_return_to_the_restored_backup_of_an_old_hub(old, new, site, ledger, tmp_path, revokes_first):
+    site.expected_warnings += ["the hub stops", "revoked", "removed", "after a restore"]
+    hub = site.hub().start(old)
+    hub.do("add_space")
+    till, van = site.device("till", hub).start(old), site.device("van", hub).start(old)
+    screen = site.device("screen", hub, reader=True).start(old)
+    ledger.write(hub, till, van)
+    ledger.settle(hub, till, van)
+    hub.stop()
+    shutil.copytree(tmp_path / "hub", tmp_path / "backup")
+    hub.start(old)
+    ledger.write(hub, till, van)
+    ledger.settle(hub, till, van)
+    van.stop()
+    hub.do("revoke", "van")
+    ledger.add(till, "cart", "milk", replicas="all")
+    has_keys_of(screen, hub)
+    for each in (till, screen, hub):
+        each.stop()
+
+    shutil.rmtree(tmp_path / "hub")
+    shutil.copytree(tmp_path / "backup", tmp_path / "hub")
+    hub.start(new)
+    ledger.add(hub, "cart", "tea")
+    assert sorted(screen.start(old).do("get", "cart", "ORSet", replicas=2)) == ["milk", "tea"]
+    if revokes_first:
+        hub.do("revoke", "van")
+    ledger.settle(hub, till.start(old))
+    has_keys_of(screen, hub)
+    assert hub.do("members")["van"] == "removed"
+    hub.restart(old)
+    ledger.add(till, "cart", "bread", replicas=2)
 
 
 def test_a_hub_is_upgraded_before_a_device_that_was_offline(old, new, site, ledger):

@@ -97,8 +97,9 @@ def write_sample(folder: Path, more: str = "") -> None:
         connection.executescript(SAMPLE.read_text() + more)
 
 
-async def test_a_stored_registry_of_format_1_opens(tmp_path):
-    write_sample(tmp_path / "hub")
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_a_stored_registry_of_format_1_opens(tmp_path, is_restored):
+    write_sample(tmp_path / "hub", SAMPLE.with_name("hub-restores-1.sql").read_text() if is_restored else "")
     async with hub_in(tmp_path) as hub:
         assert [space.name for space in await hub.registry.spaces()] == ["acme"]
         assert await hub.registry.devices("acme") == [

@@ -34,7 +34,6 @@ class Kind(NamedTuple):
 KINDS = {
     "calliope:adopted-view:": Kind(),
     "calliope:answered:": Kind(is_plain=True),
-    "calliope:checksums:": Kind(),
     "calliope:closed:": Kind("always"),
     "calliope:compared-tags": Kind(),
     "calliope:copy": Kind("never"),
@@ -56,8 +55,10 @@ KINDS = {
     "calliope:receptor:": Kind(is_place=True),
     "calliope:restored": Kind(),
     "calliope:restoring": Kind("never"),
+    "calliope:stamps:": Kind(),
     "calliope:timer:": Kind(),
     "calliope:turn:": Kind("never"),
+    "calliope:view-worker:": Kind("never"),
     "calliope:worker:": Kind("never"),
 }
 """The rules by id, or by the start of an id through its second colon."""

@@ -13,29 +13,14 @@ from typing import Generic, TypeVar
 
 import anyio
 
-from calliope.domain.projections.erasure_reports import (
-    LEAVE_SECONDS_MAX,
-    WORKER_RENEW_SECONDS,
-    ErasureReport,
-    ViewReport,
-    adopt_views,
-    delete_database_report,
-    erasure_report,
-    list_view,
-    own_report,
-    save_database_report,
-    save_erasure_report,
-    save_worker_report,
-)
+from calliope.domain.projections.erasures.reports import WORKER_RENEW_SECONDS, ErasureReport
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
 from calliope.domain.projections.rebuild import Rebuild
-from calliope.domain.projections.target import Claimable, Erasable, InMemory, can_rebuild
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
-from calliope.personal.view_list import ListedView
 from calliope.runtime.waking import first_of
 
 View = TypeVar("View")
@@ -79,30 +64,19 @@ class Erasing(Generic[View]):
         if parts.selection.erasures is None:
             await self._announce_no_data()
             return
-        report = await self._view.report() or ErasureReport(0)
-        reflected = (await self._view.read())[1].erasures
-        gone = min(reflected, report.erasures) if self._has_files else reflected
+        report = await self._view.report.load() or ErasureReport(0)
+        reflected = await self._view.erasures()
+        gone = min(reflected, report.erasures) if self._view.purge else reflected
         announced = ErasureReport(gone, report.error if gone == report.erasures else "")
         if not self._can_report:
             _logger.warning(_CANNOT_REPORT, parts.name)
         await self._report(announced)
 
     async def renew(self) -> None:
-        """Tell the journal that this worker still has its view in memory, until cancelled. The view then stays."""
+        """Tell the journal that this worker runs the view, until cancelled."""
         if not self._can_report:
             await anyio.sleep_forever()
-        save = partial(save_worker_report, self._parts.journal, self._parts.name, self._view.target)
-        try:
-            while True:
-                await save(renews=True)
-                await anyio.sleep(WORKER_RENEW_SECONDS)
-        except anyio.get_cancelled_exc_class():
-            with anyio.move_on_after(LEAVE_SECONDS_MAX, shield=True):
-                try:
-                    await save(renews=False)
-                except JournalError as error:
-                    _logger.debug("%s cannot report that it keeps its view: %s", self._parts.log.title, error)
-            raise
+        await self._view.report.renew(WORKER_RENEW_SECONDS, self._view.progress.needs.announce)
 
     async def keep(self, erasures: Erasures) -> None:
         """Wait for the next reason to erase, after one attempt to do all that is left. Repeat that while it fails."""
@@ -124,16 +98,16 @@ class Erasing(Generic[View]):
         if erasures is None:
             return True
         if not await self._view.is_usable():  # the rebuild that it needs will erase, unless that is parked
-            report, parked = await self._view.report(), self._view.progress.parked
+            report, parked = await self._view.report.load(), self._view.progress.parked
             if parked is not None and report is not None and report.erasures < await erasures.count():
                 await self._report(replace(report, error=f"the rebuild is parked at position {parked.position}"))
             return True
         await self._view.check_current()
         failure = await self._erase_rows(erasures)
-        reflected = (await self._view.read())[1].erasures
-        gone = min(reflected, (await self._view.report() or ErasureReport(0)).erasures)
-        remains = await self._erase_files() if gone < reflected and self._has_files else None
-        if self._stop.requested and self._has_files:  # the files may have been left alone
+        reflected = await self._view.erasures()
+        gone = min(reflected, (await self._view.report.load() or ErasureReport(0)).erasures)
+        remains = await self._erase_files() if gone < reflected else None
+        if self._stop.requested and self._view.purge:  # the files may have been left alone
             return True
         failure = failure or remains
         error = "" if failure is None else in_words(failure)
@@ -154,12 +128,12 @@ class Erasing(Generic[View]):
         if parts.selection.may_keep_personal_data:  # the journal was opened without keys, so other workers know better
             return
         try:
-            report = await self._view.report()
+            report = await self._view.report.load()
             is_clean = report is None or not report.has_personal_data
             if not is_clean and not await self._view.is_usable():
                 self._awaits_rebuild = True
             elif not is_clean and await self._drop_earlier_data():
-                is_clean = not self._has_files or await self._erase_files() is None
+                is_clean = await self._erase_files() is None
             if is_clean and not self._stop.requested:
                 await self._report(ErasureReport(0, has_personal_data=False))
         except JournalError as error:  # without the report, tools only say that they do not know this view
@@ -170,11 +144,11 @@ class Erasing(Generic[View]):
         is_declared = self._parts.selection.has_personal_data  # with keeps_personal_data=False
         if is_declared or self._awaits_rebuild or not await self._view.target.offset(self._view.name):
             return True
-        if not can_rebuild(self._view.target):
+        if not self._view.can_rebuild:
             return False
 
         async def is_needed() -> bool:
-            report = await self._view.report()
+            report = await self._view.report.load()
             return report is not None and report.has_personal_data
 
         failure = await Rebuild(self._parts, self._stop).run_if(is_needed, up_to_head=False)
@@ -182,15 +156,11 @@ class Erasing(Generic[View]):
             _logger.warning("%s may keep personal data of earlier code: %s", self._parts.log.title, in_words(failure))
         return failure is None
 
-    @property
-    def _has_files(self) -> bool:
-        return isinstance(self._view.target, Claimable | Erasable)
-
     async def _erase_rows(self, erasures: Erasures) -> Exception | None:
         erasure = await self._unhandled(erasures)
         if erasure is None:
             return None
-        if not can_rebuild(self._view.target):
+        if not self._view.can_rebuild:
             return ProjectionError(self._view.name, f"cannot rebuild its view, and {self._obstacle(erasure)}")
 
         async def is_needed() -> bool:
@@ -205,7 +175,7 @@ class Erasing(Generic[View]):
         """Return the first erasure that the view does not reflect, and that the feed will not pass to a handler."""
         offset, lineage = await self._view.read()
         is_fed = self._parts.handlers.forgotten is not None and self._view.progress.is_fed
-        may_be_late = not can_rebuild(self._view.target)
+        may_be_late = not self._view.can_rebuild
         for erasure in await erasures.after(lineage.erasures):
             is_skipped = erasure.position in self._parts.log.skipped
             if not is_fed or is_skipped or erasure.subjects is None or (erasure.position < offset and not may_be_late):
@@ -224,15 +194,12 @@ class Erasing(Generic[View]):
         return "is not handling events" if parked is None else f"is parked at position {parked.position}"
 
     async def _erase_files(self) -> Exception | None:
-        target = self._view.target
+        if self._view.purge is None:
+            return None
         try:
             async with Rebuild(self._parts, self._stop).turn():  # a rebuild that began earlier has the data too
-                if self._stop.requested:
-                    return None
-                if isinstance(target, Claimable):
-                    await target.purge(self._view.name)
-                elif isinstance(target, Erasable):
-                    await target.erase_deleted()
+                if not self._stop.requested:
+                    await self._view.purge()
         except (*RESTARTS, JournalClosedError):
             raise
         except Exception as error:
@@ -246,32 +213,5 @@ class Erasing(Generic[View]):
                 await anyio.sleep(QUIET_SECONDS)
 
     async def _report(self, report: ErasureReport) -> None:
-        journal, name, target = self._parts.journal, self._parts.name, self._view.target
-        if not self._can_report:
-            return
-        has_own = report.has_personal_data and await self._report_own(report)
-        shared = await erasure_report(journal, name)
-        # A view that is behind holds erasures up with its own report, and only for as long as it exists.
-        if report != shared and not (has_own and shared is not None and shared.erasures > report.erasures):
-            await save_erasure_report(journal, name, report)
-        if report.has_personal_data and not isinstance(target, Claimable):
-            await list_view(journal, ListedView(name), is_new=shared is None or not shared.has_personal_data)
-        if not report.has_personal_data and isinstance(target, Claimable) and (view_id := await target.view_id(name)):
-            await delete_database_report(journal, (await own_report(journal, view_id, target.place()))[0])
-
-    async def _report_own(self, report: ErasureReport) -> bool:
-        """Save the report of this view apart from that of its projection; return False if it can have none."""
-        journal, name, target = self._parts.journal, self._parts.name, self._view.target
-        if isinstance(target, InMemory):
-            await save_worker_report(journal, name, target, report)
-        elif isinstance(target, Claimable):
-            original_id, place = await target.view_id(name, create=True), target.place()
-            view_id, own = await own_report(journal, original_id, place)
-            if own is None:  # after a restore, only the list tells a copy from its original
-                await adopt_views(journal)
-                view_id, own = await own_report(journal, original_id, place)
-            saved = report if own is None else own.report
-            # A higher number is that of a faster worker, unless the view has gone back to a backup.
-            if not report.erasures < saved.erasures <= (await self._view.read())[1].erasures:
-                await save_database_report(journal, view_id, ViewReport(name, "", report, place), original_id)
-        return isinstance(target, InMemory | Claimable)
+        if self._can_report:
+            await self._view.report.save(report)

@@ -5,7 +5,7 @@ counts exactly once. `AtLeastOnce` first calls the handlers and then saves the o
 them.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from copy import copy
 from typing import Any, Generic, Protocol, Self, TypeVar, runtime_checkable
@@ -15,9 +15,7 @@ import anyio
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import Lineage, anchor_of
 from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queueing
-from calliope.domain.projections.replay_trial import Step, holds_more
 from calliope.domain.reacting.leader_election import Turn
-from calliope.domain.reacting.user_calls import finish
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
 
@@ -139,8 +137,12 @@ class Claimable(Protocol):
         """Return the random id that the view keeps; empty if it has none, and `create` is not set."""
         ...
 
-    def place(self) -> str:
-        """Return a text that no other existing view of the projection has; empty if there is no such text."""
+    async def locate(self) -> str:
+        """Return the place of the view, see `sql/places.py`; empty if it is unknown."""
+        ...
+
+    async def has_place(self, place: str) -> bool | None:
+        """Return whether the place of another view still exists; None if that cannot be seen from here."""
         ...
 
     async def switch_after(self, name: str, rebuilt: Target[Any], finish: Callable[[int], Awaitable[bool]]) -> bool:
@@ -159,9 +161,23 @@ class Claimable(Protocol):
         ...
 
 
+def saves_lineage(target: object) -> bool:
+    """Return whether a target has a place for a lineage."""
+    return (
+        isinstance(target.offsets, LineageStore) if isinstance(target, AtLeastOnce) else isinstance(target, Traceable)
+    )
+
+
 def can_rebuild(target: object) -> bool:
     """Return whether a target can be rebuilt. For a `SqlView` that depends on the database."""
     return isinstance(target, Rebuildable) and getattr(target, "can_rebuild", True)
+
+
+def purge_of(target: object, name: str) -> Callable[[], Awaitable[None]] | None:
+    """Return the function that erases deleted data from the files of a projection's target; None if it has none."""
+    if isinstance(target, Claimable):
+        return lambda: target.purge(name)
+    return target.erase_deleted if isinstance(target, Erasable) else None
 
 
 class InMemory(Generic[View]):
@@ -205,13 +221,6 @@ class InMemory(Generic[View]):
             yield transaction
         finally:
             self._offset, self._lineage = transaction.reached, transaction.lineage or self._lineage
-
-    async def uncleared(self, name: str, clearing: Sequence[Step], handling: Sequence[Step]) -> str:
-        """Try a replay in a new view; see `Triable`."""
-        view, new = self._make(), self._make()
-        for step in (*handling, *clearing) if view is not new else ():
-            await finish(step(view))
-        return "all that the handlers store" if holds_more(view, new) else ""
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[InMemory[View]]":

@@ -2,6 +2,7 @@
 
 registry.db               spaces, devices, secrets and tokens
 hub.lock                  locked while a hub runs
+last-change               the number of the last revocation, token or deletion, which an older registry lacks
 spaces/ID/journal.db      the journal of a space; the application can keep its views next to it
 keys/ID/keys.db           its keys of personal data, apart from the journal so that a backup can leave them out
 """
@@ -9,7 +10,7 @@ keys/ID/keys.db           its keys of personal data, apart from the journal so t
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -78,7 +79,9 @@ class Folder:
     def is_untouched(self, space_id: str, stamp: str) -> bool:
         """Return whether a closed journal is the file that got a stamp. A copy keeps only one of its two times."""
         status = self.journal(space_id).stat()
-        return stamp == self.stamp(space_id) and (os.name != "posix" or status.st_ctime_ns == status.st_mtime_ns)
+        was_killed = self.file_bytes(space_id) > status.st_size
+        fits = was_killed or stamp in ("created", "has work", self.stamp(space_id))
+        return fits and status.st_size > 0 and (os.name != "posix" or status.st_ctime_ns == status.st_mtime_ns)
 
     def file_bytes(self, space_id: str) -> int:
         """Return the size of a journal's file and its write-ahead log."""
@@ -100,6 +103,18 @@ class Folder:
         if not lock.exists():
             os.close(open_beside(lock, self.registry))
         return lock.stat().st_ctime_ns
+
+    def last_change(self) -> int:
+        """Return the number that `note_change` has written; 0 if there is none."""
+        try:
+            return int((self.path / "last-change").read_bytes())
+        except (FileNotFoundError, ValueError):
+            return 0
+
+    def note_change(self, number: int) -> None:
+        """Write the number of a change that the registry has committed. A full disk must not fail that change."""
+        with suppress(OSError), open(open_beside(self.path / "last-change", self.registry), "wb") as file:
+            file.write(b"%020d\n" % number)
 
     def has_hub(self) -> bool:
         """Return whether the hub's lock is taken. A hub that starts later reads all that the registry has now."""

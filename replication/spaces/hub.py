@@ -138,6 +138,7 @@ class Hub:
         async with AsyncExitStack() as stack:
             await stack.enter_async_context(self.registry)
             stack.enter_context(await self._lock())
+            await self.registry.tables.rows("UPDATE folder SET must_warn = 0 WHERE must_warn")
             if self._rules.marks is not None:
                 self._rules.marks.mkdir(0o700, parents=True, exist_ok=True)
             tasks = await stack.enter_async_context(OwnedTasks())

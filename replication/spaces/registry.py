@@ -1,5 +1,6 @@
 """`Registry`: the spaces and devices of a hub. Any process can change them, whether the hub runs or not."""
 
+import logging
 import os
 import re
 import secrets
@@ -15,7 +16,7 @@ import anyio.to_thread
 from replication.errors import SpaceError
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID
-from replication.spaces.restores import note_folder, settle_if_new, unsettle_all, unsettle_if_lost
+from replication.spaces.restores import REGISTRY_REMEDY, note_folder, settle_if_new, unsettle_all, unsettle_if_lost
 from replication.spaces.tables import Device, DeviceRow, SpaceSummary, Tables
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
@@ -23,6 +24,8 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 
 CONFIRMING_SECONDS = 120.0
 """How long a change waits for the hub. A deleted space first lets its jobs end."""
+
+_log = logging.getLogger("calliope.hub")
 
 
 class Registry:
@@ -66,7 +69,8 @@ class Registry:
             raise SpaceError(f"{self.folder.path} is not the folder of a hub: it has no registry")
         await self.tables.open()
         try:
-            await self.tables.transaction(lambda connection: note_folder(connection, self.folder.lock_changed()))
+            if await self.tables.transaction(lambda connection: note_folder(connection, self.folder)):
+                _log.warning("%s looks restored or copied: %s", self.folder.registry, REGISTRY_REMEDY)
         except BaseException:
             await self.tables.aclose()
             raise
@@ -152,6 +156,7 @@ class Registry:
                 unsettle_all(connection, space_id)
 
         await self.tables.transaction(note)
+        _log.warning("after a restore: %s", REGISTRY_REMEDY)
 
     async def new_token(self, space: str) -> str:
         """Return a new token for the HTTP API and the web page of a space. The earlier token and its feeds end.
@@ -215,6 +220,7 @@ class Registry:
 
         space_id, number = await self.tables.transaction(store)
         self.on_change()
+        await anyio.to_thread.run_sync(self.folder.note_change, number or 0)
         with anyio.move_on_after(CONFIRMING_SECONDS):
             while await self.tables.rows("SELECT 1 FROM changes WHERE number = ?", number):
                 if not self.folder.has_hub():  # the row stays for the next hub, in case this process is killed now

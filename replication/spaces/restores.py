@@ -16,11 +16,17 @@ import time
 from crdts import VersionVector
 from replication.core.members.inherited import has_more_fences
 from replication.core.messages import Digest
+from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, SpaceNode
 from replication.spaces.tables import Tables
 
 ADDING_SECONDS = 30 * 86_400
 """For how long after a restore an added space or device may be one that the registry has lost."""
+
+REGISTRY_REMEDY = (
+    "a restored registry makes revoked secrets and replaced tokens valid again; repeat each"
+    " `calliope hub revoke`, `token` and `delete-space` since its backup"
+)
 
 
 def unsettle_members(connection: sqlite3.Connection, space_id: str) -> None:
@@ -38,15 +44,27 @@ def unsettle_all(connection: sqlite3.Connection, space_id: str) -> None:
     connection.execute("REPLACE INTO restores VALUES (?, ?)", (space_id, time.time()))
 
 
-def note_folder(connection: sqlite3.Connection, lock_changed: int) -> None:
-    """Note a restore of all spaces if the folder is a copy. Some of them may have no journal that could show it."""
+def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
+    """Note a restore of all spaces if the folder is a copy. Some of them may have no journal that could show it.
+
+    Return whether the folder, or the registry alone, was restored since a hub last started.
+    """
+    lock_changed = folder.lock_changed()
     known = connection.execute("SELECT lock_changed FROM folder").fetchone()
     if known is None:
-        connection.execute("INSERT INTO folder VALUES (?, NULL)", (lock_changed,))
+        connection.execute("INSERT INTO folder VALUES (?, NULL, 0)", (lock_changed,))
     elif known[0] != lock_changed:
-        connection.execute("UPDATE folder SET lock_changed = ?, noted_at = ?", (lock_changed, time.time()))
+        connection.execute(
+            "UPDATE folder SET lock_changed = ?, noted_at = ?, must_warn = 1", (lock_changed, time.time())
+        )
         for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
             unsettle_members(connection, space_id)
+    [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
+    if number < (last := folder.last_change()):
+        connection.execute("UPDATE folder SET noted_at = ?, must_warn = 1", (time.time(),))
+        connection.execute("DELETE FROM sqlite_sequence WHERE name = 'changes'")
+        connection.execute("INSERT INTO sqlite_sequence VALUES ('changes', ?)", (last,))
+    return bool(connection.execute("SELECT must_warn FROM folder").fetchone()[0])
 
 
 def unsettle_if_lost(connection: sqlite3.Connection, space_id: str) -> None:

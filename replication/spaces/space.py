@@ -27,7 +27,7 @@ from replication.node import Node
 from replication.spaces.due import next_expiry, next_work
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
 from replication.spaces.registry import Registry
-from replication.spaces.restores import unsettle_members
+from replication.spaces.restores import REGISTRY_REMEDY, unsettle_members
 from replication.spaces.tables import DeviceRow, SpaceRow
 from replication.transports.protocol import Connection
 from replication.transports.room import Room
@@ -234,8 +234,12 @@ class OpenSpace:
             mark_file=None if rules.marks is None else rules.marks / space_id,
         )
         node.was_touched = bool(self.row.stamp) and not folder.is_untouched(space_id, self.row.stamp)
-        node.on_restore = lambda: self._tables.transaction(lambda connection: unsettle_members(connection, space_id))
+        node.on_restore = self._note_restore
         return node
+
+    async def _note_restore(self) -> None:
+        _log.warning("after a restore or copy of the space %s, check its devices: %s", self.row.name, REGISTRY_REMEDY)
+        await self._tables.transaction(lambda connection: unsettle_members(connection, self.row.id))
 
     async def _until_idle(self) -> bool:
         """Wait until the space is idle or asked to close. Return False if the application may have work left."""

@@ -53,4 +53,8 @@ async def told(caplog, reason: str) -> None:
 
 
 def files_in(hub: Hub) -> set[str]:
-    return {file.name for file in hub.registry.folder.path.rglob("*") if not file.name.startswith("registry.db")}
+    return {
+        file.name
+        for file in hub.registry.folder.path.rglob("*")
+        if not file.name.startswith(("registry.db", "last-change"))
+    }

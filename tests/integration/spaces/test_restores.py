@@ -322,3 +322,62 @@ async def test_a_journal_that_an_older_registry_lacks_is_reported_and_can_be_ser
     old.journal.parent.rename(new.journal.parent)
     async with site.hub() as hub:
         assert await items_at(hub, "acme") == {"till monday"}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("case", ["revoked in time", "van returns first", "van returns last"])
+async def test_a_device_whose_revocation_was_lost_cannot_lock_out_another_for_good(site, caplog, case):
+    await site.lose_tuesday()
+    async with site.hub() as hub:
+        if case == "van returns first":
+            await site.visit(hub, "van")
+        async with site.device(hub, "van", peers=[], offline=True) as van:
+            await add(van, "unsent")
+        async with site.device(hub, "tablet", peers=[], offline=True) as tablet:
+            await tablet.remove("van")
+        name = "van"
+        if case != "revoked in time":
+            await site.visit(hub, "tablet")
+            assert "brings back the removal of ['van']" in caplog.text
+            name = "spare"
+            shutil.copy(site.folder / "van.db", site.folder / "spare.db")
+        await hub.registry.revoke("acme", "tablet")
+        if name == "spare":
+            await hub.registry.note_restore("acme")
+            await site.admit(hub, name)
+        for each in (name, "till"):
+            await site.visit(hub, each)
+        for each in (name, "till", "screen"):
+            assert await site.visit(hub, each) == TUESDAY | {"unsent"}
+
+
+@pytest.mark.parametrize("restored", ["nothing", "folder", "registry", "sample"])
+async def test_a_restored_registry_warns_until_a_hub_has_started(site, caplog, restored):
+    folder = site.folder / "hub"
+    async with site.hub() as hub:
+        await site.admit(hub, "till")
+    site.back_up()
+    async with Registry.open(folder) as registry:
+        await registry.new_token("acme")
+    if restored == "folder":
+        site.restore()
+    elif restored == "registry":
+        shutil.copy(site.folder / "backup" / "registry.db", folder)
+    elif restored == "sample":
+        shutil.copy(Path(__file__).parents[2] / "data/stored/hub-last-change-1.txt", folder / "last-change")
+    for opened, warns in (Registry.open(folder), True), (site.hub(), True), (site.hub(), False):
+        caplog.clear()
+        async with opened:
+            assert ("valid again; repeat" in caplog.text) == (warns and restored != "nothing")
+
+
+@pytest.mark.parametrize(
+    ("stamp", "journal", "wal", "is_untouched"),
+    [("1 1", "x", "x", True), ("has work", "x", "", True), ("1 1", "x", "", False), ("created", "", "", False)],
+)
+def test_a_journal_that_got_no_stamp_at_its_end_is_no_copy(tmp_path, stamp, journal, wal, is_untouched):
+    folder = Registry.open(tmp_path).folder
+    folder.make_room(file := folder.journal("id"))
+    file.write_text(journal)
+    file.with_name("journal.db-wal").write_text(wal)
+    assert folder.is_untouched("id", stamp) == is_untouched

@@ -1,9 +1,11 @@
 """`Registry`: the spaces and devices of a hub. Any process can change them, whether the hub runs or not."""
 
+import logging
 import os
 import re
 import secrets
 import sqlite3
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Self
@@ -14,6 +16,7 @@ import anyio.to_thread
 from replication.errors import SpaceError
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID
+from replication.spaces.restores import REGISTRY_REMEDY, note_folder, settle_if_new, unsettle_all, unsettle_if_lost
 from replication.spaces.tables import Device, DeviceRow, SpaceSummary, Tables
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
@@ -21,6 +24,8 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 
 CONFIRMING_SECONDS = 120.0
 """How long a change waits for the hub. A deleted space first lets its jobs end."""
+
+_log = logging.getLogger("calliope.hub")
 
 
 class Registry:
@@ -43,7 +48,8 @@ class Registry:
 
         Args:
             folder: the folder.
-            create: whether to create a missing registry. Otherwise entering raises `SpaceError`.
+            create: whether to create a missing registry. Otherwise entering raises `SpaceError`, as it always does if
+                the folder has journals of spaces but no registry.
         """
         if not isinstance(folder, str | os.PathLike):
             raise TypeError(f"folder must be a path, not {folder!r:.100}")
@@ -52,11 +58,22 @@ class Registry:
         return cls(Folder(Path(folder).absolute()), create=create)
 
     async def __aenter__(self) -> Self:
+        if await anyio.to_thread.run_sync(self.folder.has_lost_registry):
+            raise SpaceError(
+                f"the registry {self.folder.registry} is missing or empty, but the folder has journals of spaces;"
+                " nothing was changed. Restore the registry. Without a backup, keep this folder and begin a new one"
+            )
         if self._create:
             await anyio.to_thread.run_sync(self.folder.create)
         elif not self.folder.registry.exists():
             raise SpaceError(f"{self.folder.path} is not the folder of a hub: it has no registry")
         await self.tables.open()
+        try:
+            if await self.tables.transaction(lambda connection: note_folder(connection, self.folder)):
+                _log.warning("%s looks restored or copied: %s", self.folder.registry, REGISTRY_REMEDY)
+        except BaseException:
+            await self.tables.aclose()
+            raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -75,6 +92,7 @@ class Registry:
                 why = "was deleted, and its old devices could bring its data back" if found[0] else "exists already"
                 raise SpaceError(f"the space {space!r} {why}; choose another name")
             connection.execute("INSERT INTO spaces (name, id) VALUES (?, ?)", (space, secrets.token_hex(12)))
+            unsettle_if_lost(connection, _id_of(connection, space))
 
         await self.tables.transaction(add)
 
@@ -99,6 +117,7 @@ class Registry:
             row = _id_of(connection, space), device, secret, reader
             if not connection.execute("INSERT OR IGNORE INTO devices VALUES (?, ?, ?, ?, 0, NULL)", row).rowcount:
                 raise SpaceError(f"the space {space!r} has or had a device {device!r}; choose another name")
+            settle_if_new(connection, row[0], device)
 
         await self.tables.transaction(add)
         return secret
@@ -119,6 +138,26 @@ class Registry:
 
         await self._change(space, revoke)
 
+    async def note_restore(self, space: str | None = None) -> None:
+        """Tell the hub of a restore that its files do not show, such as that of a disk image. None means all spaces.
+
+        Each writing device may then bring back, once, removals and the writes of removed devices.
+
+        Raises:
+            SpaceError: the space is unknown.
+        """
+
+        def note(connection: sqlite3.Connection) -> None:
+            if space is not None:
+                unsettle_all(connection, _id_of(connection, space))
+                return
+            connection.execute("UPDATE folder SET noted_at = ?", (time.time(),))
+            for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
+                unsettle_all(connection, space_id)
+
+        await self.tables.transaction(note)
+        _log.warning("after a restore: %s", REGISTRY_REMEDY)
+
     async def new_token(self, space: str) -> str:
         """Return a new token for the HTTP API and the web page of a space. The earlier token and its feeds end.
 
@@ -138,7 +177,8 @@ class Registry:
         """
 
         def delete(connection: sqlite3.Connection, space_id: str) -> None:
-            connection.execute("DELETE FROM devices WHERE space = ?", (space_id,))
+            for table in ("devices", "restores", "settled"):
+                connection.execute(f"DELETE FROM {table} WHERE space = ?", (space_id,))
             connection.execute("UPDATE spaces SET is_deleted = 1, token = NULL, due = NULL WHERE id = ?", (space_id,))
 
         await self._change(space, delete, without_hub=self.folder.erase)
@@ -180,6 +220,7 @@ class Registry:
 
         space_id, number = await self.tables.transaction(store)
         self.on_change()
+        await anyio.to_thread.run_sync(self.folder.note_change, number or 0)
         with anyio.move_on_after(CONFIRMING_SECONDS):
             while await self.tables.rows("SELECT 1 FROM changes WHERE number = ?", number):
                 if not self.folder.has_hub():  # the row stays for the next hub, in case this process is killed now

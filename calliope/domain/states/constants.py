@@ -62,6 +62,21 @@ def _is_default(base: type, name: str, value: Any) -> bool:
 
 def named_by(*code: Any) -> Iterator[tuple[str, Any]]:
     """Yield the names and values that functions or classes use, themselves or through other code of their modules."""
+    for function in _functions_of(code):
+        yield from _variables_of(function)
+
+
+def may_change_frozen(*code: Any) -> bool:
+    """Return whether the code that `named_by` reads has the means to change a frozen object after its creation."""
+    codes = [function.__code__ for function in _functions_of(code)]
+    for each in codes:
+        if not {"__setattr__", "force_setattr"}.isdisjoint(each.co_names):
+            return True
+        codes += [inner for inner in each.co_consts if isinstance(inner, CodeType)]
+    return False
+
+
+def _functions_of(code: tuple[Any, ...]) -> Iterator[FunctionType]:
     waiting: list[Any] = [each.func if isinstance(each, partial) else each for each in code]
     waiting = [each.__func__ if isinstance(each, MethodType) else each for each in waiting]
     modules, seen = {getattr(each, "__module__", None) for each in waiting}, set[int]()
@@ -72,9 +87,8 @@ def named_by(*code: Any) -> Iterator[tuple[str, Any]]:
         if isinstance(each, type):
             waiting += [value for name, value in vars(each).items() if not name.startswith("__")]
             continue
-        for name, value in _variables_of(each):
-            waiting.append(value)
-            yield name, value
+        waiting += [value for _, value in _variables_of(each)]
+        yield each
 
 
 def _variables_of(function: FunctionType) -> list[tuple[str, Any]]:

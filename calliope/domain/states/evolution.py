@@ -25,6 +25,7 @@ from calliope.domain.states.constants import (
     is_empty,
     is_sentinel,
     is_token,
+    may_change_frozen,
     named_by,
     services_in,
 )
@@ -104,6 +105,7 @@ class Evolution(Generic[State, Event]):
         services, self._watch = self._noted_services(), None
         if check_states is not False:
             self._watch = Watch(initial, self._constants, services, self._reports, has_limit=check_states is None)
+            self._watch.trusts_frozen = not (check_states or may_change_frozen(evolve, reader, type(initial)))
 
     def __reduce__(self) -> tuple[Any, ...]:
         again = partial(Evolution, check_states=self._check_states)

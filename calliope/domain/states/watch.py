@@ -13,8 +13,10 @@ constants with `is`, and loading would copy the state for each event.
 
 import logging
 import warnings
+from collections import Counter
 from collections.abc import Callable, Iterable
 from math import inf
+from sys import getrefcount
 from typing import Any, TypeVar
 
 from calliope.domain.errors import SharedStateWarning
@@ -62,7 +64,7 @@ _CACHED = (
     " results from the stored events. Use a plain property, or make both immutable. If the value is always up to date"
 )
 _HANDED_OUT = (
-    "after {}, its {} holds a {} of the state, through which the caller can change the state. Hand out a copy, or read"
+    "after {}, {} holds a {} of the state, through which the caller can change the state. Hand out a copy, or read"
     " the state of the result. If it is never used later"
 )
 _logger = logging.getLogger(__name__)
@@ -105,10 +107,14 @@ class Watch:
         services: the objects that all states share, and that may change.
         reports: gets the findings.
         has_limit: whether a large mutable state is reported instead of checked.
+
+    Attributes:
+        trusts_frozen: whether a reader of a frozen state is checked only for the state's own fields.
     """
 
     def __init__(self, initial: Any, constants: Parts, services: Parts, reports: Reports, *, has_limit: bool) -> None:
         self._initial, self._services, self._reports = initial, services, reports
+        self.trusts_frozen = True
         self._size_max = CHECKED_SIZE_MAX if has_limit else inf
         self._are_frozen = is_still_frozen(initial, None)
         self._first_imprints = {key: Imprint([part]) for key, part in constants.items()}
@@ -126,7 +132,7 @@ class Watch:
 
     def read(self, name: str, state: Any, cause: Any, function: Callable[..., Result], *arguments: Any) -> Result:
         """Call a function that must only read a state. Reports give its name and the class of `cause`."""
-        if self._are_frozen and self._size_max < inf:
+        if self._are_frozen and self.trusts_frozen:
             fields = attributes_of(state) if is_record(type(state)) else None
             try:
                 return function(*arguments)
@@ -137,12 +143,17 @@ class Watch:
         if (parts := self._parts_of([state])) is None:
             return function(*arguments)
         imprints = imprints_of(parts, with_frozen=True)
+        counts = list(map(getrefcount, parts.values()))
         try:
-            return function(*arguments)
+            result = function(*arguments)
         finally:
             self._check_read(name, state, cause, imprints)
             self._check_caches(name, imprints)
             self._check_cause(name, cause, parts)
+        gained = {key: now - old for key, now, old in zip(parts, map(getrefcount, parts.values()), counts, strict=True)}
+        if any(gained.values()) and not any(each.changed() for each in imprints):
+            self._check_kept(name, parts, Counter(gained), result)
+        return result
 
     def evolved(self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State) -> State:
         """Return the state that `apply` computes from events and a state."""
@@ -203,7 +214,15 @@ class Watch:
             return
         held = [each for holder in public_parts_of(cause).values() for each in members_of(holder) if id(each) in parts]
         for part in _mutable_among(parts_of(held, {*self._services, *self._common}) or {}):
-            self._reports.doubt(_HANDED_OUT.format(name, type(cause).__name__, type(part).__name__), topic="handed out")
+            holder = f"its {type(cause).__name__}"
+            self._reports.doubt(_HANDED_OUT.format(name, holder, type(part).__name__), topic="handed out")
+
+    def _check_kept(self, name: str, parts: Parts, gained: Counter[int], result: Any) -> None:
+        """Report the parts of a state that have gained more references than the result of their reader explains."""
+        holders = (parts_of([[result]], parts) or {}).values()
+        gained -= Counter(id(member) for holder in holders for member in members_of(holder))
+        for part in _mutable_among(parts_of(map(parts.get, gained), {*self._services, *self._common}) or {}):
+            self._reports.doubt(_HANDED_OUT.format(name, "other code", type(part).__name__), topic="handed out")
 
     def _check_read(self, name: str, state: Any, cause: Any, imprints: list[Imprint]) -> None:
         if changed := [part for each in imprints for part in each.changed()]:

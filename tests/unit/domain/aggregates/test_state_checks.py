@@ -245,3 +245,17 @@ async def test_no_part_of_an_error_holds_the_state(journal: Journal):
     caught.value.exceptions[0].notes.clear()
     caught.value.__cause__.args[0].clear()
     assert (await repository.load("a")).state == [1]
+
+
+def test_decide_that_gives_its_state_to_a_callback_is_logged_but_an_event_may_hold_it(caplog):
+    decider = Decider(Line(), lambda callback, line: callback(line.notes) or Frozen(line.notes), nothing)
+    decider.events_of(nothing, decider.new_state())
+    assert not caplog.messages
+    decider.events_of([].append, decider.new_state())
+    assert "other code holds a list of the state" in only_message(caplog)
+
+
+def test_decide_that_forces_a_change_on_a_frozen_inner_object_warns():
+    decider = Decider(Frozen(Frozen()), lambda _, state: object.__setattr__(state.value, "value", 1), nothing)
+    with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
+        decider.events_of(None, decider.new_state())

@@ -26,6 +26,7 @@ from replication.commands.application import application
 from replication.commands.credentials import access_of
 from replication.commands.output import progress
 from replication.http_api.server import serving
+from replication.spaces.restores import REGISTRY_REMEDY
 from tests.integration.commands.test_parked_command import Invited, run_program
 
 USES = {
@@ -317,6 +318,9 @@ EXTRAS = "attrs chardet cronsim cryptography dateutil nats openpyxl psycopg pycr
 
 
 def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_needs(folder):
+    shutil.rmtree("hub")  # a copied hub warns of a restore
+    for line in ("hub add-space acme --data hub", "hub add-device acme ana --data hub"):
+        assert run(line).code == 0
     Path("log.xlsx").write_bytes(b"PK\x03\x04")
     Path("log.csv").write_bytes("stream,type,time\nMüller,t,2026-03-02\n".encode("cp1252"))
     needs = {
@@ -341,7 +345,8 @@ def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_need
     )
     assert done.returncode == 0, done.stderr
     ran = json.loads(done.stdout)
-    assert {line: ran[line] for line in working} == {line: [0, ""] for line in working}
+    warned = {use("hub restored"): f"after a restore: {REGISTRY_REMEDY}\n"}
+    assert {line: ran[line] for line in working} == {line: [0, warned.get(line, "")] for line in working}
     for line, extra in needs.items():
         assert ran[line][0] in (1, 2), line
         assert f"pip install 'calliope-streams[{extra}]'" in ran[line][1], line

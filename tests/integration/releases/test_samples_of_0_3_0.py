@@ -59,6 +59,7 @@ def test_a_node_has_everything_and_goes_on(store, site, new, tmp_path):
 
 @pytest.mark.slow
 def test_a_hub_has_everything_and_admits_its_devices(site, new, tmp_path):
+    site.expected_warnings.append("after a restore or copy of the space acme")  # the sample is a copy
     ledger, secrets = unpacked(SAMPLES / "hub.tar.gz", tmp_path / "hub")
     hub = site.hub().start(new)
     ledger.check(hub)

@@ -91,7 +91,7 @@ class Reports:
             warnings.warn(message, SharedStateWarning, stacklevel=5)
 
     def doubt(self, message: str, *, topic: str) -> None:
-        """Log what may be a fault. The message ends with the condition under which it is none."""
+        """Log a possible fault. The message must end with the condition that makes it harmless."""
         if topic not in self.topics:
             self.topics.add(topic)
             remedy = "pass check_states=False to the Decider or Process of"

@@ -57,7 +57,7 @@ class Change(NamedTuple):
 
 @dataclass(frozen=True)
 class Effects:
-    """What some changes may do to objects. It is false if there are none.
+    """The possible effects of SQL changes on loaded objects. Without changes, it is false.
 
     Attributes:
         changes: the changes.

@@ -65,7 +65,7 @@ class Objects:
         flush: sends that queue.
 
     Attributes:
-        is_handled: whether the handler has returned, so that nobody reads the objects any more.
+        is_handled: whether the handler has returned. Outdated attributes then need no unloading.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """`Routines`: what a database does besides the statements that it gets, as its catalog tells.
 
 That is the work of triggers, functions, defaults, rules, updatable views, foreign keys and `ON CONFLICT REPLACE`,
-whoever has created them. Each is described as SQL.
+including those from migrations. Each is described as SQL.
 A table's name includes its schema unless the search path finds it.
 """
 

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date, datetime, time
 from importlib import import_module
-from itertools import islice
+from itertools import islice, repeat
+from operator import itemgetter
 from typing import Any, BinaryIO
 
 from calliope.event_log.columns import Columns, LogRow
@@ -72,11 +73,48 @@ def _sheets(file: BinaryIO) -> dict[str, Any]:
         archive = BoundedArchive(file)
         reader = excel.ExcelReader(file, read_only=True, data_only=True, keep_links=False)
         reader.archive = archive
-        reader.read_strings = archive.reading_strings(reader.read_strings)
+        reader.read_strings = archive.reading_strings(lambda: _read_strings(reader))
         reader.read()
     if not reader.wb.worksheets:
         raise _problem("has no sheet")
     return {sheet.title: sheet for sheet in reader.wb.worksheets}
+
+
+def _read_strings(reader: Any) -> None:
+    """Read the shared texts with their escapes. openpyxl would delete every `x005F_`, which makes new escapes."""
+    names, xml = import_module("openpyxl.xml.constants"), import_module("openpyxl.xml.functions")
+    text_of, tag = import_module("openpyxl.cell.text").Text.from_tree, f"{{{names.SHEET_MAIN_NS}}}si"
+    if (part := reader.package.find(names.SHARED_STRINGS)) is not None:
+        with reader.archive.open(part.PartName[1:]) as source:
+            for _, element in xml.iterparse(source):
+                if element.tag == tag:
+                    reader.shared_strings.append(text_of(element).content)
+                    element.clear()
+
+
+def _rows(sheet: Any) -> Iterator[tuple[Any, ...]]:
+    """Yield the cells of each row.
+
+    `iter_rows` would keep the height of every row, and leave out what is out of order or beyond the stated size.
+    """
+    book, line = vars(sheet.parent), 0
+    with sheet._get_source() as source:  # noqa: SLF001
+        parser = import_module("openpyxl.worksheet._reader").WorkSheetParser(
+            source,
+            sheet._shared_strings,  # noqa: SLF001
+            data_only=True,
+            epoch=sheet.parent.epoch,
+            date_formats=book["_date_formats"],
+            timedelta_formats=book["_timedelta_formats"],
+        )
+        for number, cells in parser.parse():
+            parser.row_dimensions.clear()
+            if number > line:
+                yield from repeat((), min(number - line - 1, ROWS_MAX))
+                yield sheet._get_row(sorted(cells, key=itemgetter("column")))  # noqa: SLF001
+                line = number
+            elif any(cell["value"] is not None for cell in cells):
+                raise ValueError(f"its row {number} follows row {line}; save the file in a spreadsheet")
 
 
 def _headers(sheet: Any) -> list[Table]:
@@ -91,9 +129,8 @@ def _headers(sheet: Any) -> list[Table]:
 
 
 def _cells(sheet: Any) -> Iterator[tuple[int, list[str]]]:
-    sheet.reset_dimensions()  # many programs state a wrong size, and openpyxl would leave out the cells beyond it
     unescape = import_module("openpyxl.utils.escape").unescape
-    rows = sheet.iter_rows()
+    rows = _rows(sheet)
     for line in range(1, ROWS_MAX + 2):
         with _explained(line):
             row = next(rows, None)

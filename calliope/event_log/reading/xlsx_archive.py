@@ -1,7 +1,7 @@
 """`BoundedArchive`: gives openpyxl the parts of a workbook, and stops before they fill the memory.
 
 A workbook is a zip file of XML parts, and a megabyte of it can unpack to a gigabyte. openpyxl keeps the shared texts
-and the styles in memory, and of a sheet everything but the cells of past rows. So each piece of a part passes a second
+and the styles in memory, and of a sheet all but the content of past rows. So each piece of a part passes a second
 parser first, which estimates what openpyxl will keep.
 """
 
@@ -24,9 +24,6 @@ WHOLE_FACTOR = 6
 
 _MAIN = "http://schemas.openxmlformats.org/spreadsheetml/2006/main "
 _ROW, _TEXT, _CELL, _FORMULA, _VALUE = (_MAIN + name for name in ("row", "si", "c", "f", "v"))
-
-_NOT_KEPT = ("r", "spans", "http://schemas.microsoft.com/office/spreadsheetml/2009/9/ac dyDescent")
-"""The attributes that Excel gives every row, and that openpyxl drops."""
 
 
 class BoundedArchive(ZipFile):
@@ -132,7 +129,7 @@ class _Part:
             self._droppable += ELEMENT_BYTES + sum(map(len, attributes.values())) + ELEMENT_BYTES * len(attributes)
         else:
             self._depth = int(name == self._unit)
-            kept = [value for key, value in attributes.items() if not self._depth or key not in _NOT_KEPT]
+            kept = () if self._depth else attributes.values()
             self._kept += ELEMENT_BYTES + sum(map(len, kept)) + ATTRIBUTE_BYTES * len(kept)
         if name == _CELL:
             self._cell, self._is_text = attributes.get("r", ""), attributes.get("t") in ("str", "inlineStr")

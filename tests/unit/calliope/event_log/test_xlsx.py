@@ -6,7 +6,7 @@ from datetime import date, datetime
 
 import openpyxl
 import pytest
-from openpyxl.xml.constants import SHEET_MAIN_NS
+from openpyxl.xml.constants import SHARED_STRINGS, SHEET_MAIN_NS
 
 from calliope.event_log import reader_of
 from calliope.event_log.reading import xlsx_archive
@@ -92,3 +92,37 @@ def test_shared_texts_are_read_and_bounded(monkeypatch):
     assert events(read(saved.getvalue()))[0][3] == {"value": "two\rlines"}
     monkeypatch.setattr(xlsx_archive, "KEPT_BYTES_MAX", 200_000)
     assert "bytes of memory" in error_of(read(saved.getvalue())).reason
+
+
+def with_shared_text(stored):
+    content = edited(workbook(Log=[HEADER, [*ROW, 0]]), SHEET, b'r="D2" t="n"', b'r="D2" t="s"')
+    with zipfile.ZipFile(file(content)) as source:
+        if "xl/sharedStrings.xml" in source.namelist():  # older versions of openpyxl share all texts
+            count = source.read("xl/sharedStrings.xml").count(b"<si>")
+            content = edited(content, SHEET, b'r="D2" t="s"><v>0', b'r="D2" t="s"><v>%d' % count)
+            return edited(content, "xl/sharedStrings.xml", b"</sst>", f"<si><t>{stored}</t></si></sst>".encode())
+    listed = f'<Override PartName="/xl/sharedStrings.xml" ContentType="{SHARED_STRINGS}"/></Types>'
+    saved = io.BytesIO(edited(content, "[Content_Types].xml", b"</Types>", listed.encode()))
+    with zipfile.ZipFile(saved, "a") as target:
+        target.writestr("xl/sharedStrings.xml", f'<sst xmlns="{SHEET_MAIN_NS}"><si><t>{stored}</t></si></sst>')
+    return saved.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("stored", "shown"), [("a_x005F_x1200_b", "a_x1200_b"), ("a_x000D_b", "a\rb"), ("box005F_1", "box005F_1")]
+)
+def test_a_text_is_unescaped_once(stored, shown):
+    for content in (with_shared_text(stored), workbook(Log=[HEADER, [*ROW, stored]])):
+        assert events(read(content))[0][3] == {"value": shown}
+
+
+def test_the_heights_of_rows_take_no_room(monkeypatch):
+    row = b'<row customFormat="false" ht="12.8" hidden="false" customHeight="false" outlineLevel="0"/>'
+    content = edited(workbook(Log=[HEADER, ROW]), SHEET, b"</sheetData>", row * 5_000 + b"</sheetData>")
+    monkeypatch.setattr(xlsx_archive, "KEPT_BYTES_MAX", 3_000_000)
+    assert len(events(read(content))) == 1
+
+
+def test_a_row_that_is_out_of_order_is_not_left_out():
+    content = edited(workbook(Log=[HEADER, ROW, ROW]), SHEET, b'<row r="2"', b'<row r="5"')
+    assert "its row 3 follows row 5" in error_of(read(content)).reason

@@ -4,6 +4,7 @@ The contents mix if a write-ahead log or a transaction was open during the copy.
 `lost_files.py` refuses the cases that it can prove. The others cannot be told apart afterwards, so all get a warning.
 """
 
+import atexit
 import logging
 from contextlib import suppress
 
@@ -40,13 +41,14 @@ class Overwrites:
                 return
         self._watches[path] = identity, emptying_of(Borrowed(path, identity))
         if is_overwritten:
-            _logger.warning(
-                "%s was written by another program than SQLite. If a backup was copied over it while a connection was"
-                " open, it may be a mix of both contents: stop all programs that use it, move it to another folder"
-                " with its -wal, -shm and -journal files, and copy the backup again. To replace a closed database"
-                " without this warning, move it away first",
-                path,
-            )
+            _warn(path)
+
+    def look_last(self) -> None:
+        """Warn of each file that was overwritten after its last use, and end all watches."""
+        watches, self._watches = self._watches, {}
+        for path, (identity, watch) in watches.copy().items():
+            if watch is not None and _identity(path) == identity and watch.has_happened():
+                _warn(path)
 
     def _make_room(self, path: str) -> bool:
         """Drop the watches of deleted files, which keep their space in use; return whether another watch fits."""
@@ -68,6 +70,16 @@ class Overwrites:
         return not is_full
 
 
+def _warn(path: str) -> None:
+    _logger.warning(
+        "%s was written by another program than SQLite. If a backup was copied over it while a connection was"
+        " open, it may be a mix of both contents: stop all programs that use it, move it to another folder"
+        " with its -wal, -shm and -journal files, and copy the backup again. To replace a closed database"
+        " without this warning, move it away first",
+        path,
+    )
+
+
 def _identity(path: str) -> Identity | None:
     with suppress(OSError):  # the process may have given up rights since it opened the file
         return identity_of(path)
@@ -76,3 +88,5 @@ def _identity(path: str) -> Identity | None:
 
 OVERWRITES = Overwrites()
 """The watches of this process."""
+
+atexit.register(OVERWRITES.look_last)

@@ -3,6 +3,7 @@
 import os
 import shutil
 import sqlite3
+import subprocess
 import sys
 from contextlib import closing
 
@@ -99,3 +100,15 @@ def test_a_template_that_replaces_a_deleted_file_is_not_reported(tmp_path, caplo
             add_with(connection)
         path.unlink()
     assert not caplog.messages
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_overwritten", [False, True])
+def test_a_copy_after_the_last_use_is_reported_when_the_process_ends(tmp_path, is_overwritten):
+    path = shutil.copy(backup := shop_at(tmp_path / "backup.db"), tmp_path / "shop.db")
+    program = (
+        "import shutil, sqlite3, sys; from calliope import UntypedEvent; from calliope.domain import Outbox;"
+        "Outbox(UntypedEvent).create_table(connection := sqlite3.connect(sys.argv[2]));"
+    ) + "shutil.copy(*sys.argv[1:])" * is_overwritten
+    done = subprocess.run([sys.executable, "-c", program, backup, path], capture_output=True, text=True, check=True)
+    assert done.stderr.count(WARNING) == is_overwritten

@@ -1,7 +1,6 @@
 """`Decisions`: runs a `Decider` over the events that queries select, instead of over one stream."""
 
-import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -18,13 +17,12 @@ from calliope.domain.aggregates.plain import PlainAggregate
 from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
 from calliope.domain.errors import ConflictError
 from calliope.errors import CalliopeError, ConditionFailedError, EventsRemovedError, UnreadableEventError, shortened
-from calliope.event import definition_of
 from calliope.events.codec import UntypedEvent, event_classes
-from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.runtime.tracing import span
 from calliope.streams.conditional.query import Query, Seen, checked_queries
+from calliope.streams.conditional.spelling import Spelling
 from calliope.streams.conditional.untagged import PAGE_RECORDS
 from calliope.streams.event_stream import EventStream, MicrosecondClock, system_clock
 
@@ -32,17 +30,7 @@ State = TypeVar("State")
 Command = TypeVar("Command")
 Event = TypeVar("Event")
 
-_Shape = tuple[type | None, frozenset[str]]  # a class that a query names, and its kinds of tags
-
-_NEVER_READ = (
-    "a decision stored a %s with the tags %s. Its queries %s ask for that class under other tags, and have never found"
-    " one, so it may overlook all of them. Spell the tags as @event(tags=…) does. If they differ on purpose, add a"
-    " query that selects the new event by the same kind of tag, or take its class out of their types."
-    " This is logged once"
-)
-_logger = logging.getLogger(__name__)
 _queues = WeakKeyDictionary[Journal, DecisionQueue]()
-_reported = WeakKeyDictionary[Journal, set[type]]()
 
 
 @dataclass(frozen=True)
@@ -105,8 +93,7 @@ class Decisions(Generic[State, Command, Event]):
         self._conflict_retries = checked_number("conflict_retries", conflict_retries)
         self._wall_clock = wall_clock
         self._queue = _queues.setdefault(journal, DecisionQueue())
-        self._found = set[_Shape]()  # of the queries that have found an event
-        self._reported = _reported.setdefault(journal, set())
+        self._spelling = Spelling()  # the journal's own is satisfied once any caller spells a tag correctly
 
     async def execute(
         self,
@@ -187,7 +174,7 @@ class Decisions(Generic[State, Command, Event]):
                     raise ConflictError(stream.stream_id, conflicts) from error
                 continue
             if instruction.event_id is None or instruction.wrote(reply.records[0].metadata):
-                self._check_tags(queries, reply.records)
+                self._spelling.check_written(queries, reply.records, self._journal.store.tail)
                 return Decided(events, reply.position)
             return Decided(tuple(record.data for record in reply.records), reply.position, duplicate=True)
 
@@ -195,31 +182,10 @@ class Decisions(Generic[State, Command, Event]):
         """Apply the selected events after a position, a page at a time; return the state and the last page."""
         while True:
             seen = await self._journal.read(*queries, after=after, limit=PAGE_RECORDS, event_type=self._event_type)
-            self._note_found(queries, seen.records)
+            self._spelling.note_read(queries, seen.records)
             state, after = self._decider.state_after(seen.events, state), seen.position
             if seen.complete:
                 return state, seen
-
-    def _note_found(self, queries: Sequence[Query], records: Sequence[RecordedEvent[Event]]) -> None:
-        for query in queries if records else ():
-            tags = query.selection.tags
-            classes = {type(record.data) for record in records if len(queries) == 1 or tags <= record.tags}
-            self._found.update([_shape_of(query, each) for each in classes])
-
-    def _check_tags(self, queries: Sequence[Query], records: Sequence[RecordedEvent[Event]]) -> None:
-        """Report a class whose new events a query asks for, but cannot find: a tag may be misspelt or missing."""
-        for event_class in {type(record.data) for record in records} - self._reported:
-            tags = {tag for record in records if type(record.data) is event_class for tag in record.tags}
-            if not (missing := [query for query in queries if not query.selection.tags <= tags]):
-                continue
-            name = definition_of(event_class).name
-            asking = [query for query in queries if name in query.selection.types or not query.selection.types]
-            if matching := [query for query in asking if query not in missing]:
-                asking = [query for query in asking if query.selection.types and not _has_other_role(query, tags)]
-            proven = self._found | {_shape_of(query, event_class) for query in matching}
-            if blind := [query for query in asking if _shape_of(query, event_class) not in proven]:
-                self._reported.add(event_class)
-                _logger.warning(_NEVER_READ, event_class.__name__, sorted(tags), blind)
 
     async def _earlier(self, stream: EventStream[Event], instruction: Instruction) -> Decided[Event] | None:
         """Return the outcome of an earlier execution of the command, or None."""
@@ -230,17 +196,3 @@ class Decisions(Generic[State, Command, Event]):
             instruction.event_id
         )
         return None if stored is None else Decided(stored.events, stored.position, duplicate=True)
-
-
-def _shape_of(query: Query, event_class: type) -> _Shape:
-    return event_class if query.selection.types else None, _kinds_of(query.selection.tags)
-
-
-def _kinds_of(tags: Iterable[str]) -> frozenset[str]:
-    return frozenset([tag.rpartition(":")[0].partition(":")[0] for tag in tags])
-
-
-def _has_other_role(query: Query, tags: set[str]) -> bool:
-    """Return whether some tags spell each kind and value as a query does: `from:ada` and `to:ben` for `to:ada`."""
-    wanted, values = query.selection.tags, {tag.partition(":")[2] for tag in tags}
-    return _kinds_of(wanted) <= _kinds_of(tags) and all(tag.partition(":")[2] in values for tag in wanted)

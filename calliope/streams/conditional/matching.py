@@ -16,6 +16,7 @@ from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.codecs import Codecs
 from calliope.streams.conditional.query import Condition, Query, Seen, checked_after, checked_queries
+from calliope.streams.conditional.spelling import Spelling
 from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
@@ -48,6 +49,7 @@ class Matcher:
     Attributes:
         untagged: finds the events that lack declared tags.
         unknown: finds the events whose types have no class.
+        spelling: finds the queries whose tags may be misspelt.
     """
 
     def __init__(
@@ -58,6 +60,7 @@ class Matcher:
         self._has_warned = False
         self._reader = reader
         self._codecs = codecs
+        self.spelling = Spelling()
         self.unknown = UnknownTypes(reader, codecs.known)
         self.untagged = Untagged(reader, codecs, self.unknown.bases)
 
@@ -76,6 +79,7 @@ class Matcher:
         selections = [query.selection for query in queries]
         records, through, head = await self.matches(queries, start, count)
         found = await decoded(decoder, records)
+        self.spelling.note_read(queries, found)
         bookmark = Bookmark.of(found[-1].position, found[-1]) if found else _bookmark_of(after, selections)
         asked = tuple([(each.tags, each.types) for each in selections])
         position = Position(through, bookmark, asked, self._id, setbacks)

@@ -24,7 +24,7 @@ from calliope.errors import (
     UnknownEventTypeError,
     shortened,
 )
-from calliope.events.recorded_event import PersistReply
+from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.limits import POSITION_MAX
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import shown, subjects_in
@@ -147,7 +147,7 @@ class JointWriter:
                 None if suspected is None else unknown.listed,
             )
             try:
-                return await store.append_jointly(request)
+                return self._checked(unless, selections, await store.append_jointly(request))
             except UnlistedTypeError as error:
                 await unknown.list_through(error.position)
                 continue
@@ -166,6 +166,16 @@ class JointWriter:
             last = await self._last_of(self._store, self._ledger_id)
             self._ledger = (0, 0) if last is None else (last.sequence_number, last.position)
             compared = tail.position
+
+    def _checked(
+        self, unless: Condition, selections: Sequence[Selection], written: list[list[StoredRecord]]
+    ) -> list[list[StoredRecord]]:
+        """Return new records, after comparing their tags with those of their condition."""
+        records = [record for part in written for record in part]
+        if [each for each in selections for record in records if each.tags.difference(record.attributes.tags)]:
+            events = [RecordedEvent(record, None, "") for record in records]
+            self.matcher.spelling.check_written(unless.queries, events, self._store.tail)
+        return written
 
     def _suspected(self, unless: Condition, selections: Sequence[Selection]) -> list[Selection] | None:
         """Return what selects the unknown types that may concern a condition; None if no type ever can."""

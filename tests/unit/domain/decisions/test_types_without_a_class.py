@@ -385,3 +385,11 @@ async def test_each_query_of_a_decision_is_checked_for_misspelt_tags(journal, ca
     decider = Decider(0, lambda *_: Moved(1, 2), lambda *_: 0)
     await Decisions(journal, decider, Moved, reads=lambda _: queries, stream=str).execute(1)
     assert ["have never found" in message for message in caplog.messages] == [True] * count
+
+
+@pytest.mark.parametrize(("tag", "count"), [("seat:7", 0), ("seat-7", 1), ("seat:07", 1)])
+async def test_a_misspelt_tag_in_a_read_by_hand_is_logged_once(journal, caplog, tag, count):
+    for _ in range(2):
+        seen = await journal.read(Query(tags=tag, types=Booked))
+        await journal.event_stream("seats", Booked).persist(Booked(7), unless=seen.changed)
+    assert caplog.text.count("have never found") == count

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from inspect import get_annotations
+from sys import stdlib_module_names
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -16,6 +17,9 @@ CONTAINERS = (list, dict, set, deque, bytearray)
 """The mutable collections."""
 
 _STANDARD = (*CONTAINERS, defaultdict, OrderedDict)  # other subclasses may belong to a library, such as an ORM
+
+_LIBRARIES = frozenset({"attr", "attrs", "calliope", "crdts", "msgspec", "pydantic", "typing_extensions"})
+"""These set the attributes of frozen objects only while they create them."""
 
 
 @dataclass(frozen=True)
@@ -67,8 +71,9 @@ def named_by(*code: Any) -> Iterator[tuple[str, Any]]:
 
 
 def may_change_frozen(*code: Any) -> bool:
-    """Return whether the code that `named_by` reads has the means to change a frozen object after its creation."""
-    codes = [function.__code__ for function in _functions_of(code)]
+    """Return whether code, or any that it names, has the means to change a frozen object after its creation."""
+    functions = _functions_of(code, in_any_module=True)
+    codes = [function.__code__ for function in functions if _is_of_program(function.__module__)]
     for each in codes:
         if not {"__setattr__", "force_setattr"}.isdisjoint(each.co_names):
             return True
@@ -76,19 +81,28 @@ def may_change_frozen(*code: Any) -> bool:
     return False
 
 
-def _functions_of(code: tuple[Any, ...]) -> Iterator[FunctionType]:
+def _functions_of(code: tuple[Any, ...], *, in_any_module: bool = False) -> Iterator[FunctionType]:
     waiting: list[Any] = [each.func if isinstance(each, partial) else each for each in code]
     waiting = [each.__func__ if isinstance(each, MethodType) else each for each in waiting]
     modules, seen = {getattr(each, "__module__", None) for each in waiting}, set[int]()
     for each in waiting:
-        if id(each) in seen or not issubclass(type(each), (FunctionType, type)) or each.__module__ not in modules:
+        if id(each) in seen or not issubclass(type(each), (FunctionType, type)):
+            continue
+        if each.__module__ not in modules and not (in_any_module and _is_of_program(each.__module__)):
             continue
         seen.add(id(each))
         if isinstance(each, type):
             waiting += [value for name, value in vars(each).items() if not name.startswith("__")]
+            if in_any_module:
+                waiting += [*each.__bases__, *[value.fget for value in vars(each).values() if type(value) is property]]
             continue
         waiting += [value for _, value in _variables_of(each)]
         yield each
+
+
+def _is_of_program(module: str | None) -> bool:
+    package = str(module).partition(".")[0]
+    return package not in stdlib_module_names and package not in _LIBRARIES
 
 
 def _variables_of(function: FunctionType) -> list[tuple[str, Any]]:

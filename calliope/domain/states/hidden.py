@@ -1,9 +1,12 @@
 """Finds what an object holds beside its elements and attributes: behind a view, in a closure, or in the fields of C."""
 
 from array import array
+from collections import Counter
+from collections.abc import Container
 from contextlib import suppress
 from gc import get_referents
 from sys import getrefcount
+from traceback import walk_tb
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
@@ -33,6 +36,21 @@ def opaque_among(parts: dict[int, Any]) -> list[Any]:
     """Return the parts of a state that can change although the members of all parts stay the same."""
     classes = set(filter(_may_be_opaque, set(map(type, parts.values()))))
     return [part for part in parts.values() if type(part) in classes and _is_opaque(part, parts)] if classes else []
+
+
+def references_of(error: BaseException, skipped: Container[int]) -> Counter[int]:
+    """Count by id the references that end with a caught error: those of its frames, and of all that only they hold."""
+    owned: list[Any] = [error, *[frame for frame, _ in walk_tb(error.__traceback__)][1:]]  # the first has caught it
+    seen, counts, probe = set(map(id, owned)), Counter[int](), {0: object()}
+    own = getrefcount(probe[0])  # depends on the version of Python
+    for holder in owned:
+        counts.update(map(id, get_referents(holder)))
+        held = {id(each): each for each in get_referents(holder) if id(each) not in seen and id(each) not in skipped}
+        for key in held:
+            if getrefcount(held[key]) - own <= counts[key]:
+                seen.add(key)
+                owned.append(held[key])
+    return counts
 
 
 @for_each_class

@@ -13,7 +13,7 @@ from types import BuiltinMethodType, MappingProxyType, MethodType
 from typing import Any
 from weakref import getweakrefcount
 
-from calliope.domain.states.constants import defaults_of, is_data
+from calliope.domain.states.constants import defaults_of, is_data, may_change_frozen
 from calliope.domain.states.hidden import WRAPPERS, is_array, wrapped_by
 from calliope.domain.unshared import (
     COLLECTIONS,
@@ -131,7 +131,8 @@ def is_still_frozen(state: Any, earlier: Any) -> bool:
 @for_each_class
 def _is_frozen_with_its_class(value_class: type) -> bool:
     defaults = defaults_of(value_class)
-    return is_frozen_class(value_class) and (defaults is None or not defaults.names)
+    is_frozen = is_frozen_class(value_class) and (defaults is None or not defaults.names)
+    return is_frozen and not (is_record(value_class) and may_change_frozen(value_class))
 
 
 def held_elsewhere(parts: Parts, keys: Collection[int], holders: Iterable[Any]) -> list[Any]:

@@ -20,7 +20,7 @@ from sys import getrefcount
 from typing import Any, TypeVar
 
 from calliope.domain.errors import SharedStateWarning
-from calliope.domain.states.hidden import opaque_among
+from calliope.domain.states.hidden import opaque_among, references_of
 from calliope.domain.states.parts import (
     Imprint,
     Parts,
@@ -145,14 +145,19 @@ class Watch:
         imprints = imprints_of(parts, with_frozen=True)
         counts = list(map(getrefcount, parts.values()))
         try:
-            result = function(*arguments)
-        finally:
-            self._check_read(name, state, cause, imprints)
-            self._check_caches(name, imprints)
-            self._check_cause(name, cause, parts)
-        gained = {key: now - old for key, now, old in zip(parts, map(getrefcount, parts.values()), counts, strict=True)}
-        if any(gained.values()) and not any(each.changed() for each in imprints):
-            self._check_kept(name, parts, Counter(gained), result)
+            try:
+                result = function(*arguments)
+            finally:
+                self._check_read(name, state, cause, imprints)
+                self._check_caches(name, imprints)
+                self._check_cause(name, cause, parts)
+        except Exception as error:
+            if gained := _gained(parts, counts, imprints):
+                self._check_kept(name, parts, gained - references_of(error, parts))
+            raise
+        if gained := _gained(parts, counts, imprints):
+            holders = (parts_of([[result]], parts) or {}).values()
+            self._check_kept(name, parts, gained - Counter(id(each) for part in holders for each in members_of(part)))
         return result
 
     def evolved(self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State) -> State:
@@ -217,10 +222,8 @@ class Watch:
             holder = f"its {type(cause).__name__}"
             self._reports.doubt(_HANDED_OUT.format(name, holder, type(part).__name__), topic="handed out")
 
-    def _check_kept(self, name: str, parts: Parts, gained: Counter[int], result: Any) -> None:
-        """Report the parts of a state that have gained more references than the result of their reader explains."""
-        holders = (parts_of([[result]], parts) or {}).values()
-        gained -= Counter(id(member) for holder in holders for member in members_of(holder))
+    def _check_kept(self, name: str, parts: Parts, gained: Counter[int]) -> None:
+        """Report the parts of a state with new references that the result or error of their reader does not explain."""
         for part in _mutable_among(parts_of(map(parts.get, gained), {*self._services, *self._common}) or {}):
             self._reports.doubt(_HANDED_OUT.format(name, "other code", type(part).__name__), topic="handed out")
 
@@ -247,6 +250,13 @@ class Watch:
         elif "opaque" not in self._reports.topics and (opaque := opaque_among(parts)):
             self._reports.doubt(_OPAQUE.format(type(opaque[0]).__name__), topic="opaque")
         return parts
+
+
+def _gained(parts: Parts, counts: list[int], imprints: list[Imprint]) -> Counter[int] | None:
+    """Return how many references each part has gained; None if none has, or if the state has changed."""
+    if (now := list(map(getrefcount, parts.values()))) == counts or any(each.changed() for each in imprints):
+        return None
+    return Counter({key: new - old for key, new, old in zip(parts, now, counts, strict=True)})
 
 
 def _mutable_among(parts: Parts) -> list[Any]:

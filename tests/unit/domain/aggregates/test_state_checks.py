@@ -259,3 +259,61 @@ def test_decide_that_forces_a_change_on_a_frozen_inner_object_warns():
     decider = Decider(Frozen(Frozen()), lambda _, state: object.__setattr__(state.value, "value", 1), nothing)
     with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
         decider.events_of(None, decider.new_state())
+
+
+@pytest.mark.parametrize("gives_away", [False, True])
+def test_decide_that_raises_is_logged_only_if_other_code_keeps_its_state(caplog, gives_away):
+    kept = []
+
+    def check(notes):
+        pairs = [(notes, line) for line in [{"notes": notes}]]
+        raise KeyError(pairs)
+
+    def decide(_, line):
+        notes, waiting = line.notes, (each for each in line.notes if line)
+        kept.extend([notes] * gives_away)
+        try:
+            check(notes)
+        except KeyError as error:
+            raise ValueError(notes, waiting is None) from error
+
+    decider = Decider(Line(), decide, nothing)
+    with pytest.raises(ValueError, match="False"):
+        decider.events_of(None, decider.new_state())
+    assert ["other code holds a list" in each for each in caplog.messages] == [True] * gives_away
+
+
+def test_a_change_that_another_module_forces_on_a_frozen_inner_object_warns():
+    def force(target):
+        object.__setattr__(target, "value", 1)
+
+    force.__module__ = "shop.tools"
+    decider = Decider(Frozen(Frozen()), lambda _, state: force(state.value), nothing)
+    with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
+        decider.events_of(None, decider.new_state())
+
+
+def test_a_change_that_a_frozen_inner_object_forces_on_itself_warns():
+    @dataclass(frozen=True)
+    class Stock:
+        count: int
+
+        def take(self):
+            object.__setattr__(self, "count", 0)
+
+    decider = Decider(Frozen(Stock(1)), lambda _, state: state.value.take(), nothing)
+    with pytest.warns(SharedStateWarning, match="decide changed a Stock"):
+        decider.events_of(None, decider.new_state())
+
+
+def test_an_attribute_that_an_id_gets_after_its_creation_is_logged(caplog):
+    class SeatId(Identifier):
+        prefix = "seat"
+
+        def __post_init__(self):
+            self.short = self.value[:9]
+
+    seat = SeatId.new()
+    assert not caplog.messages
+    seat.owner = "ada"
+    assert "the attribute 'owner' of a SeatId was set" in caplog.text

@@ -6,7 +6,6 @@ from collections import UserDict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib import import_module
-from importlib.metadata import PackageNotFoundError, version
 from typing import Any
 
 import click
@@ -17,31 +16,43 @@ from replication.commands.output import echo, note, progress, safe
 
 FAILED, MISUSED, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141
 
-_PLACES = {
-    "import": "import_log.import_log",
-    "export": "export_log.export_log",
-    "copy": "copy.copy",
-    "repair": "repair.command.repair",
-    "backup": "backup.make_backup",
-    "restore": "backup.restore_backup",
-    "archive": "archive.archive",
-    "delete-stream": "archive.delete_stream",
-    "events": "show.show_events",
-    "streams": "show.show_streams",
-    "parked": "parked.show_parked",
-    "retry": "parked.retry",
-    "skip": "parked.skip",
-    "rebuild": "rebuild.rebuild",
-    "forget": "forget.forget",
-    "lag": "lag.show_lag",
-    "jobs": "jobs.show_jobs",
-    "verify": "verify.verify",
-    "ui": "ui.serve_page",
-    "node": "node.run_node",
-    "status": "status.show_status",
-    "hub": "hub.hub",
+_GROUPS = {
+    "Look at a journal": {
+        "streams": ("show.show_streams", "List the streams."),
+        "events": ("show.show_events", "Show the events of a stream."),
+        "ui": ("ui.serve_page", "Serve a web page with the events and what reacts to them."),
+    },
+    "Run views, processes and jobs": {
+        "lag": ("lag.show_lag", "Show how far each has come."),
+        "jobs": ("jobs.show_jobs", "List the jobs with their next runs."),
+        "parked": ("parked.show_parked", "List the events that have failed."),
+        "retry": ("parked.retry", "Have a parked event handled again."),
+        "skip": ("parked.skip", "Continue without a parked event."),
+        "rebuild": ("rebuild.rebuild", "Have a view built again from its first event."),
+    },
+    "Move events": {
+        "import": ("import_log.import_log", "Import an event log."),
+        "export": ("export_log.export_log", "Export events as an event log."),
+        "copy": ("copy.copy", "Copy a journal into another one."),
+    },
+    "Keep data safe": {
+        "backup": ("backup.make_backup", "Save a journal while programs write."),
+        "restore": ("backup.restore_backup", "Restore a backup."),
+        "verify": ("verify.verify", "Report whether a journal is whole."),
+    },
+    "Remove data": {
+        "archive": ("archive.archive", "Move old events to an archive."),
+        "delete-stream": ("archive.delete_stream", "Delete a stream permanently."),
+        "forget": ("forget.forget", "Erase the personal data of a person."),
+    },
+    "Replicate": {
+        "node": ("node.run_node", "Run a replica as a service."),
+        "hub": ("hub.hub", "Serve many spaces on one port, and manage their devices."),
+        "status": ("status.show_status", "Show the members and keys of a running node."),
+        "repair": ("repair.command.repair", "Save what only the losing side of a fork has."),
+    },
 }
-"""The module and the function of each command."""
+"""The module, the function and the summary of each command. So `--help` imports none of them."""
 
 
 class _Commands(UserDict[str, Any]):
@@ -70,6 +81,16 @@ class Application(click.Group):
         """Read the options before the name of the command."""
         with _explained(tuple(args)):
             return super().parse_args(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands by their jobs, and then those that a program has added."""
+        groups = {job: {name: summary for name, (_, summary) in group.items()} for job, group in _GROUPS.items()}
+        if added := sorted(set(self.commands).difference(*groups.values())):
+            groups["Other commands"] = {name: self.commands[name].get_short_help_str() for name in added}
+        width = max(map(len, self.commands))
+        for job, group in groups.items():
+            with formatter.section(job):
+                formatter.write_dl([(name.ljust(width), summary) for name, summary in group.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the requested command."""
@@ -120,16 +141,17 @@ def _fail(error: Exception | str, code: int) -> None:
 
 def _print_version(ctx: click.Context, _: click.Parameter, asked: bool) -> None:  # noqa: FBT001 - click's form
     if asked:
+        metadata = import_module("importlib.metadata")  # slow to import
         try:
-            echo(f"calliope {version('calliope-streams')}")
-        except PackageNotFoundError:
+            echo(f"calliope {metadata.version('calliope-streams')}")
+        except metadata.PackageNotFoundError:
             echo("calliope, run from its source code without installation")
         ctx.exit()
 
 
 @click.group(
     cls=Application,
-    commands=_Commands(_PLACES),
+    commands=_Commands({name: place for group in _GROUPS.values() for name, (place, _) in group.items()}),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
     epilog="Exit codes: 0 success; 1 failure, such as an invalid row, damage or a full disk; 2 a wrong argument, or a"
     " file that is not a journal; 130 interrupted; 141 the reader of the output has gone.",

@@ -1,7 +1,8 @@
 """How commands find and open the journal that the user names."""
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any, TypeVar
 
 import anyio
@@ -99,3 +100,14 @@ def checked_arguments() -> Iterator[None]:
         yield
     except (TypeError, ValueError) as error:
         raise click.UsageError(f"{error}.") from error
+
+
+def check_is_no_file(address: str, advice: str = "Name a journal with --journal") -> None:
+    """Raise `ValueError` if an address is a path, or names a SQLite file. Other files may be named after hosts."""
+    is_file = address.startswith(("/", "./", "../", "~", "sqlite:/", "file:/"))
+    with suppress(OSError, ValueError):
+        if Path(address).is_file():
+            with Path(address).open("rb") as file:
+                is_file |= file.read(15) == b"SQLite format 3"
+    if is_file:
+        raise ValueError(f"{address!r:.100} is a file, but an address such as host:port is expected. {advice}")

@@ -20,7 +20,7 @@ from calliope.shared_keys.stream import replica_id_of
 from calliope.stores.opening import is_on_server, path_of
 from calliope.stores.replica_store import ReplicaStore
 from replication.commands.credentials import RELOADING, CredentialFiles, Credentials, access_of, access_options
-from replication.commands.journals import VARIABLE, archive_option, changes_option, checked_arguments
+from replication.commands.journals import VARIABLE, archive_option, changes_option, check_is_no_file, checked_arguments
 from replication.commands.output import echo, log_to_terminal, note, progress
 from replication.commands.signals import received
 from replication.core.settings import Settings
@@ -182,6 +182,8 @@ def run_node(
         files = CredentialFiles(secret_file, http_token_file, tls_certificate, tls_key, tls_ca, http_rights_file)
         credentials = files.read()
         tokens = access_of(http_token_file, http_rights_file, http_origins, http_access)
+        for address in (http, listen or "", *peers):
+            check_is_no_file(address)
         checked_place(http, tokens)
         kept = data if is_on_server(data) else path_of(data)
         node = Node.open(

@@ -15,7 +15,7 @@ from rich.text import Text
 from calliope.errors import CalliopeError
 from replication.addresses import parsed
 from replication.commands.credentials import contents
-from replication.commands.journals import checked_arguments
+from replication.commands.journals import check_is_no_file, checked_arguments
 from replication.commands.node import HTTP_ADDRESS
 from replication.commands.output import counted, echo, note, progress, safe
 from replication.complaints import printable
@@ -89,6 +89,7 @@ def checked_url(text: str) -> str:
     Raises:
         ValueError: the text is not such a URL.
     """
+    check_is_no_file(text, "Name the HTTP API of a running node; `calliope streams` and `calliope ui` show a journal")
     url = f"http://{text}" if "://" not in text else text
     try:
         parts = urlsplit(url)

@@ -11,7 +11,14 @@ import click
 from calliope.domain import Repository
 from calliope.journal import Journal
 from replication.commands.credentials import RELOADING, access_of, access_options, function_named, read_tokens
-from replication.commands.journals import changes_option, checked_arguments, chosen, existing, journal_option
+from replication.commands.journals import (
+    changes_option,
+    check_is_no_file,
+    checked_arguments,
+    chosen,
+    existing,
+    journal_option,
+)
 from replication.commands.output import echo, log_to_terminal, note, progress
 from replication.commands.signals import received
 from replication.errors import ListenError
@@ -56,6 +63,7 @@ def serve_page(
     """
     with checked_arguments():
         access = access_of(http_token_file, http_rights_file, http_origins, http_access)
+        check_is_no_file(http)
         checked_place(http, access)
         makers = [function_named("--aggregates", function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)

@@ -38,6 +38,39 @@ from typing import Any
 
 from crdts.shortening import shortened as shortened  # errors of other packages use it too
 
+__all__ = [
+    "AggregateClosedError",
+    "ArchiveError",
+    "CalliopeError",
+    "ConditionFailedError",
+    "CorruptJournalError",
+    "CorruptRecordError",
+    "EventDecodingError",
+    "EventEncodingError",
+    "EventError",
+    "EventsRemovedError",
+    "ExpectedVersionError",
+    "ForkedLogError",
+    "JournalBusyError",
+    "JournalClosedError",
+    "JournalError",
+    "JournalFormatError",
+    "KeyPendingError",
+    "KeyStoreError",
+    "LogEntryError",
+    "LogGapError",
+    "MalformedEntryError",
+    "MissingKeyError",
+    "MissingUpcasterError",
+    "ReadOnlyJournalError",
+    "ReplicaIdInUseError",
+    "StorageError",
+    "StorageFullError",
+    "StreamKindError",
+    "UnknownEventTypeError",
+    "UnreadableEventError",
+]
+
 
 class CalliopeError(Exception):
     """The base class of all errors about streams and journals."""

@@ -3,15 +3,52 @@
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache
+from importlib import import_module
 from string import Formatter
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary, ref
 
 from calliope.limits import TAG_BYTES_MAX, TYPE_NAME_BYTES_MAX, checked_number, checked_text
 
+__all__ = [
+    "EventDefinition",
+    "Upcast",
+    "decorated_classes",
+    "definition_of",
+    "event",
+    "place_of",
+    "redefines",
+    "type_attribute",
+]
+
 C = TypeVar("C", bound=type)
 
 type_attribute = "__calliope_event__"
+
+_OWN_MODULES = (
+    "domain.jobs.events",
+    "domain.jobs.job",
+    "domain.jobs.timer_events",
+    "domain.processes.events",
+    "domain.processes.snapshot",
+    "domain.projections.erasures.reports",
+    "domain.projections.rebuild_requests",
+    "domain.reacting.following",
+    "domain.reacting.leader_election",
+    "domain.reacting.parked_events",
+    "domain.reacting.partitions",
+    "domain.reacting.workers",
+    "domain.receptors.events",
+    "events.document_part",
+    "personal.forgetting",
+    "retention.archive",
+    "retention.index",
+    "retention.ledger",
+    "retention.replicated.segments",
+    "retention.snapshots.record",
+    "shared_keys.events",
+)
 
 _decorated: dict[str, WeakValueDictionary[tuple[str, str], type]] = {}
 
@@ -125,7 +162,16 @@ def declares_tags(event_class: type) -> bool:
 
 def decorated_classes(stored_name: str) -> set[type]:
     """Return the classes that `@event` stores under this name."""
+    if stored_name not in _decorated and stored_name.startswith("calliope."):
+        _import_own_classes()
     return set(_decorated.get(stored_name, {}).values())
+
+
+@cache
+def _import_own_classes() -> None:
+    """Define the library's own events. A program that reads a whole journal meets them without having used them."""
+    for module in _OWN_MODULES:
+        import_module(f"calliope.{module}")
 
 
 def redefines(event_class: type, earlier: type) -> bool:

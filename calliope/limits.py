@@ -6,6 +6,27 @@ text; NATS limits the length of a subject, and a message to 1 MiB by default.
 
 from crdts.shortening import shortened
 
+__all__ = [
+    "EVENT_ID_BYTES_MAX",
+    "EVOLVE_VERSION_MAX",
+    "METADATA_BYTES_MAX",
+    "NESTING_MAX",
+    "PAYLOAD_BYTES_MAX",
+    "POSITION_MAX",
+    "QUERIES_MAX",
+    "REQUEST_BYTES_MAX",
+    "REQUEST_EVENTS_MAX",
+    "SNAPSHOT_BYTES_MAX",
+    "STREAM_ID_BYTES_MAX",
+    "TAGS_MAX",
+    "TAG_BYTES_MAX",
+    "TIMESTAMP_MAX",
+    "TYPES_MAX",
+    "TYPE_NAME_BYTES_MAX",
+    "checked_number",
+    "checked_text",
+]
+
 STREAM_ID_BYTES_MAX = 512
 """The longest stream id or snapshot id, in UTF-8 bytes."""
 

@@ -19,6 +19,8 @@ except ModuleNotFoundError as error:
     message = "calliope.telemetry needs OpenTelemetry; install it with: pip install 'calliope-streams[tracing]'"
     raise ModuleNotFoundError(message, name=error.name) from error
 
+__all__ = ["Telemetry", "trace_calls"]
+
 _FIELDS = ("traceparent", "tracestate")
 
 _OPERATION_TYPES = {"persist": "send", "handle": "process", "project": "process", "receive": "process"}

@@ -6,35 +6,68 @@ Methods change an object and return the operation to send to the other replicas.
 another replica, `merge` joins a whole state. `crdts.crdt` explains how to write your own type.
 """
 
-from crdts.causality.causal_context import CausalContext
-from crdts.causality.encoded_value import EncodedValue
-from crdts.causality.operation import Operation
-from crdts.causality.version_vector import CausalOrder, Dot, VersionVector
-from crdts.counters.bounded import BoundedCounter
-from crdts.counters.embedded import _AmountsByDot as _AmountsByDot  # registers the form of counters in maps
-from crdts.counters.plain import GCounter, PNCounter
-from crdts.crdt import Crdt
-from crdts.elements.classes import storable
-from crdts.errors import (
-    CausalityError,
-    CrdtError,
-    InsufficientRightsError,
-    MalformedOperationError,
-    OperationTypeError,
-    UpdateInterruptedError,
-)
-from crdts.flags import DWFlag, EWFlag
-from crdts.lww_map import LWWMap
-from crdts.maps import ORMap
+import typing
+
 from crdts.old_paths import install as _install
-from crdts.or_list import ORList
-from crdts.registers import LWWRegister, MVRegister
-from crdts.runs.cursor import Cursor
-from crdts.sequence import RGA
-from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
-from crdts.text import Text
-from crdts.undo.history import UndoHistory
-from crdts.value_changes import ValueChange
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from crdts.causality.causal_context import CausalContext
+    from crdts.causality.encoded_value import EncodedValue
+    from crdts.causality.operation import Operation
+    from crdts.causality.version_vector import CausalOrder, Dot, VersionVector
+    from crdts.counters.bounded import BoundedCounter
+    from crdts.counters.plain import GCounter, PNCounter
+    from crdts.crdt import Crdt
+    from crdts.elements.classes import storable
+    from crdts.errors import (
+        CausalityError,
+        CrdtError,
+        InsufficientRightsError,
+        MalformedOperationError,
+        OperationTypeError,
+        UpdateInterruptedError,
+    )
+    from crdts.flags import DWFlag, EWFlag
+    from crdts.lww_map import LWWMap
+    from crdts.maps import ORMap
+    from crdts.or_list import ORList
+    from crdts.registers import LWWRegister, MVRegister
+    from crdts.runs.cursor import Cursor
+    from crdts.sequence import RGA
+    from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
+    from crdts.text import Text
+    from crdts.undo.history import UndoHistory
+    from crdts.value_changes import ValueChange
+
+_offer(
+    __name__,
+    {
+        ".causality.causal_context": "CausalContext",
+        ".causality.encoded_value": "EncodedValue",
+        ".causality.operation": "Operation",
+        ".causality.version_vector": "CausalOrder Dot VersionVector",
+        ".counters.bounded": "BoundedCounter",
+        ".counters.plain": "GCounter PNCounter",
+        ".crdt": "Crdt",
+        ".elements.classes": "storable",
+        ".errors": (
+            "CausalityError CrdtError InsufficientRightsError MalformedOperationError OperationTypeError"
+            " UpdateInterruptedError"
+        ),
+        ".flags": "DWFlag EWFlag",
+        ".lww_map": "LWWMap",
+        ".maps": "ORMap",
+        ".or_list": "ORList",
+        ".registers": "LWWRegister MVRegister",
+        ".runs.cursor": "Cursor",
+        ".sequence": "RGA",
+        ".sets": "GSet ORSet RWSet TwoPhaseSet",
+        ".text": "Text",
+        ".undo.history": "UndoHistory",
+        ".value_changes": "ValueChange",
+    },
+)
 
 __all__ = [
     "RGA",

@@ -13,6 +13,15 @@ A programmer's mistakes (a wrong argument, a value that cannot be an element) ra
 
 from collections.abc import Mapping
 
+__all__ = [
+    "CausalityError",
+    "CrdtError",
+    "InsufficientRightsError",
+    "MalformedOperationError",
+    "OperationTypeError",
+    "UpdateInterruptedError",
+]
+
 
 class CrdtError(Exception):
     """The root of all errors of this package."""

@@ -30,6 +30,30 @@ from collections.abc import Collection, Sequence
 from calliope.errors import CalliopeError, shortened
 from crdts.errors import MalformedOperationError
 
+__all__ = [
+    "ConnectionLostError",
+    "HandoverError",
+    "KeyTypeError",
+    "ListenError",
+    "MalformedMessageError",
+    "MalformedStateError",
+    "PeerError",
+    "PeerRefusedError",
+    "QuorumTimeoutError",
+    "ReplicaRemovedError",
+    "ReplicationError",
+    "RequestIdError",
+    "SpaceError",
+    "SpaceUnavailableError",
+    "StaleValueError",
+    "TooManyRequestsError",
+    "UnconfirmedExpiryError",
+    "UnreadableKeyError",
+    "VersionNotKeptError",
+    "WriteRefusedError",
+    "WrongClusterError",
+]
+
 
 class ReplicationError(CalliopeError):
     """The base of all errors of `replication`."""

@@ -3,70 +3,129 @@
 Execute a command with `await repository.execute(order_id, command)`: it either succeeds or raises an error.
 """
 
-from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy, all_stand, first_stands
-from calliope.domain.aggregates.decider import Decider
-from calliope.domain.aggregates.executed import Executed, Loaded
-from calliope.domain.aggregates.repository import Repository
-from calliope.domain.decisions.decisions import Decided, Decisions
-from calliope.domain.derived.inlet import DerivedRecord
-from calliope.domain.derived.stream import DerivedStream
-from calliope.domain.errors import (
-    CommandExpiredError,
-    ConflictError,
-    EvolveError,
-    OutboxError,
-    PartitionsError,
-    SharedStateWarning,
-    UnsavedSnapshotWarning,
-)
-from calliope.domain.identity import Identifier, uuid7
-from calliope.domain.jobs.events import JobFailed, JobSucceeded
-from calliope.domain.jobs.job import Job
-from calliope.domain.jobs.schedule import Cron, Every, Once
-from calliope.domain.jobs.scheduler import Scheduler
-from calliope.domain.jobs.timer_events import TimerFired
-from calliope.domain.jobs.timers import Timers
-from calliope.domain.jobs.work import JobRun
-from calliope.domain.outbox.outbox import Outbox
-from calliope.domain.outbox.relay import Relay
-from calliope.domain.outbox.table import ParkedRow
-from calliope.domain.outbox.waiting import WaitingEvent
-from calliope.domain.parked import ParkedEvents
-from calliope.domain.processes.events import CommandParked, CommandRejected
-from calliope.domain.processes.manager import ProcessManager, ProcessStatus
-from calliope.domain.processes.process import (
-    CancelDeadline,
-    Complete,
-    Effect,
-    Process,
-    Rejected,
-    Send,
-    SetDeadline,
-    current_process_id,
-)
-from calliope.domain.projections.errors import (
-    ForeignViewError,
-    OffsetMovedError,
-    ProjectionError,
-    ProjectionOrderError,
-    ProjectionOutdatedError,
-    ProjectionParkedError,
-    ProjectionStoppedError,
-    ProjectionTimeoutError,
-)
-from calliope.domain.projections.offsets import JournalOffsets, LineageStore, OffsetStore
-from calliope.domain.projections.progress import ProjectionState, ProjectionStatus
-from calliope.domain.projections.projection import Projection
-from calliope.domain.projections.target import AtLeastOnce, InMemory, Rebuildable, Target, Transaction
-from calliope.domain.reacting.delivering import Deliver, routed
-from calliope.domain.reacting.parked import Parked
-from calliope.domain.reacting.projection_history import ProjectionParked, ProjectionSkipped
-from calliope.domain.receptors.events import ReceptorParked, ReceptorRejected
-from calliope.domain.receptors.receptor import Receptor
-from calliope.domain.rejection import Rejection
-from calliope.domain.retention.retention import Retention, RetentionRule
+import typing
+
 from calliope.domain.specification import Specification, Verdict, specification
-from calliope.domain.threads import in_thread
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy, all_stand, first_stands
+    from calliope.domain.aggregates.decider import Decider
+    from calliope.domain.aggregates.executed import Executed, Loaded
+    from calliope.domain.aggregates.repository import Repository
+    from calliope.domain.decisions.decisions import Decided, Decisions
+    from calliope.domain.derived.inlet import DerivedRecord
+    from calliope.domain.derived.stream import DerivedStream
+    from calliope.domain.errors import (
+        CommandExpiredError,
+        ConflictError,
+        EvolveError,
+        OutboxError,
+        PartitionsError,
+        SharedStateWarning,
+        UnsavedSnapshotWarning,
+    )
+    from calliope.domain.identity import Identifier, uuid7
+    from calliope.domain.jobs.events import JobFailed, JobSucceeded
+    from calliope.domain.jobs.job import Job
+    from calliope.domain.jobs.schedule import Cron, Every, Once
+    from calliope.domain.jobs.scheduler import Scheduler
+    from calliope.domain.jobs.timer_events import TimerFired
+    from calliope.domain.jobs.timers import Timers
+    from calliope.domain.jobs.work import JobRun
+    from calliope.domain.outbox.outbox import Outbox
+    from calliope.domain.outbox.relay import Relay
+    from calliope.domain.outbox.table import ParkedRow
+    from calliope.domain.outbox.waiting import WaitingEvent
+    from calliope.domain.parked import ParkedEvents
+    from calliope.domain.processes.events import CommandParked, CommandRejected
+    from calliope.domain.processes.manager import ProcessManager, ProcessStatus
+    from calliope.domain.processes.process import (
+        CancelDeadline,
+        Complete,
+        Effect,
+        Process,
+        Rejected,
+        Send,
+        SetDeadline,
+        current_process_id,
+    )
+    from calliope.domain.projections.errors import (
+        ForeignViewError,
+        OffsetMovedError,
+        ProjectionError,
+        ProjectionOrderError,
+        ProjectionOutdatedError,
+        ProjectionParkedError,
+        ProjectionStoppedError,
+        ProjectionTimeoutError,
+    )
+    from calliope.domain.projections.offsets import JournalOffsets, LineageStore, OffsetStore
+    from calliope.domain.projections.progress import ProjectionState, ProjectionStatus
+    from calliope.domain.projections.projection import Projection
+    from calliope.domain.projections.target import AtLeastOnce, InMemory, Rebuildable, Target, Transaction
+    from calliope.domain.reacting.delivering import Deliver, routed
+    from calliope.domain.reacting.parked import Parked
+    from calliope.domain.reacting.projection_history import ProjectionParked, ProjectionSkipped
+    from calliope.domain.receptors.events import ReceptorParked, ReceptorRejected
+    from calliope.domain.receptors.receptor import Receptor
+    from calliope.domain.rejection import Rejection
+    from calliope.domain.retention.retention import Retention, RetentionRule
+    from calliope.domain.sql_transaction import SqlTransaction as SqlTransaction
+    from calliope.domain.sql_view import SqlView as SqlView
+    from calliope.domain.threads import in_thread
+
+_offer(
+    __name__,
+    {
+        ".aggregates.conflict_policy": "Change ConflictPolicy all_stand first_stands",
+        ".aggregates.decider": "Decider",
+        ".aggregates.executed": "Executed Loaded",
+        ".aggregates.repository": "Repository",
+        ".decisions.decisions": "Decided Decisions",
+        ".derived.inlet": "DerivedRecord",
+        ".derived.stream": "DerivedStream",
+        ".errors": (
+            "CommandExpiredError ConflictError EvolveError OutboxError PartitionsError SharedStateWarning"
+            " UnsavedSnapshotWarning"
+        ),
+        ".identity": "Identifier uuid7",
+        ".jobs.events": "JobFailed JobSucceeded",
+        ".jobs.job": "Job",
+        ".jobs.schedule": "Cron Every Once",
+        ".jobs.scheduler": "Scheduler",
+        ".jobs.timer_events": "TimerFired",
+        ".jobs.timers": "Timers",
+        ".jobs.work": "JobRun",
+        ".outbox.outbox": "Outbox",
+        ".outbox.relay": "Relay",
+        ".outbox.table": "ParkedRow",
+        ".outbox.waiting": "WaitingEvent",
+        ".parked": "ParkedEvents",
+        ".processes.events": "CommandParked CommandRejected",
+        ".processes.manager": "ProcessManager ProcessStatus",
+        ".processes.process": ("CancelDeadline Complete Effect Process Rejected Send SetDeadline current_process_id"),
+        ".projections.errors": (
+            "ForeignViewError OffsetMovedError ProjectionError ProjectionOrderError ProjectionOutdatedError"
+            " ProjectionParkedError ProjectionStoppedError ProjectionTimeoutError"
+        ),
+        ".projections.offsets": "JournalOffsets LineageStore OffsetStore",
+        ".projections.progress": "ProjectionState ProjectionStatus",
+        ".projections.projection": "Projection",
+        ".projections.target": "AtLeastOnce InMemory Rebuildable Target Transaction",
+        ".reacting.delivering": "Deliver routed",
+        ".reacting.parked": "Parked",
+        ".reacting.projection_history": "ProjectionParked ProjectionSkipped",
+        ".receptors.events": "ReceptorParked ReceptorRejected",
+        ".receptors.receptor": "Receptor",
+        ".rejection": "Rejection",
+        ".retention.retention": "Retention RetentionRule",
+        ".threads": "in_thread",
+        # These need an extra, so they are not in `__all__`.
+        ".sql_transaction": "SqlTransaction",
+        ".sql_view": "SqlView",
+    },
+)
 
 __all__ = [
     "AtLeastOnce",

@@ -11,7 +11,7 @@ from typing import ClassVar, Self
 from uuid import UUID, uuid5
 
 from calliope.errors import shortened
-from calliope.streams.event_stream import MicrosecondClock, system_clock
+from calliope.runtime.instants import MicrosecondClock, system_clock
 
 RandomBytes = Callable[[int], bytes]
 """Returns the requested number of random bytes."""

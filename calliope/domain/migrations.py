@@ -10,6 +10,8 @@ from calliope.domain.projections.sql.definitions import table_names
 from calliope.domain.projections.sql.offsets import OFFSETS, owned_in
 from calliope.domain.projections.sql.orm.mapped import definitions_in
 
+__all__ = ["alembic_filter"]
+
 _PREFIX = "calliope_"
 
 _STORES = {

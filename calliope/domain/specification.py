@@ -9,6 +9,8 @@ from typing import Generic, TypeVar
 
 from calliope.domain.rejection import Rejection
 
+__all__ = ["Specification", "Verdict", "specification"]
+
 Candidate = TypeVar("Candidate")
 Candidate_contra = TypeVar("Candidate_contra", contravariant=True)
 

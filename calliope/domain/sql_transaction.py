@@ -14,6 +14,8 @@ from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
 from calliope.domain.projections.sql.together import PlainText, Writes, can_send_together, send_together
 
+__all__ = ["SqlTransaction"]
+
 T = TypeVar("T")
 
 _LOST_OBJECTS = (

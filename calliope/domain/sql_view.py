@@ -69,6 +69,8 @@ from calliope.runtime.forks import fork_count
 from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.stores.sqlite.files.open_file import OpenFile
 
+__all__ = ["SqlView"]
+
 T = TypeVar("T")
 
 _open_views: "dict[SqlView, tuple[int, str | None]]" = {}

@@ -12,7 +12,7 @@ from calliope.event_log.msgpack_records import export_msgpack, read_msgpack
 from calliope.event_log.own_times import with_own_times
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.reading import LogReader, read_csv, read_json_lines, read_xes, uncompressed
-from calliope.event_log.reserved import without_reserved
+from calliope.event_log.reserved import without_reserved as without_reserved
 
 __all__ = [
     "FORMS",
@@ -36,5 +36,4 @@ __all__ = [
     "reader_of",
     "uncompressed",
     "with_own_times",
-    "without_reserved",
 ]

@@ -1,11 +1,21 @@
 """Converts points in time to the form in which journals store and compare them: microseconds since 1970 UTC."""
 
+import time
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
 from calliope.limits import TIMESTAMP_MAX
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
+
+MicrosecondClock = Callable[[], int]
+"""Returns microseconds since 1970 UTC."""
+
+
+def system_clock() -> int:
+    """Return the system's time, in microseconds since 1970 UTC."""
+    return time.time_ns() // 1000
 
 
 def datetime_of(microseconds: int) -> datetime:

@@ -17,6 +17,18 @@ from calliope.errors import ConditionFailedError, UnknownEventTypeError
 from calliope.stores.protocol import AppendRequest, Page
 from calliope.stores.record import Selection, StoredRecord
 
+__all__ = [
+    "ConditionalStore",
+    "JointAppend",
+    "Listed",
+    "Unchecked",
+    "UnlistedTypeError",
+    "beyond_the_end",
+    "check_among",
+    "first_match",
+    "repeated",
+]
+
 
 class Unchecked(msgspec.Struct, frozen=True, gc=False):
     """The records that may lack tags which their classes declare, because they came after the caller last looked.

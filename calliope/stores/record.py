@@ -10,6 +10,27 @@ import msgspec
 
 from calliope.limits import RESERVED_TYPES
 
+__all__ = [
+    "NO_ATTRIBUTES",
+    "Attributes",
+    "Decode",
+    "NewEvent",
+    "ReplicatedAttributes",
+    "Selection",
+    "StoredRecord",
+    "StoredType",
+    "StreamKind",
+    "SubclassAttributes",
+    "decode_attributes",
+    "decode_plain",
+    "encode_attributes",
+    "encode_plain",
+    "is_minted",
+    "minted_id",
+    "position_of_minted_id",
+    "replicated_id",
+]
+
 StreamKind = Literal["plain", "replicated"]
 
 Decode = Callable[[bytes], Any]

@@ -20,6 +20,8 @@ import anyio
 from calliope.errors import JournalClosedError
 from calliope.stores.record import NO_ATTRIBUTES, Selection, StoredRecord, memory_of
 
+__all__ = ["TAIL_BYTES_MAX", "TAIL_RECORDS_MAX", "Tail"]
+
 TAIL_RECORDS_MAX = 16_384
 """The maximum number of records in the tail; slower readers read pages. It equals the number of callers that can share
 one commit: with less, ten thousand live readers of as many streams would each read a page after such a commit."""

@@ -1,6 +1,5 @@
 """`EventStream`: a handle that persists events to one stream and queries them."""
 
-import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 from uuid import UUID
@@ -12,6 +11,8 @@ from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.flow import Source
 from calliope.limits import POSITION_MAX, STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.payloads import subjects_in
+from calliope.runtime.instants import MicrosecondClock as MicrosecondClock
+from calliope.runtime.instants import system_clock as system_clock
 from calliope.runtime.tracing import Recording, persist_span
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import Selection, StoredRecord
@@ -33,14 +34,6 @@ from calliope.streams.snapshots import Restored, decoded_snapshot
 
 E = TypeVar("E")
 S = TypeVar("S")
-
-MicrosecondClock = Callable[[], int]
-"""Returns microseconds since 1970 UTC."""
-
-
-def system_clock() -> int:
-    """Return the system's time, in microseconds since 1970 UTC."""
-    return time.time_ns() // 1000
 
 
 class EventStream(Generic[E]):

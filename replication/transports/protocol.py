@@ -17,6 +17,8 @@ connection could acknowledge what the peer does not hold any more. A transport t
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, runtime_checkable
 
+__all__ = ["DEFAULT_CLUSTER", "Accept", "Connection", "Line", "Secret", "Transport", "line_of"]
+
 DEFAULT_CLUSTER = "calliope"
 
 Secret = str | bytes | Sequence[str | bytes]

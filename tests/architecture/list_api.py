@@ -6,16 +6,17 @@ It prints each module of `docs/reference/compatibility.md` with its names, their
 again on the commit that is released, and rename the files `offered_…` to `released_…`: only those are checked.
 """
 
-import ast
 import importlib
 import inspect
 import re
 from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any
 
 PACKAGES = ("calliope", "crdts", "replication")
+
+WITH_EXTRAS = {"calliope.domain": ["SqlTransaction", "SqlView"], "replication": ["NodeDocuments"]}
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "compatibility.md"
 
@@ -61,19 +62,8 @@ def listed(module: ModuleType) -> Iterator[str]:
 
 
 def public_names(module: ModuleType) -> list[str]:
-    """Return the names in `__all__`, or else those that the module defines."""
-    return getattr(module, "__all__", None) or list(defined_in(module))
-
-
-def defined_in(module: ModuleType) -> Iterator[str]:
-    """Yield the names that a module defines itself."""
-    for node in ast.parse(inspect.getsource(module)).body:
-        targets = node.targets if isinstance(node, ast.Assign) else [node]
-        for target in targets:
-            found = getattr(target, "target", target)
-            name = getattr(found, "id", None) or getattr(found, "name", "_")
-            if not name.startswith("_") and not isinstance(getattr(module, name, None), TypeVar):
-                yield name
+    """Return the names in `__all__`, and those that need an extra."""
+    return module.__all__ + WITH_EXTRAS.get(module.__name__, [])
 
 
 def main() -> None:

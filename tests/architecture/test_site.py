@@ -31,7 +31,8 @@ def test_the_limits_are_those_of_the_code() -> None:
 
 def test_the_page_on_errors_lists_each_public_error() -> None:
     packages = ("calliope", "calliope.domain", "calliope.event_log", "calliope.copying", "crdts", "replication")
-    public = {value for name in packages for value in vars(import_module(name)).values() if isinstance(value, type)}
+    values = [getattr(package, name) for package in map(import_module, packages) for name in package.__all__]
+    public = {value for value in values if isinstance(value, type)}
     errors = {
         error.__name__ for error in public if issubclass(error, Exception) and not public & {*error.__subclasses__()}
     }

@@ -2,24 +2,75 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.architecture.imports import MODULES, PACKAGES, ROOT
+from tests.architecture.list_api import public_modules
+
+pytestmark = pytest.mark.slow
 
 LARGE = {"aiohttp", "cryptography", "nats", "psycopg", "rich", "sqlalchemy", "trio", "zeroconf"}
 
 PROGRAM = """
 import sys
-import calliope.domain, replication
+from calliope.domain import *
+from replication import *
 from replication.commands.application import application
 application.commands["events"]
 print(*sys.modules)
 """
 
 
-@pytest.mark.slow
+def printed_by(program):
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.split()
+
+
 def test_the_packages_and_a_simple_command_import_no_large_library():
-    done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert LARGE & set(done.stdout.split()) == set()
+    assert LARGE & set(printed_by(PROGRAM)) == set()
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "sys.argv = ['calliope', '--help']; from replication.cli import main; main()",
+        "from calliope import event; from calliope.domain import Decider, Identifier, Rejection",
+    ],
+)
+def test_the_help_and_declarations_need_no_journal(start):
+    loaded = set(printed_by(f"import atexit, sys; atexit.register(lambda: print(*sys.modules)); {start}"))
+    assert loaded & {*LARGE, "anyio", "apsw", "calliope.journal"} == set()
+    assert 0 < len([name for name in loaded if name.partition(".")[0] in PACKAGES]) <= 35
+
+
+@pytest.mark.parametrize("module", public_modules())
+def test_a_public_module_can_be_the_first_import(module):
+    assert printed_by(f"from {module} import *") == []
+
+
+def test_a_package_has_its_modules_without_an_import():
+    program = "import calliope; print(calliope.flow.Source.__name__, calliope.event.__name__, hasattr(calliope, 'x'))"
+    assert printed_by(program) == ["Source", "event", "False"]
+
+
+def test_a_program_reads_the_own_events_of_features_that_it_has_not_imported():
+    program = "import sys; from calliope.event import decorated_classes as of; of('calliope.x'); print(*sys.modules)"
+    defining = {module for module, file in MODULES.items() if "\n@event(" in file.read_text()}
+    assert len(defining) > 10
+    assert defining - set(printed_by(program)) == set()
+
+
+def test_a_program_reads_the_crdts_that_it_has_not_imported():
+    names = "from crdts.crdt_type import _types; print(*sorted(_types))"
+    reading = "from crdts.crdt_type import crdt_type; crdt_type('Text')"
+    assert printed_by(f"{reading}; {names}") == printed_by(f"from crdts import *; {names}")
+
+
+def test_a_type_of_the_program_keeps_a_name_that_the_library_uses_too():
+    program = (
+        "from crdts import GSet\nclass Text(GSet): pass\nimport crdts.text\n"
+        "from crdts.crdt_type import crdt_type; print(crdt_type('Text').__module__)"
+    )
+    assert printed_by(program) == ["__main__"]

@@ -1,0 +1,40 @@
+"""Lets a package import each of its names when it is first used, so that a program loads only what it needs.
+
+The package repeats its imports under `TYPE_CHECKING`, for editors and type checkers; a test compares the two lists.
+This module is in `crdts` because each of the three packages may import that one.
+"""
+
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any
+
+
+def offer(package: str, modules: dict[str, str]) -> None:
+    """Give a package its `__getattr__` and `__dir__`.
+
+    Args:
+        package: its name.
+        modules: the names in each module, separated by spaces. `New=Old` offers `Old` under the name `New`.
+    """
+    own = vars(sys.modules[package])
+    places = {
+        word.partition("=")[0]: (module, word.rpartition("=")[2])
+        for module, words in modules.items()
+        for word in words.split()
+    }
+
+    def look_up(name: str) -> Any:
+        if name in places:
+            module, original = places[name]
+            return own.setdefault(name, getattr(import_module(module, package), original))
+        if (
+            name.isidentifier()
+            and not name.startswith("_")
+            and (spec := find_spec(f".{name}", package))
+            and spec.origin
+        ):
+            return import_module(spec.name)  # programs use `calliope.flow` after a mere `import calliope`
+        raise AttributeError(f"module {package!r} has no attribute {name!r}", name=name, obj=sys.modules[package])
+
+    own.update(__getattr__=look_up, __dir__=lambda: sorted({*own, *own["__all__"]}))

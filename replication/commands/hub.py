@@ -3,6 +3,8 @@
 import signal
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 import anyio
@@ -11,9 +13,11 @@ import msgspec
 
 from replication.commands.journals import checked_arguments
 from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_option
-from replication.commands.output import Listing, echo, format_option, log_to_terminal, note, progress
+from replication.commands.output import Listing, counted, echo, format_option, log_to_terminal, note, progress
 from replication.commands.signals import received
 from replication.core.settings import Settings
+from replication.spaces import back_up_hub, move_in, move_out, restore_hub, restore_space
+from replication.spaces.backups.manifest import read_manifest
 from replication.spaces.hub import IDLE_SECONDS, OPEN_MAX, SPACE_BYTES_MAX, Hub
 from replication.spaces.registry import Registry, checked_name
 from replication.spaces.tables import Device, SpaceSummary
@@ -24,6 +28,13 @@ _MIB = 2**20
 
 _folder_option = click.option(
     "--data", required=True, envvar="CALLIOPE_HUB", metavar="FOLDER", help="The folder of the hub. [or CALLIOPE_HUB]"
+)
+_keys_option = click.option(
+    "--keys", metavar="FOLDER", help="The backups of the keys of personal data, and of the views of spaces with keys."
+)
+_without_keys_option = click.option("--without-keys", is_flag=True, help="Leave those keys and views out.")
+_archives_option = click.option(
+    "--ignore-missing-archives", is_flag=True, help="Accept that archived events are left out."
 )
 
 
@@ -167,10 +178,109 @@ def restored(data: str, space: str | None) -> None:
 @hub.command("token")
 @_folder_option
 @click.argument("space")
-def token(data: str, space: str) -> None:
-    """Print a new token for the HTTP API and the web page of SPACE. The earlier token ends."""
-    echo(_call(data, lambda registry: registry.new_token(space)))
-    note(f"this is now the only valid token of {space}")
+@click.option(
+    "--keep-earlier", is_flag=True, help="The earlier tokens stay valid, so that clients have time to change."
+)
+@click.option("--end-earlier", is_flag=True, help="Make no new token, and end all but the newest.")
+def token(data: str, space: str, *, keep_earlier: bool = False, end_earlier: bool = False) -> None:
+    """Print a new token for the HTTP API and the web page of SPACE. The earlier tokens end."""
+    if keep_earlier and end_earlier:
+        raise click.UsageError("--keep-earlier cannot be combined with --end-earlier.")
+    if end_earlier:
+        _call(data, lambda registry: registry.end_earlier_tokens(space))
+        note(f"only the newest token of {space} is valid now")
+        return
+    echo(_call(data, lambda registry: registry.new_token(space, keep_earlier=keep_earlier)))
+    note(
+        "end the earlier tokens with --end-earlier" if keep_earlier else f"this is now the only valid token of {space}"
+    )
+
+
+@hub.command("secret")
+@_folder_option
+@click.argument("space")
+@click.argument("device")
+def secret(data: str, space: str, device: str) -> None:
+    """Print a new secret for DEVICE. The earlier one ends, and the device keeps its name and its journal."""
+    echo(_call(data, lambda registry: registry.new_secret(space, device)))
+    note(f"device {device} of {space} is refused until it has this secret")
+
+
+@hub.command("limit")
+@_folder_option
+@click.argument("space")
+@click.argument("mib", type=click.IntRange(1, 2**40), required=False)
+@click.option("--default", is_flag=True, help="Use the limit of the hub again.")
+def limit(data: str, space: str, mib: int | None, *, default: bool) -> None:
+    """Give SPACE its own size limit, in MiB."""
+    if default == (mib is not None):
+        raise click.UsageError("Give either MIB or --default.")
+    _call(data, lambda registry: registry.set_limit(space, None if mib is None else mib * _MIB))
+    note(f"space {space} has the limit of {'the hub' if mib is None else f'{mib:,} MiB'}")
+
+
+@hub.command("backup")
+@_folder_option
+@click.argument("folder")
+@_keys_option
+@_without_keys_option
+@_archives_option
+def backup(data: str, folder: str, keys: str | None, **flags: bool) -> None:
+    """Add a backup of the whole hub to FOLDER, and print its path.
+
+    Unchanged spaces share their files with the previous backup. Each backup is complete, so you can delete any other.
+    """
+    made = _call(data, partial(back_up_hub, folder=folder, keys=keys, **flags), doing="saving the spaces")
+    echo(str(made.folder))
+    note(f"{counted(len(made.copied), 'space')} copied, {len(made.unchanged):,} unchanged")
+
+
+@hub.command("restore")
+@_folder_option
+@click.argument("backup")
+@click.argument("space", required=False)
+@click.option("--all", "everything", is_flag=True, help="Restore every space. The folder of the hub may be new.")
+@_keys_option
+@_without_keys_option
+def restore(
+    data: str, backup: str, space: str | None, keys: str | None, *, everything: bool, without_keys: bool
+) -> None:
+    """Restore SPACE from BACKUP, while the other spaces are served.
+
+    The space keeps its present devices, tokens and keys. Its replaced files stay in the folder `replaced` of the hub.
+    If the command is interrupted, run it again.
+    """
+    if everything == (space is not None):
+        raise click.UsageError("Give either SPACE or --all.")
+    read_manifest(Path(backup))  # before the folder is created
+    if space is None:
+        whole = partial(restore_hub, backup=backup, keys=keys, without_keys=without_keys)
+        note(f"{counted(len(_call(data, whole, create=True, doing='restoring the spaces')), 'space')} restored")
+    else:
+        one = partial(restore_space, backup=backup, space=space, keys=keys, without_keys=without_keys)
+        _call(data, one, create=True, doing="restoring the space")
+        note(f"space {space} restored")
+
+
+@hub.command("move-out")
+@_folder_option
+@click.argument("space")
+@click.argument("folder")
+@_archives_option
+def move_space_out(data: str, space: str, folder: str, **flags: bool) -> None:
+    """Stop serving SPACE, and write it into the new FOLDER, with its secrets and keys."""
+    _call(data, partial(move_out, space=space, folder=folder, **flags), doing="saving the space")
+    note(f"run move-in on the other hub. This hub keeps the files of {space} until delete-space")
+
+
+@hub.command("move-in")
+@_folder_option
+@click.argument("folder")
+def move_space_in(data: str, folder: str) -> None:
+    """Serve the space that move-out wrote into FOLDER. Its devices keep their secrets."""
+    read_manifest(Path(folder))  # before the folder is created
+    space = _call(data, partial(move_in, folder=folder), create=True, doing="copying the space")
+    note(f"space {space} is here. Erasures do not reach {folder} or the earlier hub, so delete both copies")
 
 
 @hub.command("list")
@@ -184,15 +294,21 @@ def show(data: str, space: str | None, form: str) -> None:
         Listing("space", headers, _space_cells, _as_json, form).show(_call(data, Registry.spaces))
     else:
         devices = _call(data, lambda registry: registry.devices(space))
-        Listing("device", ("device", "role", "state"), _device_cells, _as_json, form).show(devices)
+        Listing("device", ("device", "role", "state", "seen"), _device_cells, _as_json, form).show(devices)
 
 
 def _space_cells(space: SpaceSummary) -> list[str]:
-    return [space.name, f"devices: {space.device_count}", f"{space.size_bytes:,} bytes", str(space.journal)]
+    size = f"{space.size_bytes:,}" + ("" if space.bytes_max is None else f" of {space.bytes_max:,}")
+    devices = f"devices: {space.device_count}" + ("" if space.state == "served" else f" ({space.state})")
+    return [space.name, devices, f"{size} bytes", str(space.journal)]
 
 
 def _device_cells(device: Device) -> list[str]:
-    return [device.name, "reader" if device.is_reader else "writer", device.state]
+    cells = [device.name, "reader" if device.is_reader else "writer", device.state]
+    if device.last_seen is not None:
+        seen = "connected" if device.is_connected else f"last seen {device.last_seen:%Y-%m-%dT%H:%M:%SZ}"
+        cells.append(seen + {True: ", behind", False: ", up to date", None: ""}[device.is_behind])
+    return cells
 
 
 def _as_json(item: object) -> bytes:
@@ -209,11 +325,13 @@ def delete_space(data: str, space: str) -> None:
     note(f"space {space} deleted")
 
 
-def _call(folder: str, call: Callable[[Registry], Awaitable[T]], *, create: bool = False) -> T:
+def _call(
+    folder: str, call: Callable[[Registry], Awaitable[T]], *, create: bool = False, doing: str = "waiting for the hub"
+) -> T:
     async def run() -> T:
         async with Registry.open(folder, create=create) as registry:
             return await call(registry)
 
-    progress.show("waiting for the hub")
+    progress.show(doing)
     with checked_arguments():
         return anyio.run(run)

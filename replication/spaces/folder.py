@@ -5,12 +5,15 @@ hub.lock                  locked while a hub runs
 last-change               the number of the last revocation, token or deletion, which an older registry lacks
 spaces/ID/journal.db      the journal of a space; the application can keep its views next to it
 keys/ID/keys.db           its keys of personal data, apart from the journal so that a backup can leave them out
+copying.lock              locked while a backup, restore or move runs
+incoming/ID/              the files of a restore or move, until they are complete
+replaced/ID/TIME/         the files that it has replaced, until the operator deletes them
 """
 
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,7 +21,8 @@ import apsw
 
 from calliope.stores.files import open_beside
 from calliope.stores.sqlite.files.inherited import new_connection
-from replication.restarts.node_lock import try_lock
+from replication.errors import SpaceError
+from replication.restarts.node_lock import held, try_lock
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +43,18 @@ class Folder:
     def keys(self, space_id: str) -> Path:
         """Return the file of a space's keys."""
         return self.path / "keys" / space_id / "keys.db"
+
+    def incoming(self, space_id: str) -> Path:
+        """Return the folder in which a restore or move prepares the files of a space."""
+        return self.path / "incoming" / space_id
+
+    def replaced(self, space_id: str) -> Path:
+        """Return the folder that keeps the replaced files of a space."""
+        return self.path / "replaced" / space_id
+
+    def has_keys(self) -> bool:
+        """Return whether any space has keys."""
+        return any(self.path.glob("keys/*/keys.db"))
 
     def space_ids(self) -> set[str]:
         """Return the ids of the spaces that have a journal."""
@@ -63,10 +79,11 @@ class Folder:
 
     def erase(self, space_id: str) -> None:
         """Delete the files of a space, its keys first. A command and a hub that starts can do so at the same time."""
-        for file in (self.keys(space_id), self.journal(space_id)):
-            if file.parent.exists():
-                shutil.rmtree(file.parent, onerror=_raise_unless_gone)
-                _flush(file.parent.parent)
+        in_use = self.keys(space_id).parent, self.journal(space_id).parent
+        for folder in (*in_use, self.replaced(space_id), self.incoming(space_id)):
+            if folder.exists():
+                shutil.rmtree(folder, onerror=_raise_unless_gone)
+                _flush(folder.parent)
 
     def stamp(self, space_id: str) -> str:
         """Return a text that changes when a closed journal is written or replaced; empty if there is no journal."""
@@ -122,13 +139,35 @@ class Folder:
             return not is_ours
 
     @contextmanager
-    def locked(self) -> Iterator[bool]:
-        """Try to take the hub's lock for a block, which receives whether that succeeded."""
-        descriptor = open_beside(self.path / "hub.lock", self.registry)
+    def locked(self, name: str = "hub.lock") -> Iterator[bool]:
+        """Try to take a lock for a block, which receives whether that succeeded."""
+        descriptor = open_beside(self.path / name, self.registry)
         try:
             yield try_lock(descriptor)
         finally:
             os.close(descriptor)
+
+    @contextmanager
+    def copying(self) -> Iterator[None]:
+        """Run a block as the only backup, restore or move of this hub, or raise `SpaceError`."""
+        with self.locked("copying.lock") as is_ours:
+            if not is_ours:
+                raise SpaceError(f"another backup, restore or move runs on {self.path}; try again when it has ended")
+            yield
+
+    def unused(self, space_id: str) -> AbstractContextManager[None]:
+        """Keep nodes off a journal during a block. Entering raises `JournalBusyError` if one has it open."""
+        journal = self.journal(space_id)
+        return held(journal if journal.exists() else None)
+
+
+def checked_path(what: str, path: str | os.PathLike[str]) -> Path:
+    """Return an argument as an absolute path, or raise `TypeError` or `ValueError`."""
+    if not isinstance(path, str | os.PathLike):
+        raise TypeError(f"{what} must be a path, not {path!r:.100}")
+    if not os.fspath(path):
+        raise ValueError(f"{what} must be a path, not an empty text")
+    return Path(path).absolute()
 
 
 def _raise_unless_gone(_: object, __: str, raised: tuple[object, BaseException, object]) -> None:

@@ -7,17 +7,27 @@ import secrets
 import sqlite3
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Self
 
 import anyio
 import anyio.to_thread
 
 from replication.errors import SpaceError
-from replication.spaces.folder import Folder
+from replication.spaces.folder import Folder, checked_path
 from replication.spaces.nodes import HUB_ID
 from replication.spaces.restores import REGISTRY_REMEDY, note_folder, settle_if_new, unsettle_all, unsettle_if_lost
-from replication.spaces.tables import Device, DeviceRow, SpaceSummary, Tables
+from replication.spaces.sightings import Sightings, devices_of
+from replication.spaces.tables import (
+    ARRIVING,
+    MOVED,
+    PAUSES,
+    SPACES,
+    Device,
+    SpaceRow,
+    SpaceSummary,
+    Tables,
+    set_detail,
+)
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 """The names of spaces and devices. They need no escaping in URLs, shells or logs."""
@@ -39,6 +49,7 @@ class Registry:
     def __init__(self, folder: Folder, *, create: bool) -> None:
         self.folder = folder
         self.tables = Tables(folder.registry)
+        self.sightings = Sightings(self.tables)
         self.on_change: Callable[[], None] = lambda: None
         self._create = create
 
@@ -51,17 +62,13 @@ class Registry:
             create: whether to create a missing registry. Otherwise entering raises `SpaceError`, as it always does if
                 the folder has journals of spaces but no registry.
         """
-        if not isinstance(folder, str | os.PathLike):
-            raise TypeError(f"folder must be a path, not {folder!r:.100}")
-        if not os.fspath(folder):
-            raise ValueError("folder must be a path, not an empty text")
-        return cls(Folder(Path(folder).absolute()), create=create)
+        return cls(Folder(checked_path("folder", folder)), create=create)
 
     async def __aenter__(self) -> Self:
         if await anyio.to_thread.run_sync(self.folder.has_lost_registry):
             raise SpaceError(
                 f"the registry {self.folder.registry} is missing or empty, but the folder has journals of spaces;"
-                " nothing was changed. Restore the registry. Without a backup, keep this folder and begin a new one"
+                " nothing was changed. Restore the registry. Or keep this folder, and begin a new one or restore into one"
             )
         if self._create:
             await anyio.to_thread.run_sync(self.folder.create)
@@ -77,6 +84,8 @@ class Registry:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        with anyio.CancelScope(shield=True):
+            await self.sightings.store()
         await self.tables.aclose()
 
     async def add_space(self, space: str) -> None:
@@ -158,16 +167,65 @@ class Registry:
         await self.tables.transaction(note)
         _log.warning("after a restore: %s", REGISTRY_REMEDY)
 
-    async def new_token(self, space: str) -> str:
-        """Return a new token for the HTTP API and the web page of a space. The earlier token and its feeds end.
+    async def new_secret(self, space: str, device: str) -> str:
+        """Disconnect a device, end its secret, and return a new one. The device keeps its name and its journal.
+
+        Raises:
+            SpaceError: the space or the device is unknown, or the device was revoked or has left.
+        """
+        checked_name("device", device)
+        secret = secrets.token_hex(32)
+
+        def replace(connection: sqlite3.Connection, space_id: str) -> None:
+            query = "UPDATE devices SET secret = ? WHERE space = ? AND name = ? AND NOT is_revoked AND fence IS NULL"
+            if not connection.execute(query, (secret, space_id, device)).rowcount:
+                raise SpaceError(f"the space {space!r} has no admitted device {device!r}")
+
+        await self._change(space, replace)
+        return secret
+
+    async def new_token(self, space: str, *, keep_earlier: bool = False) -> str:
+        """Return a new token for the HTTP API and the web page of a space. The earlier tokens and their feeds end.
+
+        Args:
+            space: the space.
+            keep_earlier: the earlier tokens stay valid until `end_earlier_tokens`, so that clients have time to change.
 
         Raises:
             SpaceError: the space is unknown.
         """
+        if not isinstance(keep_earlier, bool):
+            raise TypeError(f"keep_earlier must be True or False, not {keep_earlier!r:.100}")
         token = secrets.token_hex(32)
-        query = "UPDATE spaces SET token = ? WHERE id = ?"
-        await self._change(space, lambda connection, space_id: connection.execute(query, (token, space_id)))
+
+        def replace(connection: sqlite3.Connection, space_id: str) -> None:
+            earlier = row_of(connection, space).tokens
+            connection.execute("UPDATE spaces SET token = ? WHERE id = ?", (token, space_id))
+            if keep_earlier:
+                set_detail(connection, space_id, "earlier_tokens", " ".join(earlier))
+
+        await self._change(space, replace)
         return token
+
+    async def end_earlier_tokens(self, space: str) -> None:
+        """End all tokens of a space but the newest, with their feeds.
+
+        Raises:
+            SpaceError: the space is unknown.
+        """
+        await self._change(space, lambda connection, space_id: set_detail(connection, space_id, "earlier_tokens", ""))
+
+    async def set_limit(self, space: str, bytes_max: int | None) -> None:
+        """Give a space its own size limit in place of the hub's `space_bytes_max`. None removes it.
+
+        Raises:
+            SpaceError: the space is unknown.
+        """
+        if bytes_max is not None and type(bytes_max) is not int:
+            raise TypeError(f"bytes_max must be an int or None, not {bytes_max!r:.100}")
+        if bytes_max is not None and not 0 < bytes_max < 2**63:
+            raise ValueError(f"bytes_max must be more than 0 and less than 2**63, not {bytes_max}")
+        await self._change(space, lambda connection, space_id: set_detail(connection, space_id, "bytes_max", bytes_max))
 
     async def delete_space(self, space: str) -> None:
         """Disconnect the devices of a space, and delete its secrets and files. The devices keep their copies.
@@ -176,20 +234,25 @@ class Registry:
             SpaceError: the space is unknown.
         """
 
-        def delete(connection: sqlite3.Connection, space_id: str) -> None:
-            for table in ("devices", "restores", "settled"):
+        def delete(connection: sqlite3.Connection) -> str:
+            space_id = row_of(connection, space).id
+            for table in ("devices", "restores", "settled", "sightings"):
                 connection.execute(f"DELETE FROM {table} WHERE space = ?", (space_id,))
             connection.execute("UPDATE spaces SET is_deleted = 1, token = NULL, due = NULL WHERE id = ?", (space_id,))
+            return space_id
 
-        await self._change(space, delete, without_hub=self.folder.erase)
+        await self.announce(delete, without_hub=self.folder.erase)
 
     async def spaces(self) -> list[SpaceSummary]:
         """Return the spaces, in the order of their names."""
-        count = "SELECT count(*) FROM devices WHERE space = id AND NOT is_revoked AND fence IS NULL"
-        rows = await self.tables.rows(f"SELECT name, id, ({count}) FROM spaces WHERE NOT is_deleted ORDER BY name")
-        folder = self.folder
+        count = "SELECT count(*) FROM devices d WHERE d.space = id AND NOT is_revoked AND fence IS NULL"
+        query = f"SELECT name, id, ({count}), bytes_max, coalesce(nullif(pause, ''), 'served')"
+        query += " FROM spaces LEFT JOIN details ON space = id WHERE NOT is_deleted ORDER BY name"
+        rows, folder = await self.tables.rows(query), self.folder
         return await anyio.to_thread.run_sync(
-            lambda: [SpaceSummary(name, folder.journal(id_), folder.file_bytes(id_), n) for name, id_, n in rows]
+            lambda: [
+                SpaceSummary(name, folder.journal(id_), folder.file_bytes(id_), *rest) for name, id_, *rest in rows
+            ]
         )
 
     async def devices(self, space: str) -> list[Device]:
@@ -198,24 +261,26 @@ class Registry:
         Raises:
             SpaceError: the space is unknown.
         """
-        space_id = await self.tables.transaction(lambda connection: _id_of(connection, space))
-        rows = await self.tables.rows("SELECT * FROM devices WHERE space = ? ORDER BY name", space_id)
-        return [
-            Device(row.name, bool(row.is_reader), "revoked" if row.is_revoked else "left" if row.fence else "admitted")
-            for row in [DeviceRow(*values) for values in rows]
-        ]
+        await self.sightings.store()
+        has_hub = await anyio.to_thread.run_sync(self.folder.has_hub)
+        return await self.tables.transaction(
+            lambda connection: devices_of(connection, row_of(connection, space).id, has_hub=has_hub)
+        )
 
-    async def _change(
-        self,
-        space: str,
-        change: Callable[[sqlite3.Connection, str], object],
-        without_hub: Callable[[str], None] = lambda space_id: None,
+    async def _change(self, space: str, change: Callable[[sqlite3.Connection, str], object]) -> None:
+        def store(connection: sqlite3.Connection) -> str:
+            change(connection, space_id := _id_of(connection, space))
+            return space_id
+
+        await self.announce(store)
+
+    async def announce(
+        self, change: Callable[[sqlite3.Connection], str], without_hub: Callable[[str], None] = lambda space_id: None
     ) -> None:
-        """Store a change of a space, and wait until the hub has applied it, if one runs."""
+        """Store a change that returns the id of its space, and wait until a running hub has applied it. Internal."""
 
         def store(connection: sqlite3.Connection) -> tuple[str, int | None]:
-            space_id = _id_of(connection, space)
-            change(connection, space_id)
+            space_id = change(connection)
             return space_id, connection.execute("INSERT INTO changes (space) VALUES (?)", (space_id,)).lastrowid
 
         space_id, number = await self.tables.transaction(store)
@@ -227,6 +292,7 @@ class Registry:
                     return await anyio.to_thread.run_sync(without_hub, space_id)
                 await anyio.sleep(0.02)
             return None
+        [(space,)] = await self.tables.rows("SELECT name FROM spaces WHERE id = ?", space_id)
         raise TimeoutError(f"the change of the space {space!r} is stored, but the hub has not applied it; see its log")
 
 
@@ -245,7 +311,16 @@ def checked_name(what: str, name: str) -> str:
 
 
 def _id_of(connection: sqlite3.Connection, space: str) -> str:
-    query = "SELECT id FROM spaces WHERE name = ? AND NOT is_deleted"
+    """Return the id of a space that may be changed. During a move, its folder would lack the change."""
+    row = row_of(connection, space)
+    if row.pause in (MOVED, ARRIVING):
+        raise SpaceError(f"nothing was changed: the space {space!r} {PAUSES[row.pause]}")
+    return row.id
+
+
+def row_of(connection: sqlite3.Connection, space: str) -> SpaceRow:
+    """Return a space, or raise `SpaceError` if it is unknown or deleted."""
+    query = f"{SPACES} WHERE name = ? AND NOT is_deleted"
     if found := connection.execute(query, (checked_name("space", space),)).fetchone():
-        return str(found[0])
+        return SpaceRow(*found)
     raise SpaceError(f"there is no space {space!r}")

@@ -8,6 +8,7 @@ import json
 import sqlite3
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
@@ -54,8 +55,41 @@ _ADDED = (
     "CREATE TABLE IF NOT EXISTS folder (lock_changed INTEGER NOT NULL, noted_at REAL, must_warn INTEGER NOT NULL)",
     "CREATE TABLE IF NOT EXISTS restores (space TEXT PRIMARY KEY, noted_at REAL NOT NULL) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS settled (space TEXT, name TEXT, PRIMARY KEY (space, name)) WITHOUT ROWID",
+    """CREATE TABLE IF NOT EXISTS details (
+        space TEXT PRIMARY KEY,
+        earlier_tokens TEXT NOT NULL DEFAULT '',  -- still valid; separated by blanks
+        bytes_max INTEGER,
+        pause TEXT NOT NULL DEFAULT '',           -- why it must not open
+        move_count INTEGER NOT NULL DEFAULT 0
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS sightings (
+        space TEXT, name TEXT, seen_at REAL NOT NULL, is_connected INTEGER NOT NULL DEFAULT 0,
+        held TEXT,                                -- its version vector, in JSON
+        PRIMARY KEY (space, name)
+    ) WITHOUT ROWID""",
+    # A hub opens a space only after it has made it due.
+    """CREATE TRIGGER IF NOT EXISTS keep_paused BEFORE UPDATE OF due ON spaces
+        WHEN NOT new.is_deleted AND EXISTS (SELECT 1 FROM details WHERE space = new.id AND pause != '')
+        BEGIN SELECT RAISE(IGNORE); END""",
+    """CREATE TRIGGER IF NOT EXISTS end_earlier_tokens AFTER UPDATE OF token ON spaces
+        BEGIN UPDATE details SET earlier_tokens = '' WHERE space = new.id; END""",
 )
-"""The tables of `restores.py`. Release 0.3.0 lacks and ignores them."""
+"""Release 0.3.0 lacks and ignores these tables, but would fail on a new column. The triggers bind it too."""
+
+SPACES = """SELECT spaces.*, coalesce(earlier_tokens, ''), bytes_max, coalesce(pause, ''), coalesce(move_count, 0)
+    FROM spaces LEFT JOIN details ON space = id"""
+"""Selects all fields of `SpaceRow`."""
+
+RESTORING, ARRIVING, MOVED = "restoring", "arriving", "moved"
+
+PAUSES = {
+    RESTORING: "is being restored; if `calliope hub restore` was interrupted, run it again",
+    ARRIVING: "is moving to this hub; if `calliope hub move-in` was interrupted, run it again",
+    MOVED: "has moved to another hub",
+}
+
+PLACED = "placed"
+"""The stamp of a journal that a restore or move has put in place."""
 
 _PROGRESS = """SELECT (SELECT count(*) FROM spaces), (SELECT coalesce(max(seq), 0) FROM sqlite_sequence),
     (SELECT count(*) FROM devices)"""
@@ -71,12 +105,16 @@ class SpaceSummary:
         journal: the file of its journal; it exists once the space has been opened.
         size_bytes: the size of that file and its write-ahead log.
         device_count: how many devices can connect.
+        bytes_max: its own size limit; None if that of the hub applies.
+        state: "served"; "moved" after `move_out`; "restoring" or "arriving" until a restore or `move_in` has ended.
     """
 
     name: str
     journal: Path
     size_bytes: int
     device_count: int
+    bytes_max: int | None = None
+    state: Literal["served", "moved", "restoring", "arriving"] = "served"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,16 +125,24 @@ class Device:
         name: its name, which it passes as `replica_id`.
         is_reader: whether it may only read.
         state: "admitted"; "revoked"; or "left" after `Node.leave`, or a removal on the hub's own node.
+        last_seen: when it was last connected, in UTC; None if the hub has no record of that.
+        is_connected: whether it is connected now.
+        is_behind: whether the space has entries that the device has not confirmed; None if that is unknown.
+
+    Comparisons ignore the last three.
     """
 
     name: str
     is_reader: bool
     state: Literal["admitted", "revoked", "left"]
+    last_seen: datetime | None = field(default=None, compare=False)
+    is_connected: bool = field(default=False, compare=False)
+    is_behind: bool | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
 class SpaceRow:
-    """A row of `spaces`."""
+    """A row of `spaces`, with its `details` if `SPACES` has selected it."""
 
     name: str
     id: str
@@ -104,6 +150,15 @@ class SpaceRow:
     token: str | None = field(repr=False)
     due: float | None
     stamp: str
+    earlier_tokens: str = field(default="", repr=False)
+    bytes_max: int | None = None
+    pause: str = ""
+    move_count: int = 0
+
+    @property
+    def tokens(self) -> list[str]:
+        """All valid tokens."""
+        return [] if self.token is None else [self.token, *self.earlier_tokens.split()]
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +176,12 @@ class DeviceRow:
     def counted(self) -> VersionVector:
         """The entries of a removed device that count."""
         return VersionVector(json.loads(self.fence or "{}"))
+
+
+def set_detail(connection: sqlite3.Connection, space_id: str, column: str, value: object) -> None:
+    """Set one column of `details`."""
+    connection.execute("INSERT OR IGNORE INTO details (space) VALUES (?)", (space_id,))
+    connection.execute(f"UPDATE details SET {column} = ? WHERE space = ?", (value, space_id))
 
 
 class Tables:
@@ -168,7 +229,7 @@ class Tables:
 
     async def space(self, name: str) -> SpaceRow | None:
         """Return a space, unless it is unknown or deleted."""
-        found = await self.rows("SELECT * FROM spaces WHERE name = ? AND NOT is_deleted", name)
+        found = await self.rows(f"{SPACES} WHERE name = ? AND NOT is_deleted", name)
         return SpaceRow(*found[0]) if found else None
 
     async def device(self, space: str, name: str) -> DeviceRow | None:

@@ -52,6 +52,12 @@ USES = {
     "hub add-device": "acme bob --data hub",
     "hub revoke": "acme ana --data hub",
     "hub token": "acme --data hub",
+    "hub secret": "acme ana --data hub",
+    "hub limit": "acme 5 --data hub",
+    "hub backup": "backups --data hub",
+    "hub restore": "saved acme --data hub",
+    "hub move-out": "acme leaving --data hub",
+    "hub move-in": "moving --data hub",
     "hub list": "--data hub",
     "hub restored": "acme --data hub",
     "hub delete-space": "acme --data hub --yes",
@@ -69,7 +75,7 @@ HEADERS = {
     "lag j.db": "follower position state",
     "parked j.db": "follower position type stream error",
     "hub list --data hub": "space devices size journal",
-    "hub list acme --data hub": "device role state",
+    "hub list acme --data hub": "device role state seen",
 }
 CONTROLS = "\x1b]0;x\x07\x9b"
 NOBODY = 65534
@@ -127,6 +133,9 @@ def prepared(tmp_path_factory: pytest.TempPathFactory) -> Path:
         Path("log.jsonl").write_text(json.dumps({"stream": "s", "type": CONTROLS, "time": "2026-03-02"}))
         for line in ("backup j.db monday", "hub add-space acme --data hub", "hub add-device acme ana --data hub"):
             assert run(line).code == 0
+        for line in ("hub add-space far --data far", "hub move-out far moving --data far"):
+            assert run(line).code == 0
+        Path(run("hub backup backups --data hub").out.strip()).rename("saved")
         return Path.cwd()
 
 

@@ -1,0 +1,279 @@
+"""`restore_hub`, `restore_space` and `move_in`: put saved spaces into a hub, which serves its other spaces meanwhile.
+
+1. Check the saved files, and copy them to `incoming`. The space is still served.
+2. Pause the space in the registry, and wait until the hub has closed it.
+3. Move its files to `replaced`, and the new ones to their place.
+4. End the pause.
+
+After a kill the space is unchanged or paused, and the same call completes the work. No step deletes a file of a space.
+"""
+
+import logging
+import os
+import shutil
+import sqlite3
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from anyio import to_thread
+
+from calliope.copying import restore
+from calliope.copying.manifest import JOURNAL, sync_folder
+from calliope.errors import CalliopeError
+from replication.errors import SpaceError
+from replication.spaces.backups import rows
+from replication.spaces.backups.manifest import FILES, KEYS, SavedSpace, backups_in, check, read_manifest, sync_folders
+from replication.spaces.folder import Folder, checked_path
+from replication.spaces.registry import Registry, checked_name
+from replication.spaces.restores import REGISTRY_REMEDY
+from replication.spaces.tables import ARRIVING, MOVED, PAUSES, RESTORING
+
+_log = logging.getLogger("calliope.hub")
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    """The parts from which a space gets its journal, the application's files, and its keys. None: it gets none."""
+
+    journal: Path | None
+    files: Path | None
+    keys: Path | None
+    is_move: bool = False
+
+
+async def restore_space(
+    registry: Registry,
+    backup: str | os.PathLike[str],
+    space: str,
+    *,
+    keys: str | os.PathLike[str] | None = None,
+    without_keys: bool = False,
+) -> Path | None:
+    """Replace the journal and the application's files of a space. Return where the replaced files are kept, if any.
+
+    The hub may run. The space keeps its present devices, tokens and keys, so revocations and erasures stay in force.
+    It gets them from the backup only if the hub has lost them. After a kill or a cancellation, call again.
+
+    Args:
+        registry: that of the hub.
+        backup: one backup that `back_up_hub` wrote. It is only read.
+        space: the space.
+        keys: the folder that `back_up_hub` got as `keys`. Lost keys come from the newest backup in it, unless this
+            names one of those backups.
+        without_keys: accept that the space gets nothing from that folder.
+
+    Raises:
+        SpaceError: the backup lacks the space or is damaged, `keys` is needed, the space was deleted or has moved, or
+            another backup, restore or move runs. The space is unchanged.
+    """
+    checked_name("space", space)
+    saved = await to_thread.run_sync(lambda: _Backup(registry.folder, backup, keys, without_keys=without_keys))
+    for each in saved.manifest.spaces:
+        if each.name == space and not each.is_deleted:
+            with registry.folder.copying():
+                return await _restore(registry, saved, each, has_moved=False)
+    raise SpaceError(f"the backup {backup} has no space {space!r}")
+
+
+async def restore_hub(
+    registry: Registry,
+    backup: str | os.PathLike[str],
+    *,
+    keys: str | os.PathLike[str] | None = None,
+    without_keys: bool = False,
+) -> list[str]:
+    """Restore each space of a backup as `restore_space` does, and return their names. The hub's folder may be new.
+
+    Spaces that this registry knows as deleted or moved stay so, and spaces that the backup lacks stay as they are.
+
+    Raises:
+        SpaceError: some spaces cannot be restored; all others are. Or another backup, restore or move runs.
+    """
+    saved = await to_thread.run_sync(lambda: _Backup(registry.folder, backup, keys, without_keys=without_keys))
+    restored, failures = list[str](), list[str]()
+
+    def add_lost(connection: sqlite3.Connection) -> tuple[bool, list[tuple[SavedSpace, bool]]]:
+        """Add all rows at once, so that an interrupted restore does not look complete."""
+        has_added, wanted = False, []
+        for space in saved.manifest.spaces:
+            if (row := rows.counterpart(connection, space)) is None:
+                rows.write(connection, space, MOVED if space.is_deleted and space.has_moved else RESTORING)
+                row, has_added = rows.known(connection, space.id), True
+            if not (space.is_deleted or row.is_deleted or row.pause == MOVED):
+                wanted.append((space, space.has_moved and (row.pause, row.move_count) == (RESTORING, space.move_count)))
+        if has_added:
+            connection.execute("UPDATE folder SET noted_at = ?, must_warn = 1", (time.time(),))
+        return has_added, wanted
+
+    with registry.folder.copying():
+        has_added, wanted = await registry.tables.transaction(add_lost)
+        if has_added:
+            _log.warning("%s", REGISTRY_REMEDY)
+        for space, has_moved in wanted:
+            try:
+                await _restore(registry, saved, space, has_moved=has_moved)
+                restored.append(space.name)
+            except (CalliopeError, OSError) as error:
+                failures.append(f"\n{space.name}: {error}")
+    if failures:
+        raise SpaceError(f"{len(restored)} of {len(wanted)} spaces are restored, but not these:{''.join(failures)}")
+    return restored
+
+
+async def move_in(registry: Registry, folder: str | os.PathLike[str]) -> str:
+    """Serve the space that `move_out` wrote into a folder, and return its name. Give that folder to one hub only.
+
+    The space keeps its secrets, tokens, keys and size limit. The folder is only read. On the hub that wrote it, this
+    undoes the move. After a kill or a cancellation, call again.
+
+    Raises:
+        SpaceError: the folder is damaged or outdated, this hub has a space with that name, or another backup, restore
+            or move runs. Nothing was changed.
+    """
+    path = checked_path("folder", folder)
+    manifest = await to_thread.run_sync(read_manifest, path)
+    if manifest.name:
+        raise SpaceError(f"{folder} is a backup, so it lacks later writes; restore it, or run `calliope hub move-out`")
+    [space] = manifest.spaces
+
+    def arrive(connection: sqlite3.Connection) -> str:
+        rows.check_may_arrive(connection, space)
+        rows.write(connection, space, ARRIVING)
+        return space.id
+
+    content, part = space.content, path / "spaces" / space.id
+    keys = path / "keys" / space.id if content.has_keys else None
+    source = _Source(
+        part if content.has_journal else None, (keys or part) if content.has_files else None, keys, is_move=True
+    )
+    with registry.folder.copying():
+        await registry.tables.transaction(lambda connection: rows.check_may_arrive(connection, space))
+        await _place(registry, space, source, arrive, has_moved=False)
+    return space.name
+
+
+class _Backup:
+    """A backup, with the backups of keys. The constructor and the method wait for the disk."""
+
+    def __init__(
+        self, hub: Folder, folder: str | os.PathLike[str], keys: str | os.PathLike[str] | None, *, without_keys: bool
+    ) -> None:
+        self._hub, self._folder, self._without_keys = hub, checked_path("backup", folder), without_keys
+        self.manifest = read_manifest(self._folder)
+        home = None if keys is None else checked_path("keys", keys)
+        self._keys = [self._folder] if home is None else backups_in(home) or [home]
+
+    def source(self, space: SavedSpace) -> _Source:
+        content, part = space.content, self._folder / "spaces" / space.id
+        if content.failure:
+            raise SpaceError(f"this backup lacks the files of {space.name!r} ({content.failure}); use an earlier one")
+        private = {each.name: found for each in self._keys if (found := each / "keys" / space.id).is_dir()}
+        newest, file = next(iter(private.values()), None), self._hub.keys(space.id)
+        lacks_keys = not (file.exists() and file.stat().st_size)
+        if content.has_keys and (lacks_keys or content.has_files) and newest is None and not self._without_keys:
+            raise SpaceError(
+                f"the {'keys' if lacks_keys else 'views and other files'} of {space.name!r} are in the backups of keys:"
+                " name their folder with keys (on the command line: --keys), or pass without_keys (--without-keys)"
+            )
+        files = (private.get(self.manifest.name, newest) if content.has_keys else part) if content.has_files else None
+        if self.manifest.name and files not in (None, part, private.get(self.manifest.name)):
+            _log.warning("the application's files of %s come from another backup: %s", space.name, files)
+        return _Source(part if content.has_journal else None, files, newest if lacks_keys else None)
+
+
+async def _restore(registry: Registry, backup: _Backup, space: SavedSpace, *, has_moved: bool) -> Path | None:
+    def pause(connection: sqlite3.Connection) -> str:
+        if (row := rows.counterpart(connection, space)) is None:
+            rows.write(connection, space, RESTORING)
+            _log.warning("the devices of %s come from the backup: %s", space.name, REGISTRY_REMEDY)
+        elif row.is_deleted or row.pause in (MOVED, ARRIVING):
+            why = "was deleted" if row.is_deleted else PAUSES[row.pause]
+            raise SpaceError(f"the space {space.name!r} {why}. It can be restored into another hub's folder")
+        rows.pause(connection, space.id, RESTORING)
+        return space.id
+
+    source = await to_thread.run_sync(backup.source, space)
+    kept = await _place(registry, space, source, pause, has_moved=has_moved)
+    if source.keys is not None:
+        _log.warning("the keys of %s come from %s: forget again each person forgotten since", space.name, source.keys)
+    return kept
+
+
+async def _place(
+    registry: Registry,
+    space: SavedSpace,
+    source: _Source,
+    pause: Callable[[sqlite3.Connection], str],
+    *,
+    has_moved: bool,
+) -> Path | None:
+    hub = registry.folder
+    incoming = hub.incoming(space.id)
+    try:
+        await to_thread.run_sync(_stage, hub, source, incoming)
+        if source.journal is not None and not source.is_move:
+            await restore(source.journal, incoming / "space" / JOURNAL)
+        await registry.announce(pause)
+        kept = await to_thread.run_sync(_swap, hub, space.id)
+    finally:
+        shutil.rmtree(incoming, ignore_errors=True)
+    if not await registry.tables.transaction(
+        lambda connection: rows.note_placed(connection, space, has_moved=has_moved)
+    ):
+        await to_thread.run_sync(hub.erase, space.id)
+        raise SpaceError(f"the space {space.name!r} was deleted meanwhile")
+    return kept
+
+
+def _stage(hub: Folder, source: _Source, incoming: Path) -> None:
+    for part in filter(None, {source.journal, source.files, source.keys}):
+        check(part)
+    shutil.rmtree(incoming.parent, ignore_errors=True)  # what a killed call has left
+    hub.make_room(incoming / "space")
+    (incoming / "space").mkdir()
+    if source.files is not None and (source.files / FILES).exists():
+        shutil.copytree(source.files / FILES, incoming / "space", copy_function=_copy, dirs_exist_ok=True)
+    (incoming / "space").chmod(0o700)
+    if (
+        source.journal is not None and source.is_move
+    ):  # `restore` would record a loss, and the node would catch up first
+        _copy(source.journal / JOURNAL, incoming / "space" / JOURNAL)
+    if source.keys is not None:
+        shutil.copytree(source.keys / KEYS, incoming / "keys", copy_function=_copy)
+        (incoming / "keys").chmod(0o700)
+    sync_folders(incoming)
+
+
+def _copy(source: str | Path, target: str | Path) -> None:
+    shutil.copyfile(source, target)
+    with Path(target).open("rb+") as file:
+        os.fsync(file.fileno())
+    shutil.copymode(source, target)
+
+
+def _swap(hub: Folder, space_id: str) -> Path | None:
+    with hub.unused(space_id):
+        kept = None  # the lock ends here, because Windows renames no folder with an open file
+    for name, file in (("space", hub.journal(space_id)), ("keys", hub.keys(space_id))):
+        new, place = hub.incoming(space_id) / name, file.parent
+        if not new.exists():
+            continue
+        hub.make_room(place)
+        if place.exists():
+            kept = kept or _new_shelf(hub, space_id)
+            place.rename(kept / name)
+            sync_folder(kept)
+        new.rename(place)
+        sync_folder(place.parent)
+    return kept
+
+
+def _new_shelf(hub: Folder, space_id: str) -> Path:
+    home, now = hub.replaced(space_id), time.strftime("%Y%m%dT%H%M%SZ-", time.gmtime())
+    hub.make_room(home / now)
+    shelf = Path(tempfile.mkdtemp(prefix=now, dir=home))
+    sync_folder(home)
+    return shelf

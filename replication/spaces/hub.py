@@ -142,6 +142,7 @@ class Hub:
             if self._rules.marks is not None:
                 self._rules.marks.mkdir(0o700, parents=True, exist_ok=True)
             tasks = await stack.enter_async_context(OwnedTasks())
+            tasks.start_soon(self.registry.sightings.run)
             self._spaces = spaces = OpenSpaces(self.registry, self._rules, tasks)
             self._routes = Routes(self.registry.tables, spaces, self._page)
             if self._listen is not None:

@@ -18,7 +18,7 @@ from calliope.runtime.recent import Recent
 from replication.errors import SpaceUnavailableError
 from replication.spaces.registry import Registry
 from replication.spaces.space import OpenSpace, Rules
-from replication.spaces.tables import SpaceRow
+from replication.spaces.tables import PAUSES, SPACES, SpaceRow
 
 LOOK_SECONDS = 0.2
 """How often the hub looks at the registry for changes by other processes, and for spaces that are due."""
@@ -66,6 +66,8 @@ class OpenSpaces:
         Raises:
             SpaceUnavailableError: it cannot be opened. The message names no path and no other space.
         """
+        if row.pause:
+            raise SpaceUnavailableError(f"the space {row.name!r} {PAUSES[row.pause]}")
         space = await self._found(row)
         space.users += 1
         try:
@@ -172,12 +174,15 @@ class OpenSpaces:
 
     async def _apply(self, number: int, row: SpaceRow) -> None:
         try:
+            row = SpaceRow(*(await self._tables.rows(f"{SPACES} WHERE id = ?", row.id))[0])
             space = self._open.get(row.id)
-            if row.is_deleted:
+            if row.is_deleted or row.pause:
                 if space is not None:
                     space.closing.set()
                     await space.closed.wait()
-                await anyio.to_thread.run_sync(self._erase, row.id)
+                self._failed_at.pop(row.id, 0.0)  # it gets other files
+                if row.is_deleted:
+                    await anyio.to_thread.run_sync(self._erase, row.id)
             elif space is not None and space.is_up:  # otherwise it has no users, and reads the registry when it opens
                 await space.follow_registry()
             await self._tables.rows("DELETE FROM changes WHERE number = ?", number)

@@ -25,7 +25,7 @@ ADDING_SECONDS = 30 * 86_400
 
 REGISTRY_REMEDY = (
     "a restored registry makes revoked secrets and replaced tokens valid again; repeat each"
-    " `calliope hub revoke`, `token` and `delete-space` since its backup"
+    " `calliope hub revoke`, `secret`, `token`, `move-out` and `delete-space` since its backup"
 )
 
 

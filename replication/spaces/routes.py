@@ -53,7 +53,7 @@ class Routes:
         locked.add_routes(page_routes.routes)
         locked.middlewares.insert(locked.middlewares.index(sending) + 1, _closing)
         self._locked = _handler_of(locked)
-        self._apis: WeakKeyDictionary[OpenSpace, tuple[str | None, Handler]] = WeakKeyDictionary()
+        self._apis: WeakKeyDictionary[OpenSpace, tuple[list[str], Tokens, Handler]] = WeakKeyDictionary()
 
     def application(self, on_asked: OnAsked = lambda transport: None) -> web.Application:
         """Return a new application with these routes; `on_asked` gets each connection that sends a request."""
@@ -83,7 +83,7 @@ class Routes:
             row = await self._tables.space(name) if NAME.fullmatch(name) else None
         except CalliopeError:  # the hub's own look at the registry logs the reason, which names a path
             return _refused(503, "the registry of the hub cannot be read; see its log")
-        if row is None or row.token is None or not _has_token(inner, Tokens(row.token.encode())):
+        if row is None or _token_of(inner, row) is None:
             return await self._locked(inner)
         try:
             async with self._spaces.used(row) as space:
@@ -95,14 +95,14 @@ class Routes:
         if len(space.requests) >= REQUESTS_MAX:
             return _refused(503, f"the space serves {REQUESTS_MAX} requests, which is the limit; try again later")
         with anyio.CancelScope() as scope:
-            space.requests[scope] = row.token
+            space.requests[scope] = token = _token_of(request, row)
             try:
                 # The hub ends the listed requests of a replaced token. This check covers the time before.
-                if (now := await self._tables.space(row.name)) is None or now.token != row.token:
+                if (now := await self._tables.space(row.name)) is None or token not in now.tokens:
                     return await self._locked(request)
                 if _adds_data(request) and await space.is_full():
                     return _refused(507, f"the space {row.name!r} is full; nothing was written")
-                return await self._api(space, row)(request)
+                return await self._api(space, now)(request)
             finally:
                 del space.requests[scope]
         if request.transport is not None:
@@ -111,19 +111,27 @@ class Routes:
 
     def _api(self, space: OpenSpace, row: SpaceRow) -> Handler:
         known = self._apis.get(space)
-        if known is None or known[0] != row.token:
+        if known is None:
+            tokens = Tokens(*map(str.encode, row.tokens))
             page = replace(self._page, title=f"space {row.name}")  # its users need not know the hub's folders
-            app = application(space.node, (row.token or "").encode(), page=page)
-            known = self._apis[space] = row.token, _handler_of(app)
+            app = application(space.node, tokens, page=page)
+            known = self._apis[space] = row.tokens, tokens, _handler_of(app)
             # aiohttp caches the last 1,024 handlers with their applications, which would keep closed nodes in memory.
             space.after_closing.append(app.clear)
-        return known[1]
+        elif known[0] != row.tokens:
+            known[1].replace(*map(str.encode, row.tokens))
+            self._apis[space] = row.tokens, known[1], known[2]
+        return known[2]
 
 
 def _handler_of(app: web.Application) -> Handler:
     """Return the handler of an application. aiohttp's public sub-applications cannot be added to a running server."""
     app.pre_freeze()  # unlike `freeze`, this still allows `clear`
     return app._handle  # noqa: SLF001
+
+
+def _token_of(request: web.Request, row: SpaceRow) -> str | None:
+    return next((token for token in row.tokens if _has_token(request, Tokens(token.encode()))), None)
 
 
 def _has_token(request: web.Request, tokens: Tokens) -> bool:

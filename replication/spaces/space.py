@@ -28,7 +28,7 @@ from replication.spaces.due import next_expiry, next_work
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
 from replication.spaces.registry import Registry
 from replication.spaces.restores import REGISTRY_REMEDY, unsettle_members
-from replication.spaces.tables import DeviceRow, SpaceRow
+from replication.spaces.tables import PLACED, DeviceRow, SpaceRow
 from replication.transports.protocol import Connection
 from replication.transports.room import Room
 from replication.transports.websocket import PARTS_BYTES_MAX
@@ -119,6 +119,9 @@ class OpenSpace:
         self._following = anyio.Lock()
         self._files: list[OpenFile] = []
         self._loss = ""
+        self._own_bytes_max: int | None = None
+        self.secrets: dict[Connection, str] = {}  # with which each connection was admitted
+        self.sightings = registry.sightings
 
     async def run(self) -> None:
         """Open the space, and close it when it is idle or asked to. An error is logged, and ends only this space."""
@@ -145,14 +148,20 @@ class OpenSpace:
         async with self._following:
             row = await self._tables.space(self.row.name)
             for scope, token in self.requests.items():
-                if row is None or token != row.token:
+                if row is None or token not in row.tokens:
                     scope.cancel()
+            self._own_bytes_max = None if row is None else row.bytes_max
+            admitted = dict(self.secrets)  # a later connection may have a secret that is newer than the rows
+            valid = dict(await self._tables.rows("SELECT name, secret FROM devices WHERE space = ?", self.row.id))
             query = "SELECT * FROM devices WHERE space = ? AND (is_revoked OR fence IS NOT NULL)"
             gone = {values[1]: DeviceRow(*values) for values in await self._tables.rows(query, self.row.id)}
             async with anyio.create_task_group() as tasks:
                 for connection in self.connections:
                     if (device := gone.get(connection.replica_id)) is not None and device.is_revoked:
                         tasks.start_soon(connection.aclose, "this device was revoked")
+                for connection, secret in admitted.items():
+                    if valid.get(connection.replica_id) != secret:
+                        tasks.start_soon(connection.aclose, "the secrets differ")
             fences = self.node.fences
             for device in gone.values():
                 self.counted = self.counted.merge(device.counted)
@@ -170,7 +179,7 @@ class OpenSpace:
 
     async def is_full(self) -> bool:
         """Return whether the journal has reached its limit."""
-        limit = self._rules.space_bytes_max
+        limit = self._own_bytes_max or self._rules.space_bytes_max
         if self._folder.file_bytes(self.row.id) < limit:
             return False
         try:
@@ -187,13 +196,14 @@ class OpenSpace:
             keys = [self._folder.keys(self.row.id)] if self._rules.keys else []
             paths = self._folder.journal(self.row.id), *keys
             self._files = [OpenFile(path, is_sqlite_only=False) for path in paths]
-            if not self.row.stamp:  # so that the hub misses the journal even if it is killed before the space closes
+            if self.row.stamp in ("", PLACED):  # so that the hub misses the journal even if it is killed now
                 await self._tables.rows("UPDATE spaces SET stamp = 'created' WHERE id = ?", self.row.id)
             self.space = Space(self.row.name, self.node, self._folder.journal(self.row.id).parent)
             self._head = await self.node.journal.head()
             self.is_up = True
             try:
-                has_settled = await self._serve()
+                with self.sightings.watching(self.row.id, lambda: self.node.held):
+                    has_settled = await self._serve()
             finally:
                 self._begin_closing()  # also after an error, so that nothing uses the node while it closes
             await self.follow_registry()
@@ -238,7 +248,10 @@ class OpenSpace:
         return node
 
     async def _note_restore(self) -> None:
-        _log.warning("after a restore or copy of the space %s, check its devices: %s", self.row.name, REGISTRY_REMEDY)
+        if self.row.stamp != PLACED:  # otherwise the command has said what there is to do
+            _log.warning(
+                "after a restore or copy of the space %s, check its devices: %s", self.row.name, REGISTRY_REMEDY
+            )
         await self._tables.transaction(lambda connection: unsettle_members(connection, self.row.id))
 
     async def _until_idle(self) -> bool:

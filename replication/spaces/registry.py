@@ -68,7 +68,7 @@ class Registry:
         if await anyio.to_thread.run_sync(self.folder.has_lost_registry):
             raise SpaceError(
                 f"the registry {self.folder.registry} is missing or empty, but the folder has journals of spaces;"
-                " nothing was changed. Restore the registry. Or keep this folder, and begin a new one or restore into one"
+                " nothing was changed. Restore the registry. Or keep this folder, and use or restore into a new one"
             )
         if self._create:
             await anyio.to_thread.run_sync(self.folder.create)

@@ -1,4 +1,4 @@
-"""Wrote `hub-backup-1.tar.gz`: a backup of a hub with its keys, a space that moves, and the registry that it has left."""
+"""Wrote `hub-backup-1.tar.gz`: a backup of a hub with its keys, a space that moves, and its old registry."""
 
 import tarfile
 from pathlib import Path

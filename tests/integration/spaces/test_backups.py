@@ -218,7 +218,7 @@ async def test_a_move_that_fails_leaves_the_space_served(tmp_path, monkeypatch):
 
 KILLED = """
 import itertools, os, sys
-from replication.cli import application
+from replication.commands.application import application
 renames = itertools.count(1)
 is_due = lambda event, values: event == "os.rename" and ".pyc" not in values[0] and next(renames) == int(sys.argv[1])
 sys.addaudithook(lambda *call: is_due(*call) and os._exit(9))

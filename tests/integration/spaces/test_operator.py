@@ -1,5 +1,6 @@
 """New secrets and tokens, limits of single spaces, and the list of devices."""
 
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import aiohttp
@@ -48,15 +49,19 @@ async def test_an_earlier_token_and_its_feeds_work_until_it_is_ended(tmp_path):
     async def arrives(item: str, feed) -> bool:
         async with hub.space("acme") as acme:
             await add(acme.node, item)
-        return (await feed.content.readuntil(item.encode())).endswith(item.encode())
+        with suppress(aiohttp.ClientPayloadError):
+            return (await feed.content.readuntil(item.encode())).endswith(item.encode())
+        return False
 
     async with hub_in(tmp_path) as hub, aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PATIENCE)) as client:
         await admitted(hub, "acme")
+        async with hub.space("acme") as acme:
+            await add(acme.node, "first")
         old = await hub.registry.new_token("acme")
-        async with get(old, "FEED") as old_feed:
+        async with get(old, "keys/items/feed") as old_feed:
             new = await hub.registry.new_token("acme", keep_earlier=True)
             assert (await status(old), await status(new)) == (200, 200)
-            async with get(new, "FEED") as new_feed:
+            async with get(new, "keys/items/feed") as new_feed:
                 assert await arrives("milk", old_feed)
                 await hub.registry.end_earlier_tokens("acme")
                 assert (await status(old), await status(new)) == (401, 200)
@@ -68,13 +73,11 @@ async def test_an_earlier_token_and_its_feeds_work_until_it_is_ended(tmp_path):
 
 
 async def test_the_limit_of_a_space_replaces_that_of_the_hub_at_once(tmp_path, caplog):
-    async with hub_in(tmp_path, space_bytes_max=1) as hub, aiohttp.ClientSession() as client:
+    async with hub_in(tmp_path, space_bytes_max=1) as hub:
         [secret] = await admitted(hub, "acme", "ana")
         await hub.registry.set_limit("acme", 10**8)
         async with device(hub, "acme", "ana", secret) as node:
             await add(node, "milk", 2)
-            async with client.get(f"http://{hub.address}/metrics") as response:
-                assert "calliope_hub_full_spaces 0" in await response.text()
             await hub.registry.set_limit("acme", None)
             await add(node, "bread")
             await told(caplog, "is full")

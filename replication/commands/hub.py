@@ -230,7 +230,7 @@ def backup(data: str, folder: str, keys: str | None, **flags: bool) -> None:
 
     Unchanged spaces share their files with the previous backup. Each backup is complete, so you can delete any other.
     """
-    made = _call(data, partial(back_up_hub, folder=folder, keys=keys, **flags), doing="saving the spaces")
+    made = _call(data, lambda registry: back_up_hub(registry, folder, keys=keys, **flags), doing="saving the spaces")
     echo(str(made.folder))
     note(f"{counted(len(made.copied), 'space')} copied, {len(made.unchanged):,} unchanged")
 
@@ -269,7 +269,7 @@ def restore(
 @_archives_option
 def move_space_out(data: str, space: str, folder: str, **flags: bool) -> None:
     """Stop serving SPACE, and write it into the new FOLDER, with its secrets and keys."""
-    _call(data, partial(move_out, space=space, folder=folder, **flags), doing="saving the space")
+    _call(data, lambda registry: move_out(registry, space, folder, **flags), doing="saving the space")
     note(f"run move-in on the other hub. This hub keeps the files of {space} until delete-space")
 
 

@@ -14,7 +14,8 @@ from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_optio
 from replication.commands.output import Listing, echo, format_option, log_to_terminal, note, progress
 from replication.commands.signals import received
 from replication.core.settings import Settings
-from replication.spaces.hub import IDLE_SECONDS, OPEN_MAX, SPACE_BYTES_MAX, Hub
+from replication.spaces.hub import IDLE_SECONDS, SPACE_BYTES_MAX, Hub
+from replication.spaces.open_spaces import OPEN_MAX
 from replication.spaces.registry import Registry, checked_name
 from replication.spaces.tables import Device, SpaceSummary
 
@@ -44,10 +45,8 @@ def hub() -> None:
 @click.option(
     "--open-max",
     type=click.IntRange(1),
-    default=OPEN_MAX,
-    show_default=True,
     metavar="COUNT",
-    help="How many spaces can be open. Each needs about ten file descriptors.",
+    help=f"How many spaces can be open. By default {OPEN_MAX}, or fewer if file descriptors are scarce.",
 )
 @click.option(
     "--idle-seconds",
@@ -73,7 +72,7 @@ def hub() -> None:
 def serve(
     data: str,
     listen: str,
-    open_max: int,
+    open_max: int | None,
     idle_seconds: int,
     space_mib_max: int,
     marks: str | None,

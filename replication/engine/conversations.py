@@ -20,7 +20,7 @@ from replication.core.effects import Effects, Refuse, Send
 from replication.core.messages import Acknowledgement, Digest, Heartbeat, Sighting
 from replication.core.replica import ReplicaCore
 from replication.engine.compression import Compressor, Inflater
-from replication.engine.greeting import Greeter, Greeting, greeting_of
+from replication.engine.greeting import AGAIN, Greeter, Greeting, greeting_of
 from replication.engine.lines import Lines
 from replication.engine.outbox import Outbox
 from replication.engine.splits import Splits
@@ -77,6 +77,12 @@ class Conversations:
 
     async def serve(self, connection: Connection, clocks: Clocks) -> None:
         """Exchange messages with a peer until the connection is closed. Cancellation closes it."""
+        while await self._converse(connection, clocks):
+            with suppress(ConnectionLostError):  # the greeting then fails too
+                await connection.send(AGAIN)
+
+    async def _converse(self, connection: Connection, clocks: Clocks) -> bool:
+        """Greet, and exchange messages. Return whether the peer begins again on this connection."""
         is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
         told = witnesses.encoded() if witnesses.is_kept and not is_guest else b""
         ours = greeting_of(self.twins.run, told, inflates=self._core.settings.compress)
@@ -84,7 +90,7 @@ class Conversations:
         peer, splits = connection.replica_id, None if is_guest else self.splits
         greeter = Greeter(connection, self._core.settings, ours, clocks, splits, self.lines.presumptions_on(line))
         if (theirs := await self._greeted(connection, greeter)) is None:
-            return
+            return False
         outbox = Outbox()
         self.outboxes[peer] = outbox
         address, is_quiet = connection.peer_address, self.lines.add(peer, line, greeter, ours, theirs)
@@ -111,8 +117,10 @@ class Conversations:
                 self.splits.hear(peer, 0)
                 self.on_report(peer, True)
                 self._do(self._core.disconnected(self._clock(), peer))
-            with anyio.CancelScope(shield=True):
-                await connection.aclose(outbox.reason)
+            if not greeter.begins_again:
+                with anyio.CancelScope(shield=True):
+                    await connection.aclose(outbox.reason)
+        return greeter.begins_again
 
     def send(self, send: Send) -> None:
         """Put a message into the outbox of its peer, if that peer is connected."""

@@ -48,6 +48,7 @@ class Lines:
             ours = replace(ours, allows_window=True, wants_window=line.wants_window)
         if line is not None and settings.allows_quiet:
             ours = replace(ours, allows_quiet=True, wants_quiet=line.wants_quiet or bool(settings.quiet))
+            ours = replace(ours, allows_sleep=not line.wants_quiet)  # only a hub sleeps, never its device
         return ours
 
     def presumptions_on(self, line: Line | None) -> Presumptions | None:

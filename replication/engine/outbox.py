@@ -30,6 +30,11 @@ class Outbox:
         self._came = anyio.Event()
         self._ended = anyio.Event()
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no message waits."""
+        return not self._messages
+
     def put(self, message: Message) -> bool:
         """Add a message; return False if there is no room, because the peer reads too slowly."""
         if self._byte_count > OUTBOX_BYTES_MAX:

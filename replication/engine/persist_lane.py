@@ -75,6 +75,11 @@ class PersistLane:
         if effects.persist:
             self._work_came.set()
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing waits to be stored."""
+        return next(iter(self._queue), None) is None
+
     def forget(self, peer: str) -> None:
         """Drop the messages for a peer whose connection is gone."""
         self._queue.forget(peer)

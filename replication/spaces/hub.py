@@ -35,9 +35,6 @@ from replication.spaces.serving import serving
 from replication.spaces.space import Rules, Running, Space
 from replication.transports.websocket import check_contexts
 
-OPEN_MAX = 64
-"""An open space needs about ten file descriptors, and many systems allow a process 1,024."""
-
 IDLE_SECONDS = 60.0
 
 SPACE_BYTES_MAX = 2**30
@@ -80,7 +77,7 @@ class Hub:
         *,
         listen: str | None = None,
         running: Running | None = None,
-        open_max: int = OPEN_MAX,
+        open_max: int | None = None,
         idle_seconds: float = IDLE_SECONDS,
         space_bytes_max: int = SPACE_BYTES_MAX,
         keys: bool = False,
@@ -96,7 +93,8 @@ class Hub:
             listen: where devices and HTTP clients connect, "host:port". None: nowhere; see `application`.
             running: called with each `Space` that opens. It returns an async context manager that runs the projections,
                 timers, jobs and processes of that space. An error in it closes only that space.
-            open_max: how many spaces can be open at the same time.
+            open_max: how many spaces can be open at the same time. None: 256, or fewer if file descriptors are
+                scarce. A space whose devices are idle makes room for another, and they stay connected.
             idle_seconds: a space closes when it has had no user, new event or work for this long, and nothing is due.
             space_bytes_max: from this size of its journal on, a space takes no writes from devices or over HTTP.
             keys: whether the hub has keys for the personal data in each space. Needs the extra `personal`.
@@ -110,8 +108,10 @@ class Hub:
 
         Entering raises `JournalBusyError` if another hub uses the folder, and `ListenError` if the hub cannot listen.
         It raises `SpaceError` if the folder has journals of spaces but no registry.
+        The hub increases the soft limit of file descriptors of its process.
         """
-        _check_positive("open_max", open_max, int)
+        if open_max is not None:
+            _check_positive("open_max", open_max, int)
         _check_positive("idle_seconds", idle_seconds, int, float)
         _check_positive("space_bytes_max", space_bytes_max, int)
         for name, value, is_valid, expected in (
@@ -147,6 +147,7 @@ class Hub:
             if self._listen is not None:
                 self.address = await stack.enter_async_context(serving(self._routes, *self._listen, self._tls_server))
             tasks.start_soon(spaces.run)
+            tasks.start_soon(spaces.watch_files)
             stack.push_async_callback(spaces.aclose)
             self._stack = stack.pop_all()
         return self

@@ -101,6 +101,18 @@ class SpaceNode(Node):
         """Whether the space has no other member."""
         return self._core.member_count == 1
 
+    @property
+    def counts_silence(self) -> bool:
+        """Whether the time until the removal of a silent device is running. It begins again when the space opens."""
+        if self.settings.remove_silent_after_seconds is None:
+            return False
+        count = self._core.member_count
+        return count / 2 < 1 + sum(map(self._core.peer_reports.is_member, self.peers)) < count
+
+    def is_level_with(self, device: str) -> bool:
+        """Return whether the hub and a connected device have nothing left to exchange."""
+        return self._engine.is_level_with(device)
+
     def shut_out(self, device: str) -> None:
         """Remove a device, even if it is no member here. After a restore, other devices may still count it as one."""
         self._engine.remove(device, is_known=True)

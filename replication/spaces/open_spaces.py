@@ -8,6 +8,8 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import copy_context
+from math import inf
+from weakref import WeakValueDictionary
 
 import anyio
 import anyio.to_thread
@@ -16,9 +18,23 @@ from anyio.abc import TaskGroup
 from calliope.errors import CalliopeError
 from calliope.runtime.recent import Recent
 from replication.errors import SpaceUnavailableError
+from replication.spaces.descriptors import Descriptors, raise_limit
 from replication.spaces.registry import Registry
-from replication.spaces.space import OpenSpace, Rules
+from replication.spaces.sleep import Lobby
+from replication.spaces.space import OpenSpace, Rules, files_of
 from replication.spaces.tables import SpaceRow
+
+OPEN_MAX = 256
+"""How many spaces can be open by default, if the process may have 16 file descriptors for each."""
+
+AWAKE_MAX = 64
+"""While no more spaces are open and none needs room, idle devices keep theirs open. That spares them the waking."""
+
+ROOM_SECONDS = 10.0
+"""How long a full hub waits for the devices of any space to become idle, before it refuses to open another."""
+
+FILES_SECONDS = 15.0
+"""How often the hub looks whether another process has written to the journal of a space whose devices sleep."""
 
 LOOK_SECONDS = 0.2
 """How often the hub looks at the registry for changes by other processes, and for spaces that are due."""
@@ -39,12 +55,21 @@ class OpenSpaces:
         registry: the open registry.
         rules: how to run the spaces.
         tasks: owns their tasks.
+
+    Attributes:
+        open_max: how many spaces can be open.
+        descriptors: counts the connected devices.
     """
 
     def __init__(self, registry: Registry, rules: Rules, tasks: TaskGroup) -> None:
         self._registry, self._tables = registry, registry.tables
         self._rules = rules
         self._tasks = tasks
+        limit = raise_limit()
+        self.open_max = rules.open_max or max(AWAKE_MAX, min(OPEN_MAX, limit // 16))
+        self.descriptors = Descriptors(limit, self.open_max)
+        self._lobbies: WeakValueDictionary[str, Lobby] = WeakValueDictionary()
+        self._full_since = inf
         self._context = copy_context()
         self._open: dict[str, OpenSpace] = {}
         self._failed_at: Recent[str, float] = Recent(1024)
@@ -59,15 +84,29 @@ class OpenSpaces:
         """The names of the spaces that are opening, open or closing."""
         return sorted(space.row.name for space in self._open.values())
 
+    def check_running(self) -> None:
+        """Raise `SpaceUnavailableError` if the hub stops."""
+        if self._is_stopping:
+            raise SpaceUnavailableError("the hub stops")
+
+    def is_open(self, space_id: str) -> bool:
+        """Return whether a space is opening or open."""
+        return space_id in self._open and not self._open[space_id].closing.is_set()
+
+    def lobby(self, space_id: str) -> Lobby:
+        """Return the lobby of a space. It exists while a connection or the open space refers to it."""
+        return self._lobbies.get(space_id) or self._lobbies.setdefault(space_id, Lobby())
+
     @asynccontextmanager
-    async def used(self, row: SpaceRow) -> AsyncIterator[OpenSpace]:
-        """Keep a space open during a block.
+    async def used(self, row: SpaceRow, *, is_device: bool = False) -> AsyncIterator[OpenSpace]:
+        """Keep a space open during a block. A device keeps it open only until its visit falls asleep.
 
         Raises:
             SpaceUnavailableError: it cannot be opened. The message names no path and no other space.
         """
         space = await self._found(row)
         space.users += 1
+        space.device_count += is_device
         try:
             await space.ready.wait()
             if not space.is_up:
@@ -76,6 +115,7 @@ class OpenSpaces:
             yield space
         finally:
             space.users -= 1
+            space.device_count -= is_device
             space.used_at = anyio.current_time()
 
     async def run(self) -> None:
@@ -95,46 +135,73 @@ class OpenSpaces:
             with anyio.move_on_after(LOOK_SECONDS):
                 await self._changed.wait()
 
+    async def watch_files(self) -> None:
+        """Wake the sleeping devices of each journal that another process has written to, until cancelled."""
+
+        def changed(known: dict[str, object]) -> list[str]:
+            return [id_ for id_, files in known.items() if files != files_of(self._registry.folder, id_)]
+
+        while True:
+            await anyio.sleep(FILES_SECONDS)
+            if known := {id_: lobby.files for id_, lobby in self._lobbies.items() if lobby.files is not None}:
+                for space_id in await anyio.to_thread.run_sync(changed, known):
+                    self.lobby(space_id).wake()
+
     async def aclose(self) -> None:
         """Close all spaces, and open no more."""
         self._is_stopping = True
+        for lobby in self._lobbies.values():
+            lobby.wake()
         for space in self._open.values():
             space.closing.set()
         while self._open:
             await self._one_closed.wait()
 
     async def _found(self, row: SpaceRow) -> OpenSpace:
-        while not self._is_stopping:
+        while True:
+            self.check_running()
             if (space := self._open.get(row.id)) is not None:
                 if not space.closing.is_set():
                     return space
                 await space.closed.wait()
             elif self._has_just_failed(row):
                 raise SpaceUnavailableError(f"the space {row.name!r} has failed; see the log of the hub")
-            elif len(self._open) < self._rules.open_max:
+            elif len(self._open) < self.open_max:
                 return self._start(row)
             else:
                 await self._make_room(row)
-        raise SpaceUnavailableError("the hub stops")
 
     async def _make_room(self, row: SpaceRow) -> None:
         """Close the space that has been unused for longest, and wait until any space has closed."""
         spaces = self._open.values()
         closing_count = sum(space.closing.is_set() for space in spaces)
         if closing_count <= self._waiting:
-            unused = [space for space in spaces if not space.closing.is_set() and not space.is_needed()]
-            if not unused:
-                reason = f"the hub has reached its limit of {self._rules.open_max} open spaces; try again later"
+            staying = [space for space in spaces if not space.closing.is_set()]
+            idle = [space for space in staying if not space.users or space.is_resting()]
+            idle.sort(key=lambda space: (space.has_work, space.users > 0, space.active_at))
+            if (unused := next((space for space in idle if not space.is_needed()), None)) is None:
+                self._full_since = min(self._full_since, now := anyio.current_time())
+                if now - self._full_since < ROOM_SECONDS and any(space.may_rest for space in spaces):
+                    await anyio.sleep(LOOK_SECONDS)
+                    return
+                reason = f"the hub has reached its limit of {self.open_max} open spaces; try again later"
                 raise SpaceUnavailableError(f"the space {row.name!r} is not opened: {reason}")
-            min(unused, key=lambda space: (space.has_work, space.used_at)).closing.set()
+            unused.give_way()
         self._waiting += 1
         await self._one_closed.wait()
+
+    def _are_many_open(self) -> bool:
+        return sum(not space.closing.is_set() for space in self._open.values()) > AWAKE_MAX
 
     def _has_just_failed(self, row: SpaceRow) -> bool:
         return anyio.current_time() - self._failed_at.get(row.id, float("-inf")) < FAILED_SECONDS
 
     def _start(self, row: SpaceRow) -> OpenSpace:
-        space = self._open[row.id] = OpenSpace(row, self._registry, self._rules, lambda: self._is_crowded)
+        lobby, self._full_since = self.lobby(row.id), inf
+        lobby.wake()
+        space = self._open[row.id] = OpenSpace(
+            row, self._registry, self._rules, lobby, lambda: self._is_crowded, self._are_many_open
+        )
         # In the caller's context, all events of the application would get the metadata and the trace of one request.
         self._context.run(lambda: self._tasks.start_soon(self._run, space, name=f"space {row.name}"))
         return space
@@ -165,7 +232,7 @@ class OpenSpaces:
             elif number not in self._applying:
                 self._applying.add(number)
                 self._tasks.start_soon(self._apply, number, row)
-        room = 0 if self._is_stopping or self._waiting else self._rules.open_max - len(self._open)
+        room = 0 if self._is_stopping or self._waiting else self.open_max - len(self._open)
         self._is_crowded = len(waking) > room
         for row in waking[: min(room, WAKING_MAX)]:
             self._start(row)
@@ -180,6 +247,7 @@ class OpenSpaces:
                 await anyio.to_thread.run_sync(self._erase, row.id)
             elif space is not None and space.is_up:  # otherwise it has no users, and reads the registry when it opens
                 await space.follow_registry()
+            self.lobby(row.id).wake()
             await self._tables.rows("DELETE FROM changes WHERE number = ?", number)
         except Exception as error:  # no error of one space may end the hub
             _log.error("a change of the space %s is not applied; trying again: %r", row.name, error)

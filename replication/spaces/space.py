@@ -22,19 +22,20 @@ from calliope.domain.reacting.activity import Activity
 from calliope.errors import CalliopeError, StorageError
 from calliope.stores.sqlite.files.open_file import OpenFile
 from crdts import VersionVector
+from replication.core.holdings import fingerprint
 from replication.core.settings import Settings
 from replication.node import Node
 from replication.spaces.due import next_expiry, next_work
+from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
 from replication.spaces.registry import Registry
 from replication.spaces.restores import REGISTRY_REMEDY, unsettle_members
+from replication.spaces.sleep import Lobby, Visit
 from replication.spaces.tables import DeviceRow, SpaceRow
 from replication.transports.protocol import Connection
-from replication.transports.room import Room
-from replication.transports.websocket import PARTS_BYTES_MAX
 
 CROWDED_SECONDS = 2.0
-"""How long a space must be idle before it makes room for another space that is due."""
+"""How long a space must be idle before it makes room for another space that is due, or lets its devices sleep."""
 
 RETRY_SECONDS = 60.0
 """After how long the hub opens a space again that has failed."""
@@ -68,7 +69,7 @@ class Rules:
     """How a hub runs its spaces; `Hub.open` describes the fields."""
 
     running: Running | None
-    open_max: int
+    open_max: int | None
     idle_seconds: float
     space_bytes_max: int
     keys: bool
@@ -76,12 +77,27 @@ class Rules:
     settings: Settings | None
 
 
+def files_of(folder: Folder, space_id: str) -> object:
+    """Return a value that changes when another process writes to a closed journal."""
+    try:
+        return folder.stamp(space_id), folder.file_bytes(space_id)
+    except OSError as error:
+        return error.errno
+
+
 class OpenSpace:
     """A space that is opening, open or closing.
 
+    Args:
+        row, registry, rules: the space, where it is listed, and how to run it.
+        lobby: wakes its devices after they have fallen asleep.
+        is_crowded: returns whether a space that is due waits for room.
+        is_one_of_many: returns whether so many spaces are open that idle devices keep none open.
+
     Attributes:
         users: how many devices, requests and callers use it or wait for it.
-        used_at: when the last of them left, or the journal changed or the application worked, by the monotonic clock.
+        device_count: how many of these users are devices.
+        used_at: when the last user left, or the journal changed or the application worked, by the monotonic clock.
         has_work: whether a timer, job or expiry was due when the space was last idle.
         is_up: whether it has opened and not begun to close.
         ready: set when it has opened, or failed to.
@@ -91,16 +107,24 @@ class OpenSpace:
         connections: those of its devices.
         requests: cancel the running HTTP requests, each with the token that admitted it.
         after_closing: functions to call when it has closed.
-        room: the memory for incomplete messages. Each space has its own, so that none waits for another.
+        visits: the same connections, as its node sees them.
         counted: the entries of removed devices that count, even if a restore has lost them here.
     """
 
-    def __init__(self, row: SpaceRow, registry: Registry, rules: Rules, is_crowded: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        row: SpaceRow,
+        registry: Registry,
+        rules: Rules,
+        lobby: Lobby,
+        is_crowded: Callable[[], bool],
+        is_one_of_many: Callable[[], bool],
+    ) -> None:
         self.row = row
         self._tables, self._folder = registry.tables, registry.folder
         self._rules = rules
-        self._is_crowded = is_crowded
-        self.users = 0
+        self._is_crowded, self._is_one_of_many = is_crowded, is_one_of_many
+        self.users = self.device_count = 0
         self.used_at = anyio.current_time()
         self.has_work = self.is_up = False
         self.ready, self.closing, self.closed = anyio.Event(), anyio.Event(), anyio.Event()
@@ -109,7 +133,9 @@ class OpenSpace:
         self.connections: set[Connection] = set()
         self.requests: dict[anyio.CancelScope, str | None] = {}
         self.after_closing: list[Callable[[], object]] = []
-        self.room = Room(PARTS_BYTES_MAX)
+        self.visits: set[Visit] = set()
+        self._lobby = lobby
+        self._slept_with: VersionVector | None = None
         self.counted = VersionVector()
         self.node: SpaceNode
         self.space: Space
@@ -132,6 +158,10 @@ class OpenSpace:
             )
         finally:
             self._begin_closing()
+        if self._slept_with is not None:
+            self._lobby.files = files_of(self._folder, self.row.id)
+            if self.failure is not None or self.node.held != self._slept_with:  # closing can write
+                self._lobby.wake()
         for call in self.after_closing:
             call()
         try:
@@ -161,12 +191,40 @@ class OpenSpace:
             await self._store_fences(gone)
 
     def is_needed(self) -> bool:
-        """Return whether it must stay open: it has users, or may hold the only copy of a file that is lost."""
+        """Return whether it must stay open: it is in use, or may hold the only copy of a file that is lost."""
         losses = (file.loss_of_database("it accepts no write") for file in self._files)
         before, self._loss = self._loss, next(filter(None, losses), "")
         if self._loss not in ("", before):
             _log.error("the space %s stays open until its file is back or the hub stops: %s", self.row.name, self._loss)
-        return bool(self.users or self._loss)
+        return bool(self._loss) or (self.users > 0 and not self.is_resting())
+
+    @property
+    def may_rest(self) -> bool:
+        """Whether it has users, and all are devices that can sleep."""
+        return 0 < self.users == self.device_count and all(visit.can_sleep for visit in self.visits)
+
+    @property
+    def active_at(self) -> float:
+        """When it was last used, or exchanged a message with a device."""
+        return max([self.used_at, *(visit.active_at for visit in self.visits)])
+
+    def is_resting(self) -> bool:
+        """Return whether all its users are idle devices that could sleep now."""
+        since = anyio.current_time() - min(self._rules.idle_seconds, CROWDED_SECONDS)
+        if self.users != len(self.visits) or any(visit.active_at > since for visit in self.visits):
+            return False
+        are_level = all(
+            self.node.is_level_with(each.replica_id) and not each.line.is_unfinished for each in self.visits
+        )
+        return self.is_up and self.may_rest and are_level and not self.node.counts_silence
+
+    def give_way(self) -> None:
+        """Begin to close a space that is not needed. Its devices stay connected, and sleep."""
+        for visit in self.visits:
+            self._slept_with = self.node.held
+            visit.fall_asleep(self._lobby.alarm, fingerprint(self._slept_with))
+            self.connections.discard(visit.connection)
+        self.closing.set()
 
     async def is_full(self) -> bool:
         """Return whether the journal has reached its limit."""
@@ -199,7 +257,9 @@ class OpenSpace:
             await self.follow_registry()
             self._has_left_work = self._rules.running is None and await next_work(self.node.journal) < inf
             # The application may not have reacted to the last events yet, and that reaction could set a timer.
-            is_behind = self._rules.running is not None and not has_settled
+            # A sleeping device may wait for the hub's reaction to an erasure.
+            reacts = self._rules.running is not None or (self._rules.keys and self._slept_with is not None)
+            is_behind = reacts and not has_settled
             return min(await self._due(), time.time() + self._rules.idle_seconds if is_behind else inf)
 
     async def _serve(self) -> bool:
@@ -248,7 +308,13 @@ class OpenSpace:
         while True:
             with anyio.move_on_after(min(idle_seconds, CROWDED_SECONDS)):
                 await self.closing.wait()
-                return False
+            if self.closing.is_set():
+                if self._slept_with is None:
+                    return False
+                # If each such space had to open again, idle spaces would push each other out for ever.
+                head = await self.node.journal.head()
+                has_had_time = head == self._head and anyio.current_time() - self.used_at >= idle_seconds
+                return (has_had_time or head == first_head) and not activity.running
             if len(self.node.fences) != self._fence_count:  # a device has left, or was removed on this node
                 await self.follow_registry()
             if self.is_needed():
@@ -258,10 +324,13 @@ class OpenSpace:
             if (head, activity.ended) != (self._head, ended) or (activity.running and not is_crowded):
                 self._head, ended, self.used_at = head, activity.ended, anyio.current_time()
             seconds = min(idle_seconds, CROWDED_SECONDS) if is_crowded else idle_seconds
-            if anyio.current_time() - max(self.used_at, looked_at) >= seconds:
-                used_at, looked_at = self.used_at, anyio.current_time()
+            may_close = not self.visits or is_crowded or self._is_one_of_many()
+            if may_close and anyio.current_time() - max(self.active_at, looked_at) >= seconds:
+                active_at, looked_at = self.active_at, anyio.current_time()
                 self.has_work = await self._due() <= time.time() + seconds
-                if not self.has_work and (self.users, self.used_at) == (0, used_at):  # a user may have come meanwhile
+                is_unused = self.active_at == active_at and not self.is_needed()  # a user may have come meanwhile
+                if is_unused and not self.has_work and not self.closing.is_set():
+                    self.give_way()
                     has_had_time = seconds == idle_seconds or self._head == first_head  # else a crowd never settles
                     return has_had_time and not activity.running and activity.ended == ended
 

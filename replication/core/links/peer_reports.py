@@ -63,6 +63,11 @@ class PeerReports:
         is_busy = bool(link.delivery.on_the_way) or link.delivery.incoming.is_amid_message
         return PeerReport(self._held(link), is_compared, link.wanted + link.delivery.beginning, is_busy)
 
+    def vector_of(self, peer: str) -> VersionVector | None:
+        """Return what a connected member or guest says that it holds; None if it has not spoken."""
+        link = self._neighbours.get(peer)
+        return link.holdings.vector if link is not None and link.holdings.is_known else None
+
     def _held(self, link: Link) -> VersionVector:
         # The link also takes the vector of a question, which has no checksums. The members also take rumours.
         return link.holdings.vector.meet(self._members.get(link.peer).vector)

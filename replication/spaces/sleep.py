@@ -1,0 +1,150 @@
+"""Lets the connection of an idle device outlive its open space.
+
+    device ◄── "sleeps" ── hub     the space closes; the device still takes the hub for connected
+           ── a message ──►        or the space opens for another reason, or the registry changes
+           ◄── "again" ──          the space is open
+           ── "again" ──►          both ends drop all earlier messages, and greet as on a new connection
+
+So the protocol core knows nothing of sleep. It sees a lost connection and a new one, and repairs what was dropped.
+
+Invariant: a device sleeps only while its space is closed, and holds what the space holds.
+"""
+
+import asyncio
+import time
+from contextlib import suppress
+
+import anyio
+from msgspec.structs import replace
+
+from calliope.runtime.background_tasks import single_error
+from replication import wire
+from replication.core.messages import Heartbeat
+from replication.engine.greeting import AGAIN, ASLEEP_BYTES_MAX, OUR_GREETING, SLEEPS, greeting_in, is_greeting
+from replication.errors import ConnectionLostError, MalformedMessageError
+from replication.transports.room import Room
+from replication.transports.websocket import PARTS_BYTES_MAX
+from replication.transports.websocket_connection import WebSocketConnection
+
+
+class Lobby:
+    """What the connections of one space share, whether it is open or closed.
+
+    Attributes:
+        room: the memory for incomplete messages. Each space has its own, so that none waits for another.
+        alarm: wakes the devices that have fallen asleep since the last `wake`.
+        files: describes the files of the journal while devices sleep; otherwise None.
+    """
+
+    def __init__(self) -> None:
+        self.room = Room(PARTS_BYTES_MAX)
+        self.alarm = asyncio.Event()
+        self.files: object = None
+
+    def wake(self) -> None:
+        """Make the sleeping devices return to the space. The hub first checks their rights again."""
+        self.alarm.set()
+        self.alarm, self.files = asyncio.Event(), None
+
+
+class Visit:
+    """A device's connection as one open space sees it; see `replication.transports.protocol.Connection`.
+
+    Attributes:
+        active_at: when a message was last sent or received, by the clock of the event loop.
+        is_resumed: whether the connection has slept before this visit.
+    """
+
+    def __init__(self, connection: WebSocketConnection, *, is_resumed: bool = False) -> None:
+        self.replica_id, self.instance, self.line = connection.replica_id, connection.instance, connection.line
+        self.connection = connection
+        self._time = asyncio.get_running_loop().time
+        self.active_at = self._time()
+        self.is_resumed = self._awaits_echo = is_resumed
+        self._early: tuple[bytes, float] | None = None
+        self._allows_sleep: bool | None = None
+        self._alarm: asyncio.Event | None = None
+        self._fingerprint = 0
+        self._has_dropped = False
+
+    @property
+    def can_sleep(self) -> bool:
+        """Whether the device has agreed to sleep, or may still do so in its greeting."""
+        return self._allows_sleep is None or (self._allows_sleep and self.line.is_quiet)
+
+    @property
+    def is_asleep(self) -> bool:
+        """Whether the visit has ended without its connection."""
+        return self._alarm is not None
+
+    async def read_greeting(self) -> None:
+        """Read the greeting before a long wait. The time in it would otherwise make the device's clock look slow."""
+        self._early = await self.connection.receive(), self._time()
+
+    async def begin(self) -> None:
+        """Tell a device that has slept to begin again."""
+        if self.is_resumed:
+            await self.connection.send(AGAIN)
+
+    async def send(self, message: bytes) -> None:
+        """Send a message, unless the visit has ended."""
+        if self._alarm is None:
+            self.active_at = self._time()
+            await self.connection.send(message)
+
+    async def receive(self) -> bytes:
+        """Return the next message of this visit."""
+        while self._awaits_echo:
+            self._awaits_echo = await self.connection.receive() != AGAIN
+        early, self._early = self._early, None
+        data = await self.connection.receive() if early is None else early[0]
+        self.active_at = self._time()
+        if self._alarm is not None:
+            self._has_dropped = True
+            raise ConnectionLostError("the space closes")
+        if self._allows_sleep is None:
+            self._allows_sleep = False
+            with suppress(MalformedMessageError):  # the engine refuses the device
+                greeting = greeting_in(data) or OUR_GREETING
+                self._allows_sleep = greeting.allows_sleep
+                if early is not None and greeting.time is not None:
+                    return replace(greeting, time=greeting.time + self.active_at - early[1]).encoded()
+        return data
+
+    async def aclose(self, reason: str = "") -> None:
+        """Close the connection, unless it sleeps."""
+        if self._alarm is None:
+            await self.connection.aclose(reason)
+
+    def fall_asleep(self, alarm: asyncio.Event, fingerprint: int) -> None:
+        """End the visit, and keep the connection. The fingerprint is that of the vector that both ends hold."""
+        self._alarm, self._fingerprint = alarm, fingerprint
+
+    async def sleep(self) -> None:
+        """Return when the device needs its space, or the alarm is set.
+
+        Raises:
+            ConnectionLostError: the connection is gone.
+        """
+        assert self._alarm is not None
+        await self.connection.send(SLEEPS)
+        if not self._has_dropped:
+            with single_error():
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(self._listen, tasks.cancel_scope)
+                    await self._alarm.wait()
+                    tasks.cancel_scope.cancel()
+
+    async def _listen(self, sleep: anyio.CancelScope) -> None:
+        """Answer the hourly greeting and ignore the hourly heartbeat. Any other message ends the sleep."""
+        while self._is_routine(data := await self.connection.receive()):
+            if is_greeting(data):
+                await self.connection.send(replace(OUR_GREETING, time=time.time()).encoded())
+        sleep.cancel()
+
+    def _is_routine(self, data: bytes) -> bool:
+        try:
+            is_small = len(data) <= ASLEEP_BYTES_MAX
+            return is_small and (is_greeting(data) or wire.decode(data) == Heartbeat(self._fingerprint))
+        except MalformedMessageError:
+            return False

@@ -1,0 +1,166 @@
+"""Idle devices stay connected while their space is closed."""
+
+import gc
+import os
+import subprocess
+import sys
+import weakref
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+
+import anyio
+import pytest
+
+from crdts import LWWMap
+from replication import Node
+from replication.core.exchange import gossip
+from replication.engine import greeting
+from replication.errors import SpaceUnavailableError
+from replication.spaces import Reader, open_spaces, reception
+from replication.spaces import space as space_module
+from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items, items_at, told, until
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+async def hub(tmp_path, monkeypatch):
+    monkeypatch.setattr(open_spaces, "AWAKE_MAX", 0)
+    monkeypatch.setattr(open_spaces, "FILES_SECONDS", 0.05)
+    async with hub_in(tmp_path, idle_seconds=0.15) as hub:
+        yield hub
+
+
+async def asleep(hub, *nodes: Node) -> None:
+    def knows(node: Node) -> bool:
+        return any(greeter._peer_sleeps for greeter in node._engine.lines.quiet.values())
+
+    await until(lambda: all(map(knows, nodes)) and not hub.open_spaces)
+
+
+async def shows(node: Node, item: str) -> None:
+    with anyio.fail_after(PATIENCE):
+        while item not in await items(node):  # noqa: ASYNC110 - a read at two replicas would wake the space
+            await anyio.sleep(0.01)
+
+
+async def test_writes_reach_sleeping_devices_on_their_first_connections(hub):
+    [secret] = await admitted(hub, "acme", "ana")
+    reading = await hub.registry.add_device("acme", "ben", reader=True)
+    async with device(hub, "acme", "ana", secret) as ana, device(hub, "acme", "ben", reading, kind=Reader) as ben:
+        await asleep(hub, ana, ben)
+        connections = ana._links.connections, ben._links.connections
+        await add(ana, "milk", replicas=2)
+        await shows(ben, "milk")
+        await asleep(hub, ana, ben)
+        async with hub.space("acme") as acme:
+            await add(acme.node, "tea")
+        await shows(ana, "tea")
+        await shows(ben, "tea")
+        closed = weakref.ref(acme.node)
+        del acme
+        await asleep(hub, ana, ben)
+        await until(lambda: gc.collect() >= 0 and closed() is None)
+        await ana.sync(PATIENCE)
+        assert (ana._links.connections, ben._links.connections) == connections
+
+
+async def test_a_large_write_wakes_the_space(hub):
+    [secret] = await admitted(hub, "acme", "ana")
+    async with device(hub, "acme", "ana", secret) as ana:
+        await asleep(hub, ana)
+        await ana.replicator.update("photo", LWWMap, lambda each: each.assign("a", os.urandom(300_000)))
+        await ana.wait_until_held(2, PATIENCE)
+        assert ana.refusals == 0
+
+
+async def test_a_write_of_another_process_reaches_a_sleeping_device(hub):
+    [secret] = await admitted(hub, "acme", "ana")
+    async with device(hub, "acme", "ana", secret) as ana:
+        await asleep(hub, ana)
+        greeter = ana._engine.lines.quiet["hub"]
+        os.utime((await hub.registry.spaces())[0].journal)
+        await until(lambda: greeter.begins_again)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_sleeping_device_loses_its_connection_with_its_rights(hub, caplog, is_deleted):
+    [secret] = await admitted(hub, "acme", "ana")
+    async with device(hub, "acme", "ana", secret) as ana:
+        await asleep(hub, ana)
+        await (hub.registry.delete_space("acme") if is_deleted else hub.registry.revoke("acme", "ana"))
+        await told(caplog, "the secrets differ" if is_deleted else "was revoked")
+
+
+async def test_a_sleeping_device_learns_that_another_is_gone(hub):
+    first, second = await admitted(hub, "acme", "ana", "ben")
+    async with device(hub, "acme", "ana", first, settings=replace(QUICK, suspect_after_seconds=0.3)) as ana:
+        async with device(hub, "acme", "ben", second) as ben:
+            await until(lambda: ana._core.is_alive("ben"))
+            await asleep(hub, ana, ben)
+        await until(lambda: not ana._core.is_alive("ben"))
+
+
+async def test_the_hourly_heartbeat_gets_the_time_and_opens_no_space(hub, monkeypatch):
+    [secret] = await admitted(hub, "acme", "ana")
+    async with device(hub, "acme", "ana", secret) as ana:
+        await asleep(hub, ana)
+        greeter, times = ana._engine.lines.quiet["hub"], []
+        monkeypatch.setattr(ana.replicator.clocks, "hear", lambda _, time: times.append(time))
+        monkeypatch.setattr(gossip, "QUIET_SECONDS", 0)
+        monkeypatch.setattr(greeting, "TIME_AGAIN_SECONDS", 0)
+        await until(lambda: len(times) >= 3)
+        assert not greeter.begins_again
+
+
+async def test_more_devices_than_open_spaces_connect_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(space_module, "CROWDED_SECONDS", 0.15)
+    monkeypatch.setattr(reception, "OPENING_MAX", 1)
+    counts = []
+
+    @asynccontextmanager
+    async def running(space):
+        counts.append(len(hub.open_spaces))
+        yield
+        if "closed" not in await items(space.node):
+            await add(space.node, "closed")
+
+    async with AsyncExitStack() as stack, hub_in(tmp_path, open_max=1, running=running) as hub:
+        secrets = {name: await admitted(hub, name, "ana") for name in "abc"}
+        nodes = [await stack.enter_async_context(device(hub, name, "ana", *secrets[name])) for name in secrets]
+        for node in nodes:
+            await shows(node, "closed")
+        assert max(counts) == 1
+        assert [node.refusals for node in nodes] == [0, 0, 0]
+
+
+async def test_a_device_that_is_not_quiet_keeps_its_space_open(tmp_path):
+    async with hub_in(tmp_path, open_max=1, idle_seconds=0.01) as hub:
+        [secret], _ = await admitted(hub, "acme", "ana"), await admitted(hub, "zeta")
+        async with device(hub, "acme", "ana", secret, settings=replace(QUICK, quiet=False)) as ana:
+            await add(ana, "milk", replicas=2)
+            with pytest.raises(SpaceUnavailableError, match="limit of 1 open spaces"):
+                await items_at(hub, "zeta")
+
+
+async def test_a_space_stays_open_while_it_counts_the_silence_of_a_device(tmp_path, monkeypatch):
+    monkeypatch.setattr(open_spaces, "ROOM_SECONDS", 0.5)
+    settings = replace(QUICK, remove_silent_after_seconds=300)
+    async with hub_in(tmp_path, open_max=1, idle_seconds=0.05, settings=settings) as hub:
+        (first, second), _ = await admitted(hub, "acme", "ana", "ben"), await admitted(hub, "zeta")
+        async with device(hub, "acme", "ana", first) as ana:
+            async with device(hub, "acme", "ben", second) as ben:
+                await add(ben, "milk", replicas=2)
+            await shows(ana, "milk")
+            with pytest.raises(SpaceUnavailableError, match="limit of 1 open spaces"):
+                await items_at(hub, "zeta")
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such limit")
+def test_the_soft_limit_of_descriptors_is_raised_and_a_low_hard_limit_is_reported():
+    program = (
+        "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (256, 1024));"
+        "from replication.spaces.descriptors import *; Descriptors(raise_limit(), 64).add_devices(300)"
+    )
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    assert "1024 file descriptors, too few for 64 open spaces and 300 connected devices" in result.stderr

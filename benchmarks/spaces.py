@@ -1,10 +1,14 @@
 """Measure a hub with many spaces, some of them with connected devices, and kill it while they write.
 
     python -m benchmarks.spaces --spaces 10000 --active 200
+    python -m benchmarks.spaces --connected 500 5000
 
 The hub is `calliope hub serve` in a process of its own; its figures come from /proc, so this needs Linux. The devices
 are nodes on SQLite files in this process. Each space begins as a copy of one small journal, because writing 10,000
 journals would take most of the time. The exit code is 1 if an acknowledged write is missing after the kill.
+
+With --connected, the hub has its default settings, and each space is empty and has one idle `LightDevice`. The hub is
+killed and started again, and the devices return by themselves.
 """
 
 import argparse
@@ -19,13 +23,23 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager
 from itertools import count
 from pathlib import Path
+from random import Random
 from statistics import median
 
 import anyio
 
-from crdts import ORSet
-from replication import Node
+from calliope.runtime.recent import Recent
+from calliope.stores.replica.log_state import new_node_log_id
+from crdts import ORSet, VersionVector
+from replication import Node, Settings
+from replication.clocks import Clocks
+from replication.connections.links import Links
+from replication.core.effects import Effects
+from replication.core.replica import ReplicaCore
+from replication.engine.conversations import Conversations
 from replication.spaces import Hub, Registry
+from replication.spaces.descriptors import raise_limit
+from replication.transports.websocket import WebSocketTransport
 
 PATIENCE_SECONDS = 120.0
 IDLE_SECONDS = 2
@@ -53,10 +67,11 @@ async def add(node: Node, item: str, replicas: int = 2) -> None:
 
 
 @contextmanager
-def hub_process(folder: Path, open_max: int) -> Iterator[tuple["subprocess.Popen[str]", str]]:
-    command = [sys.executable, "-m", "replication.cli", "hub", "serve", "--listen", "127.0.0.1:0"]
-    command += ["--data", str(folder / "hub"), "--marks", str(folder / "marks")]
-    command += ["--open-max", str(open_max), "--idle-seconds", str(IDLE_SECONDS)]
+def hub_process(
+    folder: Path, *options: str, listen: str = "127.0.0.1:0"
+) -> Iterator[tuple["subprocess.Popen[str]", str]]:
+    command = [sys.executable, "-m", "replication.cli", "hub", "serve", "--listen", listen]
+    command += ["--data", str(folder / "hub"), "--marks", str(folder / "marks"), *options]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -125,7 +140,8 @@ async def missing_count(folder: Path, acknowledged: list[set[str]]) -> int:
 
 async def measure(folder: Path, spaces: int, active: int, woken: int, seconds: float) -> int:
     secrets = await fill(folder, spaces, active + woken)
-    with hub_process(folder, active + woken) as (process, address):
+    options = "--open-max", str(active + woken), "--idle-seconds", str(IDLE_SECONDS)
+    with hub_process(folder, *options, "--log-level", "error") as (process, address):  # it warns of each copied journal
         await report(f"{spaces:,} closed spaces", process.pid, seconds)
         async with AsyncExitStack() as stack:
             devices = [await stack.enter_async_context(device(folder, n, secrets[n])) for n in range(active)]
@@ -147,18 +163,93 @@ async def measure(folder: Path, spaces: int, active: int, woken: int, seconds: f
     return missing
 
 
+class LightDevice:
+    """The transport, dialling and protocol core of a node, without its journal and its gossip rounds.
+
+    Attributes:
+        is_served: set when the hub's node in the space has said what it holds.
+    """
+
+    def __init__(self, space: str, secret: str, address: str) -> None:
+        log_id, empty, clock = new_node_log_id("device"), VersionVector(), time.monotonic
+        core = ReplicaCore(
+            "device",
+            log_id=log_id,
+            fresh_log_id=log_id,
+            vector=empty,
+            floor=empty,
+            head=0,
+            facts={},
+            random=Random(0),
+            now=clock(),
+            settings=Settings(),
+        )
+        core.start(clock())
+        self.is_served = anyio.Event()
+        self._talks = talks = Conversations(core, clock, self._do, lambda _: None, Recent(1))
+        talks.on_report = lambda peer, _: self.is_served.set() if peer in talks.outboxes else None
+        clocks = Clocks(lambda: time.time_ns() // 1000, clock)
+        transport = WebSocketTransport("device", cluster=space, secret=secret)
+        self.links = Links(transport, "device", lambda each: talks.serve(each, clocks), addresses=[address])
+
+    def _do(self, effects: Effects) -> None:
+        for send in effects.send:
+            self._talks.send(send)
+
+
+async def report_arrival(title: str, devices: list[LightDevice], process_id: int, began: float) -> None:
+    with anyio.fail_after(PATIENCE_SECONDS + len(devices)):
+        for each in devices:
+            await each.is_served.wait()
+    seconds, used = time.monotonic() - began, cpu_seconds(Path("/proc", str(process_id)))
+    refusals = sum(each.links.refusals for each in devices)
+    print(f"{title}: all are served after {seconds:.0f} s; {used:.0f} s of CPU, {refusals} refusals", flush=True)
+
+
+async def measure_connected(folder: Path, space_count: int, seconds: float) -> None:
+    secrets = {}
+    async with Registry.open(folder / "hub") as registry:
+        for name in map("space-{}".format, range(space_count)):
+            await registry.add_space(name)
+            secrets[name] = await registry.add_device(name, "device")
+    async with anyio.create_task_group() as tasks:
+        with hub_process(folder) as (process, address):
+            devices = [LightDevice(name, secret, address) for name, secret in secrets.items()]
+            for each in devices:
+                tasks.start_soon(each.links.run)
+            await report_arrival(f"{space_count:,} light devices in new spaces", devices, process.pid, time.monotonic())
+            await report("while they are idle", process.pid, seconds)
+            print(f"{sum(len(each.links.connections) for each in devices):,} are connected")
+        killed_at = time.monotonic()
+        for each in devices:
+            each.is_served = anyio.Event()
+        with hub_process(folder, listen=address) as (process, _):
+            await report_arrival("after a kill", devices, process.pid, killed_at)
+        tasks.cancel_scope.cancel()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--spaces", type=int, default=10_000, help="how many spaces the hub has")
     parser.add_argument("--active", type=int, default=200, help="how many of them have a connected device")
     parser.add_argument("--woken", type=int, default=30, help="how many others are opened to measure the time")
-    parser.add_argument("--seconds", type=float, default=7.0, help="how long to rest, and then to measure the CPU")
+    parser.add_argument("--seconds", type=float, help="how long to rest, and then to measure the CPU")
+    parser.add_argument("--connected", type=int, nargs="+", default=[], help="measure this many idle devices instead")
     parser.add_argument("--directory", help="where to put the temporary files")
     given = parser.parse_args()
-    if min(given.active, given.woken, given.seconds) <= 0 or given.spaces < given.active + given.woken:
+    if given.seconds is None:
+        given.seconds = 75.0 if given.connected else 7.0  # longer than the hub keeps an idle space open
+    if (
+        min(given.active, given.woken, given.seconds, *given.connected) <= 0
+        or given.spaces < given.active + given.woken
+    ):
         parser.error("all numbers must be positive, and --spaces must be at least --active plus --woken")
-    allowed, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(allowed, min(most, 256 + 32 * (given.active + given.woken))), most))
+    raise_limit()
+    for space_count in given.connected:
+        with tempfile.TemporaryDirectory(dir=given.directory) as folder:
+            anyio.run(measure_connected, Path(folder), space_count, given.seconds)
+    if given.connected:
+        return
     with tempfile.TemporaryDirectory(dir=given.directory) as folder:
         sys.exit(bool(anyio.run(measure, Path(folder), given.spaces, given.active, given.woken, given.seconds)))
 

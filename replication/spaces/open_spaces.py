@@ -5,8 +5,8 @@ Each space opens, runs and closes in a task of its own. So a slow or damaged spa
 
 import logging
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import copy_context
 from math import inf
 from weakref import WeakValueDictionary
@@ -22,7 +22,7 @@ from replication.spaces.descriptors import Descriptors, raise_limit
 from replication.spaces.registry import Registry
 from replication.spaces.sleep import Lobby
 from replication.spaces.space import OpenSpace, Rules, files_of
-from replication.spaces.tables import SpaceRow
+from replication.spaces.tables import PAUSES, SPACES, SpaceRow
 
 OPEN_MAX = 256
 """How many spaces can be open by default, if the process may have 16 file descriptors for each."""
@@ -97,6 +97,16 @@ class OpenSpaces:
         """Return the lobby of a space. It exists while a connection or the open space refers to it."""
         return self._lobbies.get(space_id) or self._lobbies.setdefault(space_id, Lobby())
 
+    @contextmanager
+    def connected(self, space_id: str, device: str) -> Iterator[None]:
+        """Count a device as connected during a block, whether its space is open or not."""
+        self.descriptors.add_devices(1)
+        try:
+            with self._registry.sightings.connected(space_id, device):
+                yield
+        finally:
+            self.descriptors.add_devices(-1)
+
     @asynccontextmanager
     async def used(self, row: SpaceRow, *, is_device: bool = False) -> AsyncIterator[OpenSpace]:
         """Keep a space open during a block. A device keeps it open only until its visit falls asleep.
@@ -104,6 +114,8 @@ class OpenSpaces:
         Raises:
             SpaceUnavailableError: it cannot be opened. The message names no path and no other space.
         """
+        if row.pause:
+            raise SpaceUnavailableError(f"the space {row.name!r} {PAUSES[row.pause]}")
         space = await self._found(row)
         space.users += 1
         space.device_count += is_device
@@ -239,12 +251,15 @@ class OpenSpaces:
 
     async def _apply(self, number: int, row: SpaceRow) -> None:
         try:
+            row = SpaceRow(*(await self._tables.rows(f"{SPACES} WHERE id = ?", row.id))[0])
             space = self._open.get(row.id)
-            if row.is_deleted:
+            if row.is_deleted or row.pause:
                 if space is not None:
                     space.closing.set()
                     await space.closed.wait()
-                await anyio.to_thread.run_sync(self._erase, row.id)
+                self._failed_at.pop(row.id, 0.0)  # it gets other files
+                if row.is_deleted:
+                    await anyio.to_thread.run_sync(self._erase, row.id)
             elif space is not None and space.is_up:  # otherwise it has no users, and reads the registry when it opens
                 await space.follow_registry()
             self.lobby(row.id).wake()

@@ -295,6 +295,9 @@ class OpenSpace:
         folder.make_room(folder.journal(space_id))
         if rules.keys:
             folder.make_room(folder.keys(space_id))
+        elif folder.keys(space_id).exists():
+            remedy = f"pass keys=True (--keys), or delete {folder.keys(space_id).parent} if no data needs them"
+            _log.warning("erasures do not reach the keys of the space %s on this hub; %s", self.row.name, remedy)
         node = SpaceNode.open(
             folder.journal(space_id),
             replica_id=HUB_ID,

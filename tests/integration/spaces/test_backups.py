@@ -203,6 +203,15 @@ async def test_a_space_moves_there_and_back_with_all_that_it_has(tmp_path, caplo
         assert (row.tokens, row.bytes_max) == ([token], 10**8)
 
 
+async def test_a_hub_without_keys_warns_of_a_space_that_brings_some(tmp_path, caplog):
+    async with hub_in(tmp_path / "1", keys=True) as one, hub_in(tmp_path / "2") as two:
+        await filled(one, "acme")
+        await move_out(one.registry, "acme", tmp_path / "move")
+        await move_in(two.registry, tmp_path / "move")
+        assert await items_at(two, "acme") == {"old"}
+    assert "erasures do not reach the keys" in caplog.text
+
+
 async def test_a_move_that_fails_leaves_the_space_served(tmp_path, monkeypatch):
     def fail(*_):
         raise OSError("the disk is full")

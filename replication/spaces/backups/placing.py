@@ -10,9 +10,9 @@ After a kill the space is unchanged or paused, and the same call completes the w
 
 import logging
 import os
+import secrets
 import shutil
 import sqlite3
-import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -255,25 +255,39 @@ def _copy(source: str | Path, target: str | Path) -> None:
 
 
 def _swap(hub: Folder, space_id: str) -> Path | None:
-    with hub.unused(space_id):
-        kept = None  # the lock ends here, because Windows renames no folder with an open file
-    for name, file in (("space", hub.journal(space_id)), ("keys", hub.keys(space_id))):
-        new, place = hub.incoming(space_id) / name, file.parent
-        if not new.exists():
-            continue
-        hub.make_room(place)
-        if place.exists():
-            kept = kept or _new_shelf(hub, space_id)
-            place.rename(kept / name)
-            sync_folder(kept)
-        new.rename(place)
-        sync_folder(place.parent)
+    """Exchange the files, not their folder: in another folder a view counts as a copy, and erasures wait for both."""
+    with hub.unused(space_id):  # only a check, because Windows renames no open file
+        incoming, kept = hub.incoming(space_id), None
+    files = {"space": hub.journal(space_id), "keys": hub.keys(space_id)}
+    places = {name: file.parent for name, file in files.items() if (incoming / name).exists()}
+    shelf = hub.replaced(space_id) / "unfinished"  # the call after a kill continues it, so no database loses its log
+    for name, place in places.items():
+        if place.exists() and any(place.iterdir()):
+            hub.make_room(shelf)
+            _move_content(hub, place, shelf / name)
+    if shelf.exists():
+        kept = shelf.rename(shelf.with_name(time.strftime("%Y%m%dT%H%M%SZ-", time.gmtime()) + secrets.token_hex(4)))
+        sync_folder(kept.parent)
+    for name, place in places.items():
+        _move_content(hub, incoming / name, place)
     return kept
 
 
-def _new_shelf(hub: Folder, space_id: str) -> Path:
-    home, now = hub.replaced(space_id), time.strftime("%Y%m%dT%H%M%SZ-", time.gmtime())
-    hub.make_room(home / now)
-    shelf = Path(tempfile.mkdtemp(prefix=now, dir=home))
-    sync_folder(home)
-    return shelf
+def _move_content(hub: Folder, source: Path, target: Path) -> None:
+    # Databases come before their logs: a program that opened one without its log would change it.
+    for path in sorted(source.iterdir()):
+        goal = target / path.name
+        hub.make_room(goal)
+        if os.path.lexists(goal):
+            goal = goal.with_name(f"{goal.name}.{secrets.token_hex(4)}")
+        shutil.move(path, goal, copy_function=_copy_whole)  # `spaces` and `keys` can be on disks of their own
+        sync_folder(target)
+    sync_folder(source)
+
+
+def _copy_whole(source: str, target: str) -> None:
+    """Copy a file so that a kill leaves no part of it under its name. A later restore would keep a part of the keys."""
+    partial = Path(f"{target}.partial")
+    _copy(source, partial)
+    partial.rename(target)
+    sync_folder(partial.parent)

@@ -101,7 +101,9 @@ async def test_a_space_is_restored_while_another_is_served_and_revocations_stay(
                 await items(other, 2)
                 await add(other, "of the lost one", 3)
                 await hub.registry.revoke("acme", "lost")
+            inode = note.parent.stat().st_ino
             kept = await restore_space(hub.registry, backup.folder, "acme")
+            assert note.parent.stat().st_ino == inode  # erasures would otherwise wait for the replaced views
             await add(zeta.node, "still open")
             await add(node, "after", 2)
             assert await items_at(hub, "acme") == {"old", "of the hub", "of the lost one", "after"}
@@ -238,7 +240,7 @@ application.main(sys.argv[2:])
 @pytest.mark.soak
 async def test_a_command_that_is_killed_before_any_rename_can_be_repeated(tmp_path):
     async def repeat(*arguments) -> None:
-        for number in range(1, 10):
+        for number in range(1, 30):
             command = [sys.executable, "-c", KILLED, str(number), "hub", *arguments, "--data", tmp_path / "hub"]
             with anyio.fail_after(PATIENCE):
                 ended = await anyio.run_process(command, check=False, stderr=subprocess.STDOUT)

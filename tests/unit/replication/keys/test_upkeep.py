@@ -11,7 +11,7 @@ from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, LWWMap, LWWRegister, ORSet, VersionVector
 from replication import Node
 from replication.core.settings import Settings
-from replication.keys.checkpoints import LARGE_STATE_BYTES, Checkpoints
+from replication.keys.checkpoints import LARGE_STATE_BYTES, SKIPPED_SECONDS, Checkpoints
 from replication.keys.expiring import Expiring
 from replication.keys.key_space import EVENT_BYTES_MAX
 from replication.keys.log_stretches import SAVED_NUMBERS_MAX, STRETCH_BYTES, STRETCHES, LogStretches
@@ -113,6 +113,18 @@ async def test_small_changes_of_a_large_key_do_not_stay_in_the_log_for_every_sta
     await leave_entries(store)
     await leave_entries(store, 1)
     assert store.checkpoint == store.log_tail.position
+
+
+@pytest.mark.parametrize(
+    ("change", "seconds"), [(LWWMap.clear, 3), (lambda scans: scans.assign("a", ""), SKIPPED_SECONDS + 3)]
+)
+async def test_a_small_change_that_empties_a_large_key_frees_its_room(change, seconds):
+    async with running() as replica:
+        await replica.replicator.update("scans", LWWMap, lambda scans: scans.assign("a", bytes(LARGE_STATE_BYTES)))
+        await replica.replicator.checkpoint()
+        await replica.replicator.update("scans", LWWMap, change)
+        await replica.clock.advance(seconds)
+        assert len((await replica.store.load_state("scans")).body) < 1000
 
 
 async def test_a_key_that_waited_for_a_member_before_a_restart_is_tidied_when_it_is_read():

@@ -7,15 +7,24 @@ from typing import Any
 
 from aiohttp import web
 
-from calliope import EventStream, RecordedEvent, ReplicatedEventStream, Source, StreamSummary, UntypedEvent
+from calliope import (
+    CorruptRecordError,
+    EventStream,
+    Journal,
+    RecordedEvent,
+    ReplicatedEventStream,
+    Source,
+    StreamSummary,
+    UntypedEvent,
+)
 from calliope.context import with_metadata
 from calliope.events.bookmark import Bookmark
 from calliope.limits import RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import Selection, StreamKind
 from calliope.streams.following import Follows
-from calliope.streams.reading import UNDECODED, live_source
-from calliope.web.feed_ids import Numbered, id_at, last_number, warn_of_bare_id, why_stale
+from calliope.streams.reading import UNDECODED, live_source, stored_source
+from calliope.web.feed_ids import REPLACED, Numbered, id_at, last_number, warn_of_bare_id, why_stale
 from crdts import VersionVector
 from replication.http_api import shapes
 from replication.http_api.answers import RefusedRequestError, answer, refusing
@@ -27,7 +36,7 @@ from replication.http_api.parameters import flag_in, limit_in, name_in, number_i
 from replication.http_api.plain_values import from_json
 from replication.http_api.preconditions import if_match_in
 from replication.http_api.records import record_as_json
-from replication.http_api.rights import READ_NAME, READ_PREFIX, WRITE_NAME, needs, prefix_in
+from replication.http_api.rights import READ_NAME, READ_PREFIX, RIGHTS, WRITE_NAME, needs, prefix_in
 from replication.http_api.route_declarations import (
     AFTER,
     AFTER_NAME,
@@ -223,14 +232,34 @@ async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmar
     text = request.query.get("after", "")
     asked = Bookmark(now) if text == "now" else Bookmark.parse(text) or Bookmark(number_in(request, "after", 0))
     start = resumed_after(request, asked)
+    is_resumed, is_hidden = start is not asked, await _is_hidden(request, events, start.number)
+    name = f"{'Last-Event-ID' if is_resumed else 'after'} {start}"
+    if is_hidden and start.checksum is not None:  # the answer must not confirm a guess
+        start = start._replace(checksum=None)
+        if start.is_bare:
+            raise RefusedRequestError(409, f"{name} {REPLACED}")
     if (not start.is_bare or start.number > max(now, asked.number)) and (reason := await why_stale(events, start)):
-        raise RefusedRequestError(409, f"{'after' if start is asked else 'Last-Event-ID'} {start} {reason}")
+        raise RefusedRequestError(409, f"{name} {reason}")
     if not start.is_bare:
         return start
     is_checked = flag_in(request, "checked_ids")
-    if start.number and (start is not asked or text != "now"):
+    if start.number and (is_resumed or text != "now"):
         warn_of_bare_id("Open the feed with checked_ids=true, and after `now`, or the id or feed_id of an event")
-    return await id_at(events, start.number) if is_checked else start
+    found = await id_at(events, start.number) if is_checked else start
+    return found._replace(checksum=None) if is_hidden else found
+
+
+async def _is_hidden(request: web.Request, events: Numbered, number: int) -> bool:
+    """Return whether the caller may not read the event with a number. Its checksum would betray a short value."""
+    rights = request[RIGHTS]
+    if not (rights.prefix and number and isinstance(events, Journal)):
+        return False
+    try:
+        source = stored_source(events.reader, Selection(skip_removed=True), number - 1, number, UNDECODED)
+        record = await source.run_first(None)
+    except CorruptRecordError:  # it has no checksum to show
+        return False
+    return record is None or not rights.covers(record.stream_id)
 
 
 async def _feed_of(

@@ -14,7 +14,7 @@ from crdts import ORSet
 from replication import Node
 from replication.http_api import feeds
 from replication.http_api.feeds import FEEDS
-from replication.http_api.server import Access, serving
+from replication.http_api.server import Access, Rights, Token, serving
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.keys.replicators import written
 
@@ -328,3 +328,24 @@ async def test_a_key_that_the_node_cannot_read_is_refused_and_reported():
         async with feed(berlin, "/updates?unreadable=true") as response:
             assert "NoSuchType" in (await next_element(response))["unreadable"]
             assert (await next_element(response))["value"] == 1
+
+
+async def test_a_token_for_a_prefix_neither_gets_nor_confirms_the_checksum_of_another_event():
+    access = Access(Token(b"a" * 32, Rights("read", prefix="ana/")))
+    headers = {"Authorization": f"Bearer {'a' * 32}", "Accept": "text/event-stream"}
+    async with (
+        Node.open("memory://", replica_id="web") as node,
+        serving(node, "127.0.0.1:0", access) as url,
+        ClientSession(url, headers=headers) as client,
+    ):
+
+        async def first_id(after):
+            async with client.get(f"/feed?checked_ids=true&after={after}") as response:
+                return (await response.content.readline()).decode()[4:-1].split("-") if response.ok else response.status
+
+        for name in ("ben/pin", "ana/pin"):
+            await node.journal.event_stream(name, UntypedEvent).persist(UntypedEvent("Set", {"pin": 1234}))
+        foreign, own = await first_id(1), await first_id(2)
+        assert (foreign[1], len(own[1])) == ("", 8)
+        assert await first_id("-".join(foreign)) == await first_id(f"1-00000000-{foreign[2]}") == foreign
+        assert {await first_id(after) for after in ("1--00000000", "1-00000000", f"2-00000000-{own[2]}")} == {409}

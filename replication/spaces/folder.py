@@ -7,10 +7,11 @@ spaces/ID/journal.db      the journal of a space; the application can keep its v
 keys/ID/keys.db           its keys of personal data, apart from the journal so that a backup can leave them out
 """
 
+import logging
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +20,8 @@ import apsw
 from calliope.stores.files import open_beside
 from calliope.stores.sqlite.files.inherited import new_connection
 from replication.restarts.node_lock import try_lock
+
+_log = logging.getLogger("calliope.hub")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,12 +92,14 @@ class Folder:
         return _size(journal) + _size(journal.with_name(f"{journal.name}-wal"))
 
     def used_bytes(self, space_id: str) -> int:
-        """Return the size of the pages that an open journal uses. Its file does not shrink when data is deleted."""
+        """Return the size of the pages that a journal uses. Its file does not shrink when data is deleted."""
         query = "SELECT (page_count - freelist_count) * page_size FROM "
         query += "pragma_page_count, pragma_freelist_count, pragma_page_size"
         journal = self.journal(space_id)
+        # Without `immutable`, a reader would leave a write-ahead log beside a closed journal.
+        uri = journal.as_uri() + ("" if os.path.exists(f"{journal.resolve()}-wal") else "?immutable=1")
         # Not with `sqlite3`: closing its connection would release the locks of the open journal.
-        with closing(new_connection(journal, str(journal), apsw.SQLITE_OPEN_READONLY)) as connection:
+        with closing(new_connection(journal, uri, apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI)) as connection:
             return int(connection.execute(query).get)
 
     def lock_changed(self) -> int:
@@ -113,8 +118,15 @@ class Folder:
 
     def note_change(self, number: int) -> None:
         """Write the number of a change that the registry has committed. A full disk must not fail that change."""
-        with suppress(OSError), open(open_beside(self.path / "last-change", self.registry), "wb") as file:
-            file.write(b"%020d\n" % number)
+        path = self.path / "last-change"
+        try:
+            with open(open_beside(path, self.registry), "wb") as file:
+                file.write(b"%020d\n" % max(number, self.last_change()))
+                file.truncate()
+                os.fsync(file.fileno())
+        except OSError as error:
+            remedy = "free room or correct its rights, then run `calliope hub list`, which writes it"
+            _log.warning("%s cannot be written, so a restored registry may go unnoticed (%s); %s", path, error, remedy)
 
     def has_hub(self) -> bool:
         """Return whether the hub's lock is taken. A hub that starts later reads all that the registry has now."""

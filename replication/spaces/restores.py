@@ -64,6 +64,8 @@ def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
         connection.execute("UPDATE folder SET noted_at = ?, must_warn = 1", (time.time(),))
         connection.execute("DELETE FROM sqlite_sequence WHERE name = 'changes'")
         connection.execute("INSERT INTO sqlite_sequence VALUES ('changes', ?)", (last,))
+    elif number > last:  # a command could not write the file, or was killed
+        folder.note_change(number)
     return bool(connection.execute("SELECT must_warn FROM folder").fetchone()[0])
 
 

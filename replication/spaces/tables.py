@@ -181,7 +181,9 @@ class Tables:
         try:
             return await anyio.to_thread.run_sync(call, limiter=self._turn)
         except sqlite3.Error as error:
-            raise StorageError(f"the registry {self._file} cannot be used: {error}") from error
+            may_be_full = getattr(error, "sqlite_errorname", "").startswith(("SQLITE_FULL", "SQLITE_IOERR"))
+            remedy = "; if its disk is full, free a few MiB outside the hub's folder, and repeat" if may_be_full else ""
+            raise StorageError(f"the registry {self._file} cannot be used: {error}{remedy}") from error
 
     def _checked(self, call: Callable[[], T]) -> T:
         """Reads are checked too: the file that replaced this one may have revoked a device."""

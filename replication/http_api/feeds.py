@@ -17,7 +17,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Hashable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import anyio
@@ -30,6 +30,7 @@ from calliope.runtime.background_tasks import first_error, owned
 from replication.complaints import printable
 from replication.http_api.answers import RefusedRequestError, encoded
 from replication.http_api.guard.callers import SENT_TOKEN, check_still_admitted, check_token_still_valid, refused_to
+from replication.http_api.guard.paths import shown_error
 from replication.http_api.rights import RIGHTS
 from replication.http_api.tokens import TOKEN
 
@@ -41,6 +42,9 @@ ALIVE_SECONDS = 10.0
 
 READING_SECONDS = 30.0
 """How long to wait for a client that does not read."""
+
+PARTING_SECONDS = 2.0
+"""How long a cancelled feed waits for its client to take the last line."""
 
 _log = logging.getLogger("replication.http_api")
 
@@ -110,13 +114,26 @@ async def feed(
         source: yields the elements, each with the id to continue after, if it has one.
         start: the id to continue after until the first element, if the same URL would begin elsewhere later.
     """
-    writer = _Writer(request)
+    writer = request[_WRITER] = _Writer(request)
     try:
         await writer.serve(source, start)
     except TimeoutError:
         writer.abort()
     except ConnectionError:
         pass  # the client has left
+    return writer.response
+
+
+async def end_cancelled_feed(request: web.Request, error: RefusedRequestError) -> web.StreamResponse | None:
+    """Send the last line of a feed whose handler was cancelled, and return its response; None if no feed has begun."""
+    writer = request.get(_WRITER)
+    if writer is None or not writer.response.prepared:
+        return None
+    with anyio.move_on_after(PARTING_SECONDS), suppress(ConnectionError):
+        await writer.fail(error)
+        await writer.response.write_eof()
+        return writer.response
+    writer.abort()
     return writer.response
 
 
@@ -133,6 +150,7 @@ class _Writer:
 
     def __init__(self, request: web.Request) -> None:
         self._request = request
+        self._app = request.app  # a request forgets it when its handler ends
         self._is_event_stream = "text/event-stream" in request.headers.get("Accept", "")
         content_type = "text/event-stream" if self._is_event_stream else "application/x-ndjson"
         # Without X-Accel-Buffering, nginx holds a feed back until a buffer is full.
@@ -148,7 +166,7 @@ class _Writer:
         except RefusedRequestError as error:
             if not self.response.prepared:
                 raise
-            await self._fail(error)
+            await self.fail(error)
 
     async def _send_all(self, source: Source[tuple[Bookmark | None, dict[str, Any]]], start: Bookmark | None) -> None:
         try:
@@ -158,10 +176,10 @@ class _Writer:
                 async with owned(self._say_alive):
                     await source.run_for_each(self._write)
         except RefusedRequestError as error:
-            await self._fail(error)
+            await self.fail(error)
         except CalliopeError as error:
             _log.warning("the feed %s failed: %s", printable(self._request.path), error)
-            await self._fail(refused_to(self._request, error))
+            await self.fail(refused_to(self._request, error))
 
     async def _write(self, element: tuple[Bookmark | None, dict[str, Any]]) -> None:
         check_token_still_valid(self._request)
@@ -185,8 +203,8 @@ class _Writer:
                 replaced.clear()
                 await check_still_admitted(self._request)
 
-    async def _fail(self, error: RefusedRequestError) -> None:
-        data = encoded({"error": str(error)})
+    async def fail(self, error: RefusedRequestError) -> None:
+        data = encoded({"error": shown_error(self._app, str(error))})
         await self._send(b"event: failure\ndata: %b\n\n" % data if self._is_event_stream else data + b"\n")
 
     def abort(self) -> None:
@@ -196,3 +214,6 @@ class _Writer:
     async def _send(self, data: bytes) -> None:
         with anyio.fail_after(READING_SECONDS):
             await self.response.write(data)
+
+
+_WRITER = web.RequestKey("feed_writer", _Writer)

@@ -1,7 +1,7 @@
 """The routes of a hub's port.
 
     a WebSocket at any path     a device
-    /health                     200 while the hub runs
+    /health, /ready, /metrics   the state of the hub; see `health.py`
     /spaces/NAME/…              the HTTP API and the web page of a space
 
 Only a request with the token of a space opens that space. All others go to one application that has nothing but the
@@ -18,21 +18,26 @@ from yarl import URL
 
 from calliope.errors import CalliopeError
 from replication.errors import SpaceUnavailableError
-from replication.http_api.access import Handler, sending
-from replication.http_api.answers import RefusedRequestError, answer, refusal
+from replication.http_api.access import OPEN_PATHS, Handler, sending
+from replication.http_api.answers import RefusedRequestError, refusal
 from replication.http_api.bodies import BODY_BYTES_MAX
+from replication.http_api.feeds import end_cancelled_feed
+from replication.http_api.guard.paths import HIDDEN_FOLDER, hide_paths
 from replication.http_api.guard.tickets import token_of_ticket
 from replication.http_api.page import routes as page_routes
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import OnAsked, Tokens, application, guarded
+from replication.spaces.fullness import why_full
+from replication.spaces.health import PATHS, Health
+from replication.spaces.logs import logging_for
 from replication.spaces.open_spaces import OpenSpaces
 from replication.spaces.reception import Reception
 from replication.spaces.registry import NAME
 from replication.spaces.space import OpenSpace
 from replication.spaces.tables import SpaceRow, Tables
 
-REQUESTS_MAX = 256
-"""How many requests and feeds one space serves at the same time."""
+REQUESTS_MAX = 320
+"""How many requests and feeds one space serves at the same time. Feeds have a lower limit, so they leave room."""
 
 
 class Routes:
@@ -49,8 +54,10 @@ class Routes:
         self._spaces = spaces
         self._page = page
         self._reception = Reception(tables, spaces)
+        self._health = Health(spaces.registry, spaces, lambda: self._reception.refusals)
         locked = guarded(secrets.token_bytes(32), lambda transport: None, lambda request: False)
         locked.add_routes(page_routes.routes)
+        locked.add_routes([web.get(path, _refuse_probe) for path in OPEN_PATHS])
         locked.middlewares.insert(locked.middlewares.index(sending) + 1, _closing)
         self._locked = _handler_of(locked)
         self._apis: WeakKeyDictionary[OpenSpace, tuple[str | None, Handler]] = WeakKeyDictionary()
@@ -70,10 +77,14 @@ class Routes:
     async def _serve(self, request: web.Request) -> web.StreamResponse:
         if web.WebSocketResponse().can_prepare(request).ok:
             return await self._reception.serve(request)
-        if request.path == "/health":
-            if self._tables.is_lost:  # the hub's own look at the registry logs the reason, which names a path
-                return _refused(503, "the registry of the hub was deleted or replaced; see its log")
-            return _last(answer({"status": "ok"}))
+        if request.path in PATHS:
+            return _last(await self._health.serve(request.path))
+        response = await self._serve_http(request)
+        if response.status >= 400:
+            self._health.refusals[response.status] += 1
+        return response
+
+    async def _serve_http(self, request: web.Request) -> web.StreamResponse:
         _, first, name, rest = [*request.rel_url.raw_path.split("/", 3), "", "", ""][:4]
         if first != "spaces" or not name:
             return _refused(404, "the HTTP API of a space is at /spaces/NAME/, and its web page at /spaces/NAME/ui")
@@ -87,7 +98,8 @@ class Routes:
             return await self._locked(inner)
         try:
             async with self._spaces.used(row) as space:
-                return await self._serve_in(space, row, inner)
+                with logging_for(row.name):
+                    return await self._serve_in(space, row, inner)
         except SpaceUnavailableError as error:
             return _refused(503, str(error))
 
@@ -100,20 +112,25 @@ class Routes:
                 # The hub ends the listed requests of a replaced token. This check covers the time before.
                 if (now := await self._tables.space(row.name)) is None or now.token != row.token:
                     return await self._locked(request)
-                if _adds_data(request) and await space.is_full():
-                    return _refused(507, f"the space {row.name!r} is full; nothing was written")
+                if _adds_data(request) and (reason := await why_full(space)):
+                    return _refused(507, f"nothing was written: {reason}")
                 return await self._api(space, row)(request)
             finally:
                 del space.requests[scope]
-        if request.transport is not None:
-            request.transport.close()  # a part of the answer may have been sent
-        return _refused(503, "the space has closed, or its token was replaced")
+        reason = "the token was replaced" if space.is_up else "the space has closed"
+        if (ended := await end_cancelled_feed(request, RefusedRequestError(503, reason))) is not None:
+            return ended
+        if request.writer.output_size and request.transport is not None:
+            request.transport.close()  # a part of another answer was sent
+        return _refused(503, f"{reason} during this request; a write may have been stored")
 
     def _api(self, space: OpenSpace, row: SpaceRow) -> Handler:
         known = self._apis.get(space)
         if known is None or known[0] != row.token:
             page = replace(self._page, title=f"space {row.name}")  # its users need not know the hub's folders
             app = application(space.node, (row.token or "").encode(), page=page)
+            app[HIDDEN_FOLDER] = str(space.hub_folder.path)
+            app.middlewares.insert(app.middlewares.index(sending) + 1, _hiding)
             known = self._apis[space] = row.token, _handler_of(app)
             # aiohttp caches the last 1,024 handlers with their applications, which would keep closed nodes in memory.
             space.after_closing.append(app.clear)
@@ -143,6 +160,18 @@ async def _leave_expectation(request: web.Request) -> None:
 
 def _refused(status: int, reason: str) -> web.StreamResponse:
     return _last(refusal(RefusedRequestError(status, reason)))
+
+
+async def _refuse_probe(request: web.Request) -> web.StreamResponse:
+    reason = f"the probe of a space needs its token; the hub has a {request.path} at its root, which needs none"
+    raise RefusedRequestError(401, reason)
+
+
+@web.middleware
+async def _hiding(request: web.Request, handler: Handler) -> web.StreamResponse:
+    response = await handler(request)
+    hide_paths(request, response)
+    return response
 
 
 @web.middleware

@@ -32,32 +32,30 @@ async def metrics(node: Node, traffic: Traffic, feeds: Feeds) -> str:
     families = [
         *_of_members(await node.members()),
         *await _of_erasures(node),
-        _family(
+        family(
             "calliope_member_clock_ahead_seconds",
             "gauge",
             "Seconds by which the clock of the connected replica is ahead of the clock here.",
             [({"replica_id": peer}, ahead) for peer, ahead in sorted(node.clock_differences.items())],
         ),
-        _family("calliope_peers", "gauge", "Replicas that are connected now.", len(node.peers)),
-        _family("calliope_sent_bytes", "counter", f"Bytes of messages sent to peers, {_COUNTED}.", node.sent_bytes),
-        _family(
-            "calliope_received_bytes", "counter", f"Bytes of messages from peers, {_COUNTED}.", node.received_bytes
-        ),
-        _family(
+        family("calliope_peers", "gauge", "Replicas that are connected now.", len(node.peers)),
+        family("calliope_sent_bytes", "counter", f"Bytes of messages sent to peers, {_COUNTED}.", node.sent_bytes),
+        family("calliope_received_bytes", "counter", f"Bytes of messages from peers, {_COUNTED}.", node.received_bytes),
+        family(
             "calliope_refusals", "counter", "Peers refused or disconnected because of their mistakes.", node.refusals
         ),
-        _family("calliope_duplicate_ids", "gauge", "Replica ids that two running nodes have.", len(node.duplicate_ids)),
-        _family("calliope_forks", "gauge", "Members that hold another branch of a log.", len(node.forks)),
-        _family("calliope_cached_keys", "gauge", "Keys in memory.", replicator.cached_keys),
-        _family(
+        family("calliope_duplicate_ids", "gauge", "Replica ids that two running nodes have.", len(node.duplicate_ids)),
+        family("calliope_forks", "gauge", "Members that hold another branch of a log.", len(node.forks)),
+        family("calliope_cached_keys", "gauge", "Keys in memory.", replicator.cached_keys),
+        family(
             "calliope_quarantined_changes",
             "counter",
             "Changes set aside because they could not be read.",
             replicator.quarantined,
         ),
-        _family("calliope_position", "gauge", "The journal's last position.", node.journal.store.tail.position),
-        _family("calliope_http_feeds", "gauge", "Live feeds that are open now.", len(feeds)),
-        _family("calliope_http_requests", "counter", "Requests that were answered.", _answered(traffic)),
+        family("calliope_position", "gauge", "The journal's last position.", node.journal.store.tail.position),
+        family("calliope_http_feeds", "gauge", "Live feeds that are open now.", len(feeds)),
+        family("calliope_http_requests", "counter", "Requests that were answered.", _answered(traffic)),
     ]
     return "".join(families)
 
@@ -69,20 +67,20 @@ def _of_members(members: list[MemberReport]) -> list[str]:
     others = [member for member in members[1:] if member.state != "removed"]
     held = sum(members[0].vector.values())
     return [
-        _family("calliope_log_entries", "gauge", "Log entries stored here, individually or within states.", held),
-        _family(
+        family("calliope_log_entries", "gauge", "Log entries stored here, individually or within states.", held),
+        family(
             "calliope_members",
             "gauge",
             "Replicas of the cluster, by state.",
             [({"state": state}, count) for state, count in states.items()],
         ),
-        _family(
+        family(
             "calliope_member_lag",
             "gauge",
             "Log entries stored here that the replica has not confirmed.",
             [({"replica_id": member.replica_id}, member.lag) for member in others],
         ),
-        _family(
+        family(
             "calliope_member_age_seconds",
             "gauge",
             "Seconds since the last sign of life of the replica.",
@@ -97,25 +95,25 @@ async def _of_erasures(node: Node) -> list[str]:
         found = await unfinished(node.journal, node)
     now = node.journal.now() / 1_000_000
     return [
-        _family(
+        family(
             "calliope_erasures_failed",
             "gauge",
             "Views that failed to erase a person, plus 1 if the node cannot destroy keys or read its journal.",
             sum(bool(view.error) for view in found.views) + bool(found.key_error),
         ),
-        _family(
+        family(
             "calliope_view_erasures",
             "gauge",
             "Erasures that the view has not carried out.",
             [({"projection": view.name}, view.erasures) for view in found.views],
         ),
-        _family(
+        family(
             "calliope_view_erasure_age_seconds",
             "gauge",
             "Seconds since the first erasure that the view has not carried out.",
             [({"projection": view.name}, max(0.0, now - view.since.timestamp())) for view in found.views if view.since],
         ),
-        _family(
+        family(
             "calliope_member_erasures",
             "gauge",
             "Erasures that the replica has not confirmed.",
@@ -131,7 +129,8 @@ def _answered(traffic: Traffic) -> list[Sample]:
     ]
 
 
-def _family(name: str, kind: Literal["gauge", "counter"], what: str, samples: float | Iterable[Sample]) -> str:
+def family(name: str, kind: Literal["gauge", "counter"], what: str, samples: float | Iterable[Sample]) -> str:
+    """Return the lines of one metric."""
     name = f"{name}_total" if kind == "counter" else name
     several = [({}, samples)] if isinstance(samples, (int, float)) else samples
     lines = [f"{name}{_labelled(labels)} {_number(value)}\n" for labels, value in several]

@@ -5,7 +5,6 @@ import json
 import ssl
 import sys
 import weakref
-from contextlib import suppress
 
 import aiohttp
 import anyio
@@ -79,8 +78,8 @@ async def test_a_new_token_ends_the_feeds_of_the_old_one(tmp_path):
         async with client.get(f"{url}/feed?ticket={ticket}") as feed:
             assert feed.status == 200
             new = await hub.registry.new_token("acme")
-            with anyio.fail_after(PATIENCE), suppress(aiohttp.ClientPayloadError):
-                await feed.read()
+            with anyio.fail_after(PATIENCE):
+                assert "token was replaced" in json.loads(await feed.read())["error"]
         assert [(await asked(f"{url}/keys", token))[0] for token in (old, new)] == [401, 200]
 
 

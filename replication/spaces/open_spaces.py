@@ -16,6 +16,7 @@ from anyio.abc import TaskGroup
 from calliope.errors import CalliopeError
 from calliope.runtime.recent import Recent
 from replication.errors import SpaceUnavailableError
+from replication.spaces.logs import logging_for
 from replication.spaces.registry import Registry
 from replication.spaces.space import OpenSpace, Rules
 from replication.spaces.tables import SpaceRow
@@ -48,6 +49,8 @@ class OpenSpaces:
         self._context = copy_context()
         self._open: dict[str, OpenSpace] = {}
         self._failed_at: Recent[str, float] = Recent(1024)
+        self._failed: set[str] = set()
+        self.registry, self.rules = registry, rules
         self._applying: set[int] = set()
         self._waiting = 0
         self._is_crowded = self._is_stopping = False
@@ -58,6 +61,17 @@ class OpenSpaces:
     def names(self) -> list[str]:
         """The names of the spaces that are opening, open or closing."""
         return sorted(space.row.name for space in self._open.values())
+
+    @property
+    def failed(self) -> set[str]:
+        """The ids of the spaces that have lost a file, or have failed and not opened since."""
+        served = {id_: space for id_, space in self._open.items() if space.is_up and space.ready.is_set()}
+        return (self._failed - served.keys()) | {id_ for id_, space in served.items() if space.has_lost_file}
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether no space opens any more."""
+        return self._is_stopping
 
     @asynccontextmanager
     async def used(self, row: SpaceRow) -> AsyncIterator[OpenSpace]:
@@ -141,9 +155,12 @@ class OpenSpaces:
 
     async def _run(self, space: OpenSpace) -> None:
         try:
-            await space.run()
+            with logging_for(space.row.name):
+                await space.run()
         finally:
+            self._failed.discard(space.row.id)
             if space.failure is not None:
+                self._failed.add(space.row.id)
                 self._failed_at[space.row.id] = anyio.current_time()
             del self._open[space.row.id]
             self._one_closed.set()

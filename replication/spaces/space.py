@@ -16,7 +16,6 @@ from typing import Any
 
 import anyio
 import anyio.to_thread
-import apsw
 
 from calliope.domain.reacting.activity import Activity
 from calliope.errors import CalliopeError, StorageError
@@ -25,6 +24,7 @@ from crdts import VersionVector
 from replication.core.settings import Settings
 from replication.node import Node
 from replication.spaces.due import next_expiry, next_work
+from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
 from replication.spaces.registry import Registry
 from replication.spaces.restores import REGISTRY_REMEDY, unsettle_members
@@ -168,16 +168,20 @@ class OpenSpace:
             _log.error("the space %s stays open until its file is back or the hub stops: %s", self.row.name, self._loss)
         return bool(self.users or self._loss)
 
-    async def is_full(self) -> bool:
-        """Return whether the journal has reached its limit."""
-        limit = self._rules.space_bytes_max
-        if self._folder.file_bytes(self.row.id) < limit:
-            return False
-        try:
-            return await anyio.to_thread.run_sync(self._folder.used_bytes, self.row.id) >= limit
-        except apsw.Error as error:
-            _log.error("the space %s counts as full, because its size cannot be read: %s", self.row.name, error)
-            return True
+    @property
+    def bytes_max(self) -> int:
+        """The size limit of its journal."""
+        return self._rules.space_bytes_max
+
+    @property
+    def hub_folder(self) -> Folder:
+        """The folder of its hub."""
+        return self._folder
+
+    @property
+    def has_lost_file(self) -> bool:
+        """Whether its journal or its keys were deleted or replaced while it is open."""
+        return any(file.loss_of_database("") for file in self._files)
 
     async def _run(self) -> float:
         query = "UPDATE spaces SET due = 0 WHERE id = ? AND NOT is_deleted"

@@ -16,7 +16,6 @@ from typing import Any
 
 import anyio
 import anyio.to_thread
-import apsw
 
 from calliope.domain.reacting.activity import Activity
 from calliope.errors import CalliopeError, StorageError
@@ -235,16 +234,20 @@ class OpenSpace:
             self.connections.discard(visit.connection)
         self.closing.set()
 
-    async def is_full(self) -> bool:
-        """Return whether the journal has reached its limit."""
-        limit = self._own_bytes_max or self._rules.space_bytes_max
-        if self._folder.file_bytes(self.row.id) < limit:
-            return False
-        try:
-            return await anyio.to_thread.run_sync(self._folder.used_bytes, self.row.id) >= limit
-        except apsw.Error as error:
-            _log.error("the space %s counts as full, because its size cannot be read: %s", self.row.name, error)
-            return True
+    @property
+    def bytes_max(self) -> int:
+        """The size limit of its journal."""
+        return self._own_bytes_max or self._rules.space_bytes_max
+
+    @property
+    def hub_folder(self) -> Folder:
+        """The folder of its hub."""
+        return self._folder
+
+    @property
+    def has_lost_file(self) -> bool:
+        """Whether its journal or its keys were deleted or replaced while it is open."""
+        return any(file.loss_of_database("") for file in self._files)
 
     async def _run(self) -> float:
         query = "UPDATE spaces SET due = 0 WHERE id = ? AND NOT is_deleted"

@@ -7,7 +7,9 @@ import os
 import struct
 import sys
 import weakref
-from contextlib import suppress
+from collections import deque
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from importlib import import_module
 from typing import Any
 
@@ -28,6 +30,7 @@ _LISTING = "/dev/fd"
 _LOCK = struct.Struct("hhqqi4x")  # `struct flock` on Linux
 
 _last: Recent[str, int] = Recent(DESCRIPTORS_MAX)
+_likely: deque[int] = deque(maxlen=512)
 
 
 class Borrowed:
@@ -47,7 +50,7 @@ class Borrowed:
         """Return the first bytes and the size of the file; None if no descriptor of it is found."""
         found = None if self._descriptor < 0 else self._read(self._descriptor, count)
         if found is None:
-            for descriptor in _descriptors():
+            for descriptor in _candidates():
                 if self._size(descriptor) is not None and (found := self._read(descriptor, count)):
                     self._descriptor = _last[self.path] = descriptor
                     break
@@ -117,6 +120,19 @@ def holds_deleted(path: str) -> bool:
             if os.readlink(f"{_LISTING}/{descriptor}") == f"{path} (deleted)":
                 return True
     return False
+
+
+def expect_descriptors() -> None:
+    """Note the lowest free descriptors, which the next files get. A search of all costs a hub more than the opening."""
+    with suppress(OSError), ExitStack() as stack:
+        for _ in range(12 if hasattr(os, "pread") else 0):
+            stack.callback(os.close, descriptor := os.open(os.devnull, os.O_RDONLY))
+            _likely.appendleft(descriptor)
+
+
+def _candidates() -> Iterator[int]:
+    yield from dict.fromkeys(_likely.copy())
+    yield from reversed(_descriptors())
 
 
 def _descriptors() -> list[int]:

@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary
 import apsw
 
 from calliope.errors import StorageError
+from calliope.stores.sqlite.files.borrowed import expect_descriptors
 
 _own: WeakKeyDictionary[apsw.Connection, str] = WeakKeyDictionary()
 """The connections that this process opened, and their files."""
@@ -44,6 +45,7 @@ def new_connection(
         while _inherited.get(file):
             _close(_inherited[file][-1], file)
             _inherited[file].pop()
+        expect_descriptors()
         connection = apsw.Connection(name, flags=flags, vfs=vfs)
         _own[connection] = file
     return connection

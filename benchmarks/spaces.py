@@ -215,9 +215,10 @@ async def measure_connected(folder: Path, space_count: int, seconds: float) -> N
     async with anyio.create_task_group() as tasks:
         with hub_process(folder) as (process, address):
             devices = [LightDevice(name, secret, address) for name, secret in secrets.items()]
+            began = time.monotonic()
             for each in devices:
-                tasks.start_soon(each.links.run)
-            await report_arrival(f"{space_count:,} light devices in new spaces", devices, process.pid, time.monotonic())
+                await tasks.start(each.links.run)
+            await report_arrival(f"{space_count:,} light devices in new spaces", devices, process.pid, began)
             await report("while they are idle", process.pid, seconds)
             print(f"{sum(len(each.links.connections) for each in devices):,} are connected")
         killed_at = time.monotonic()

@@ -146,7 +146,8 @@ class Hub:
             self._spaces = spaces = OpenSpaces(self.registry, self._rules, tasks)
             self._routes = Routes(self.registry.tables, spaces, self._page)
             if self._listen is not None:
-                self.address = await stack.enter_async_context(serving(self._routes, *self._listen, self._tls_server))
+                port = serving(self._routes, self.registry.tables, *self._listen, self._tls_server)
+                self.address = await stack.enter_async_context(port)
             tasks.start_soon(spaces.run)
             tasks.start_soon(spaces.watch_files)
             stack.push_async_callback(spaces.aclose)

@@ -15,6 +15,7 @@ from replication.complaints import Complaints
 from replication.http_api.protocol import protocol_of
 from replication.http_api.server import ENDING_SECONDS, IDLE_SECONDS
 from replication.spaces.routes import Routes
+from replication.spaces.tables import Tables
 from replication.transports.listening import listening
 from replication.transports.server_log import ServerLog
 from replication.transports.strangers import Strangers
@@ -23,11 +24,16 @@ from replication.transports.websocket_connection import Patience
 STRANGERS_MAX = 1024
 """How many connections may wait to send their first request. After a restart, all devices connect at once."""
 
+LOOKUPS_MAX = 32
+"""While more calls wait for the registry, no connection is accepted. Otherwise all handshakes would time out."""
+
 _log = logging.getLogger("calliope.hub")
 
 
 @asynccontextmanager
-async def serving(routes: Routes, host: str, port: int, tls: ssl.SSLContext | None) -> AsyncIterator[str]:
+async def serving(
+    routes: Routes, tables: Tables, host: str, port: int, tls: ssl.SSLContext | None
+) -> AsyncIterator[str]:
     """Serve devices and HTTP during a block, which receives the address.
 
     Raises:
@@ -38,7 +44,12 @@ async def serving(routes: Routes, host: str, port: int, tls: ssl.SSLContext | No
     runner: web.AppRunner
     seconds = Patience().greeting  # TLS and the first request take several round trips of a device's link
     strangers = Strangers(
-        lambda: protocol_of(_server_of(runner), **options), tls, seconds, complaints, strangers_max=STRANGERS_MAX
+        lambda: protocol_of(_server_of(runner), **options),
+        tls,
+        seconds,
+        complaints,
+        lambda: tables.waiting_count > LOOKUPS_MAX,
+        strangers_max=STRANGERS_MAX,
     )
     app = routes.application(strangers.make_known)
     runner = web.AppRunner(app, handle_signals=False, handler_cancellation=True, shutdown_timeout=ENDING_SECONDS)

@@ -200,6 +200,11 @@ class Tables:
         self._counted_at = (0, 0)
         self._turn = anyio.CapacityLimiter(1)
 
+    @property
+    def waiting_count(self) -> int:
+        """How many calls wait for their turn."""
+        return self._turn.statistics().tasks_waiting
+
     async def open(self) -> None:
         """Open the file, and create the tables if it is empty.
 

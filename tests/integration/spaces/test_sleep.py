@@ -65,6 +65,15 @@ async def test_writes_reach_sleeping_devices_on_their_first_connections(hub):
         assert (ana._links.connections, ben._links.connections) == connections
 
 
+async def test_a_space_that_is_due_wakes_its_devices(hub):
+    [secret] = await admitted(hub, "acme", "ana")
+    async with device(hub, "acme", "ana", secret) as ana:
+        await asleep(hub, ana)
+        greeter = ana._engine.lines.quiet["hub"]
+        await hub.registry.tables.rows("UPDATE spaces SET due = 1")
+        await until(lambda: greeter.begins_again)
+
+
 async def test_a_large_write_wakes_the_space(hub):
     [secret] = await admitted(hub, "acme", "ana")
     async with device(hub, "acme", "ana", secret) as ana:
@@ -74,7 +83,7 @@ async def test_a_large_write_wakes_the_space(hub):
         assert ana.refusals == 0
 
 
-async def test_a_write_of_another_process_reaches_a_sleeping_device(hub):
+async def test_a_change_of_the_closed_journal_wakes_a_sleeping_device(hub):
     [secret] = await admitted(hub, "acme", "ana")
     async with device(hub, "acme", "ana", secret) as ana:
         await asleep(hub, ana)

@@ -25,6 +25,7 @@ from replication.http_api.cluster.metrics import CONTENT_TYPE, family
 from replication.spaces.fullness import DISK_IS_FULL, has_reached, is_disk_full
 from replication.spaces.open_spaces import OpenSpaces
 from replication.spaces.registry import Registry
+from replication.spaces.tables import SPACES, SpaceRow
 
 T = TypeVar("T")
 
@@ -60,7 +61,7 @@ class Health:
         self._device_refusals = device_refusals
         self._fault, self._sizes = _Reused(self._find_fault), _Reused(self._measure)
         self._logged = ""
-        self._names: dict[str, str] = {}  # by id, as of the last check
+        self._served: dict[str, SpaceRow] = {}  # by id, as of the last check
         self._full: set[str] = set()
 
     async def serve(self, path: str) -> web.Response:
@@ -80,10 +81,10 @@ class Health:
         if any(map(is_disk_full, self._folders())):
             return DISK_IS_FULL
         # A few damaged spaces must not make a proxy turn all other customers away.
-        return "most spaces have failed; see the log of the hub" if 2 * self._failed_count() > len(self._names) else ""
+        return "most spaces have failed; see the log of the hub" if 2 * self._failed_count() > len(self._served) else ""
 
     def _failed_count(self) -> int:
-        return len(self._spaces.failed & self._names.keys())
+        return len(self._spaces.failed & self._served.keys())
 
     def _folders(self) -> list[Path]:
         """Return the folders that can be on disks of their own."""
@@ -97,7 +98,8 @@ class Health:
                 [(finding,)] = await self._tables.rows("PRAGMA quick_check(1)")
                 if finding != "ok":
                     raise StorageError(f"the registry {self._folder.registry} is damaged: {finding}")
-                self._names = dict(await self._tables.rows("SELECT id, name FROM spaces WHERE NOT is_deleted"))
+                rows = [SpaceRow(*values) for values in await self._tables.rows(f"{SPACES} WHERE NOT is_deleted")]
+                self._served = {row.id: row for row in rows if not row.pause}
                 fault = "the hub cannot write to its disk, which may be full; see its log"
                 await anyio.to_thread.run_sync(self._try_writing, abandon_on_cancel=True)
         except (CalliopeError, OSError) as error:
@@ -127,19 +129,20 @@ class Health:
             free = min(shutil.disk_usage(folder).free for folder in self._folders())
             families.append(_gauge("disk_free_bytes", "Free room on the fullest disk of the hub.", free))
         if fault != _REGISTRY_FAILS:
-            families.append(_gauge("spaces", "Spaces in the registry.", len(self._names)))
+            families.append(
+                _gauge("spaces", "Spaces, except those that are moved or being restored.", len(self._served))
+            )
             families.append(_gauge("failed_spaces", "Spaces that have failed or lost a file.", self._failed_count()))
             with suppress(CalliopeError, OSError):
                 families += await self._sizes.get()
         return "".join(families)
 
     async def _measure(self) -> list[str]:
-        folder, names, limit = self._folder, self._names, self._spaces.rules.space_bytes_max
+        folder, rows, limit = self._folder, self._served.values(), self._spaces.rules.space_bytes_max
 
         def measure() -> tuple[list[int], set[str]]:
-            sizes = {id_: folder.file_bytes(id_) for id_ in names}
-            large = [id_ for id_, size in sizes.items() if size >= limit]
-            return [*sizes.values()], {names[id_] for id_ in large if has_reached(folder, id_, names[id_], limit)}
+            full = {row.name for row in rows if has_reached(folder, row.id, row.name, row.bytes_max or limit)}
+            return [folder.file_bytes(row.id) for row in rows], full
 
         sizes, full = await anyio.to_thread.run_sync(measure)
         for name in sorted(full - self._full):

@@ -52,6 +52,8 @@ async def test_the_metrics_count_spaces_and_refusals_and_only_the_log_names_them
         assert len(list(tmp_path.rglob("journal.db-wal"))) == 1  # the closed one was left as it is
         assert "the space acme is full" in caplog.text
         assert await probes(hub) == [200, 200, 200]
+        await hub.registry.set_limit("acme", 2**30)
+        assert (await metrics(hub))["full_spaces"] == 1
         await hub.registry.delete_space("acme")
         assert await probes(hub) == [200, 503, 200]
         for path in ("health", "ready", "metrics"):

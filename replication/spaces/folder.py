@@ -5,12 +5,16 @@ hub.lock                  locked while a hub runs
 last-change               the number of the last revocation, token or deletion, which an older registry lacks
 spaces/ID/journal.db      the journal of a space; the application can keep its views next to it
 keys/ID/keys.db           its keys of personal data, apart from the journal so that a backup can leave them out
+copying.lock              locked while a backup, restore or move runs
+incoming/ID/              the files of a restore or move, until they are complete
+replaced/ID/TIME/         the files that it has replaced, until the operator deletes them
 """
 
+import logging
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,7 +22,10 @@ import apsw
 
 from calliope.stores.files import open_beside
 from calliope.stores.sqlite.files.inherited import new_connection
-from replication.restarts.node_lock import try_lock
+from replication.errors import SpaceError
+from replication.restarts.node_lock import held, try_lock
+
+_log = logging.getLogger("calliope.hub")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +46,18 @@ class Folder:
     def keys(self, space_id: str) -> Path:
         """Return the file of a space's keys."""
         return self.path / "keys" / space_id / "keys.db"
+
+    def incoming(self, space_id: str) -> Path:
+        """Return the folder in which a restore or move prepares the files of a space."""
+        return self.path / "incoming" / space_id
+
+    def replaced(self, space_id: str) -> Path:
+        """Return the folder that keeps the replaced files of a space."""
+        return self.path / "replaced" / space_id
+
+    def has_keys(self) -> bool:
+        """Return whether any space has keys."""
+        return any(self.path.glob("keys/*/keys.db"))
 
     def space_ids(self) -> set[str]:
         """Return the ids of the spaces that have a journal."""
@@ -63,10 +82,11 @@ class Folder:
 
     def erase(self, space_id: str) -> None:
         """Delete the files of a space, its keys first. A command and a hub that starts can do so at the same time."""
-        for file in (self.keys(space_id), self.journal(space_id)):
-            if file.parent.exists():
-                shutil.rmtree(file.parent, onerror=_raise_unless_gone)
-                _flush(file.parent.parent)
+        in_use = self.keys(space_id).parent, self.journal(space_id).parent
+        for folder in (*in_use, self.replaced(space_id), self.incoming(space_id)):
+            if folder.exists():
+                shutil.rmtree(folder, onerror=_raise_unless_gone)
+                _flush(folder.parent)
 
     def stamp(self, space_id: str) -> str:
         """Return a text that changes when a closed journal is written or replaced; empty if there is no journal."""
@@ -89,12 +109,14 @@ class Folder:
         return _size(journal) + _size(journal.with_name(f"{journal.name}-wal"))
 
     def used_bytes(self, space_id: str) -> int:
-        """Return the size of the pages that an open journal uses. Its file does not shrink when data is deleted."""
+        """Return the size of the pages that a journal uses. Its file does not shrink when data is deleted."""
         query = "SELECT (page_count - freelist_count) * page_size FROM "
         query += "pragma_page_count, pragma_freelist_count, pragma_page_size"
         journal = self.journal(space_id)
+        # Without `immutable`, a reader would leave a write-ahead log beside a closed journal.
+        uri = journal.as_uri() + ("" if os.path.exists(f"{journal.resolve()}-wal") else "?immutable=1")
         # Not with `sqlite3`: closing its connection would release the locks of the open journal.
-        with closing(new_connection(journal, str(journal), apsw.SQLITE_OPEN_READONLY)) as connection:
+        with closing(new_connection(journal, uri, apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI)) as connection:
             return int(connection.execute(query).get)
 
     def lock_changed(self) -> int:
@@ -113,8 +135,15 @@ class Folder:
 
     def note_change(self, number: int) -> None:
         """Write the number of a change that the registry has committed. A full disk must not fail that change."""
-        with suppress(OSError), open(open_beside(self.path / "last-change", self.registry), "wb") as file:
-            file.write(b"%020d\n" % number)
+        path = self.path / "last-change"
+        try:
+            with open(open_beside(path, self.registry), "wb") as file:
+                file.write(b"%020d\n" % max(number, self.last_change()))
+                file.truncate()
+                os.fsync(file.fileno())
+        except OSError as error:
+            remedy = "free room or correct its rights, then run `calliope hub list`, which writes it"
+            _log.warning("%s cannot be written, so a restored registry may go unnoticed (%s); %s", path, error, remedy)
 
     def has_hub(self) -> bool:
         """Return whether the hub's lock is taken. A hub that starts later reads all that the registry has now."""
@@ -122,13 +151,35 @@ class Folder:
             return not is_ours
 
     @contextmanager
-    def locked(self) -> Iterator[bool]:
-        """Try to take the hub's lock for a block, which receives whether that succeeded."""
-        descriptor = open_beside(self.path / "hub.lock", self.registry)
+    def locked(self, name: str = "hub.lock") -> Iterator[bool]:
+        """Try to take a lock for a block, which receives whether that succeeded."""
+        descriptor = open_beside(self.path / name, self.registry)
         try:
             yield try_lock(descriptor)
         finally:
             os.close(descriptor)
+
+    @contextmanager
+    def copying(self) -> Iterator[None]:
+        """Run a block as the only backup, restore or move of this hub, or raise `SpaceError`."""
+        with self.locked("copying.lock") as is_ours:
+            if not is_ours:
+                raise SpaceError(f"another backup, restore or move runs on {self.path}; try again when it has ended")
+            yield
+
+    def unused(self, space_id: str) -> AbstractContextManager[None]:
+        """Keep nodes off a journal during a block. Entering raises `JournalBusyError` if one has it open."""
+        journal = self.journal(space_id)
+        return held(journal if journal.exists() else None)
+
+
+def checked_path(what: str, path: str | os.PathLike[str]) -> Path:
+    """Return an argument as an absolute path, or raise `TypeError` or `ValueError`."""
+    if not isinstance(path, str | os.PathLike):
+        raise TypeError(f"{what} must be a path, not {path!r:.100}")
+    if not os.fspath(path):
+        raise ValueError(f"{what} must be a path, not an empty text")
+    return Path(path).absolute()
 
 
 def _raise_unless_gone(_: object, __: str, raised: tuple[object, BaseException, object]) -> None:

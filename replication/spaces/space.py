@@ -108,6 +108,7 @@ class OpenSpace:
         requests: cancel the running HTTP requests, each with the token that admitted it.
         after_closing: functions to call when it has closed.
         visits: the same connections, as its node sees them.
+        left_at: when a visit last ended.
         counted: the entries of removed devices that count, even if a restore has lost them here.
     """
 
@@ -134,6 +135,7 @@ class OpenSpace:
         self.requests: dict[anyio.CancelScope, str | None] = {}
         self.after_closing: list[Callable[[], object]] = []
         self.visits: set[Visit] = set()
+        self.left_at = -inf
         self._lobby = lobby
         self._slept_with: VersionVector | None = None
         self.counted = VersionVector()
@@ -219,13 +221,18 @@ class OpenSpace:
 
     def is_resting(self) -> bool:
         """Return whether all its users are idle devices that could sleep now."""
-        since = anyio.current_time() - min(self._rules.idle_seconds, CROWDED_SECONDS)
-        if self.users != len(self.visits) or any(visit.active_at > since for visit in self.visits):
+        if not self.is_up or not self.may_rest:
+            return False
+        settings = self.node.settings
+        # Gossip takes this long to tell each device that another one is gone.
+        told_at = self.left_at + settings.suspect_after_seconds / 3 + 2 * settings.gossip_interval_seconds
+        since = (now := anyio.current_time()) - min(self._rules.idle_seconds, CROWDED_SECONDS)
+        if self.users != len(self.visits) or now < told_at or any(visit.active_at > since for visit in self.visits):
             return False
         are_level = all(
             self.node.is_level_with(each.replica_id) and not each.line.is_unfinished for each in self.visits
         )
-        return self.is_up and self.may_rest and are_level and not self.node.counts_silence
+        return are_level and not self.node.counts_silence
 
     def give_way(self) -> None:
         """Begin to close a space that is not needed. Its devices stay connected, and sleep."""

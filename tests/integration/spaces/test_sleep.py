@@ -101,13 +101,14 @@ async def test_a_sleeping_device_loses_its_connection_with_its_rights(hub, caplo
         await told(caplog, "the secrets differ" if is_deleted else "was revoked")
 
 
-async def test_a_sleeping_device_learns_that_another_is_gone(hub):
+async def test_a_sleeping_device_learns_that_another_is_gone(hub, caplog):
     first, second = await admitted(hub, "acme", "ana", "ben")
     async with device(hub, "acme", "ana", first, settings=replace(QUICK, suspect_after_seconds=0.3)) as ana:
         async with device(hub, "acme", "ben", second) as ben:
             await until(lambda: ana._core.is_alive("ben"))
             await asleep(hub, ana, ben)
         await until(lambda: not ana._core.is_alive("ben"))
+    assert "was not served" not in caplog.text
 
 
 async def test_the_hourly_heartbeat_gets_the_time_and_opens_no_space(hub, monkeypatch):
@@ -154,7 +155,7 @@ async def test_a_device_that_is_not_quiet_keeps_its_space_open(tmp_path):
 
 async def test_a_space_stays_open_while_it_counts_the_silence_of_a_device(tmp_path, monkeypatch):
     monkeypatch.setattr(open_spaces, "ROOM_SECONDS", 0.5)
-    settings = replace(QUICK, remove_silent_after_seconds=300)
+    settings = replace(QUICK, suspect_after_seconds=0.3, remove_silent_after_seconds=300)
     async with hub_in(tmp_path, open_max=1, idle_seconds=0.05, settings=settings) as hub:
         (first, second), _ = await admitted(hub, "acme", "ana", "ben"), await admitted(hub, "zeta")
         async with device(hub, "acme", "ana", first) as ana:

@@ -8,7 +8,9 @@ presence.py     the cursors and names of those clients
 document.py     one document on a shelf: its changes, compaction, versions and deletion
 shelf.py        what must keep the entries of documents; journal_shelf.py keeps them in streams
 updates.py      all uses of pycrdt on updates; restoring.py makes the update that leads back to a version
-surrogates.py   makes pycrdt treat half an emoji as Yjs does
+stand_ins.py    hides the values that pycrdt would change; surrogates.py makes it treat half an emoji as Yjs does
+drafts.py       the copy that an `edit` block changes; text_checks.py refuses an index inside a character
+inventory.py    which items and deletions a document has; outlines.py remembers what recent updates contain
 messages.py     the messages of y-websocket; checking.py refuses damaged updates; encoding.py has numbers and texts
 """
 

@@ -4,7 +4,10 @@ pycrdt accepts some damaged updates that make Yjs throw, and it panics at others
 that leaves a valid update cannot be detected. The format is that of `readClientsStructRefs` in Yjs 13.
 """
 
-from typing import NamedTuple
+from array import array
+from collections.abc import Iterator, MutableSequence
+from dataclasses import dataclass, field
+from typing import Literal
 
 from calliope.web.documents.encoding import NESTING_MAX, Reader
 from calliope.web.documents.errors import DamagedError
@@ -14,25 +17,51 @@ CLOCK_MAX = 2**31 - 1
 
 _COLLECTED, _DELETED, _JSON, _BINARY, _STRING, _EMBED, _FORMAT, _TYPE, _ANY, _DOCUMENT, _SKIPPED = range(11)
 _HAS_LEFT, _HAS_RIGHT, _HAS_KEY = 0x80, 0x40, 0x20
-_NAMED_TYPES, _TYPE_MAX = (3, 5), 6
+_ELEMENT, _HOOK, _TYPE_MAX = 3, 5, 6
+_UNDEFINED, _MINUS_ZERO = 127, b"\x7d\x40"
 _INTEGER, _BIG_INTEGER, _TEXT, _OBJECT, _ARRAY, _BYTES = 125, 122, 119, 118, 117, 116
 _FIXED_BYTES = {127: 0, 126: 0, 124: 4, 123: 8, 121: 0, 120: 0}
 
+Span = tuple[int, int, int]
+"""A client, its first clock, and the clock after its last."""
 
-class Outline(NamedTuple):
-    """What an update does.
+Form = Literal["plain", "json", "subdocument"]
+"""How a value is encoded."""
+
+
+@dataclass(slots=True)
+class Outline:
+    """What an update does, and where its parts are.
 
     Attributes:
-        clocks: for each client whose items it has, their clocks. Empty: it only deletes.
-        names_parent: whether an item names another item as its parent. Only the document shows if that can be one.
-        cuts: the client and the clock of each place before which an item or a deletion divides a text.
+        clocks: for each client whose items it has, their clocks, gaps included. Empty: it only deletes.
+        starts: for each such client, the first clock of each item.
+        sections: for each such client, the number and the bytes of its items.
+        items: the ids of the items.
+        containers: the ids of the items that can be parents: shared types, and items whose content is gone.
+        parents: the client and the clock of each item that another names as its parent.
+        cuts: for each client, the clocks before which an item or a deletion divides a text.
+        new_cuts: how many of these do not lie between its own items.
         wide_texts: the client, the first clock and the bytes of each text with a character of two clocks.
+        values: the form, start and end of each value that pycrdt may change.
+        deletions_index: where the deletions begin.
+        has_undefined: whether a value contains JavaScript's `undefined`.
+        has_subdocuments: whether an item is a subdocument.
     """
 
-    clocks: dict[int, range]
-    names_parent: bool
-    cuts: set[tuple[int, int]]
-    wide_texts: list[tuple[int, int, slice]]
+    clocks: dict[int, range] = field(default_factory=dict)
+    starts: dict[int, MutableSequence[int]] = field(default_factory=dict)
+    sections: dict[int, tuple[int, slice]] = field(default_factory=dict)
+    items: list[Span] = field(default_factory=list)
+    containers: list[Span] = field(default_factory=list)
+    parents: set[tuple[int, int]] = field(default_factory=set)
+    cuts: dict[int, MutableSequence[int]] = field(default_factory=dict)
+    wide_texts: list[tuple[int, int, slice]] = field(default_factory=list)
+    values: list[tuple[Form, int, int]] = field(default_factory=list)
+    new_cuts: int = 0
+    deletions_index: int = 0
+    has_undefined: bool = False
+    has_subdocuments: bool = False
 
 
 def outline_of(update: bytes) -> Outline:
@@ -41,34 +70,31 @@ def outline_of(update: bytes) -> Outline:
     Raises:
         DamagedError: it is not a valid update.
     """
-    reader, clients, names_parent = Reader(update), dict[int, range](), False
-    cuts, wide_texts = set[tuple[int, int]](), list[tuple[int, int, slice]]()
+    reader, outline, cuts = Reader(update), Outline(), set[tuple[int, int]]()
     for _ in range(reader.number()):
-        count, client, clock = reader.number(), reader.number(), reader.number(CLOCK_MAX)
-        if client in clients or not count:
-            raise DamagedError(f"the client {client} appears twice or without items")
-        first = clock
-        for _ in range(count):
-            info = reader.byte()
-            if info in (_COLLECTED, _SKIPPED):
-                length = reader.number()
-            else:
-                names_parent |= _place(reader, info, client, clock, cuts)
-                if info & 0x1F == _STRING:
-                    start, text = reader.index, reader.text()
-                    if (length := len(text.encode("utf-16-le")) // 2) > len(text):
-                        wide_texts.append((client, clock, slice(start, reader.index)))
-                else:
-                    length = _content(reader, info & 0x1F)
-            clock = _end_of(clock, length)
-        clients[client] = range(first, clock)
-    for _ in range(reader.number()):
-        client = reader.number()
-        for _ in range(reader.number()):
-            clock = reader.number()
-            cuts.update([(client, clock), (client, _end_of(clock, reader.number()))])
+        _section(reader, outline, cuts)
+    outline.deletions_index, outline.has_undefined = reader.index, reader.has_undefined
+    for client, start, stop in _deletions(reader):
+        cuts.update([(client, start), (client, stop)])
     reader.end()
-    return Outline(clients, names_parent, cuts, wide_texts)
+    outline.cuts = {client: array("I") for client in {client for client, _ in cuts}}
+    for client, clock in cuts:
+        outline.cuts[client].append(clock)
+    for client, clocks in outline.cuts.items():
+        outline.new_cuts += len(set(clocks).difference(outline.starts.get(client, ())))
+    return outline
+
+
+def deletions_in(update: bytes, outline: Outline) -> Iterator[Span]:
+    """Yield the ids that an update deletes."""
+    return _deletions(Reader(update, outline.deletions_index))
+
+
+def end_of_value(update: bytes, index: int) -> int:
+    """Return where the plain value ends that begins at an index."""
+    reader = Reader(update, index)
+    _value(reader, NESTING_MAX)
+    return reader.index
 
 
 def check_state_vector(vector: bytes) -> None:
@@ -80,14 +106,55 @@ def check_state_vector(vector: bytes) -> None:
     reader.end()
 
 
+def _section(reader: Reader, outline: Outline, cuts: set[tuple[int, int]]) -> None:
+    """Read the items of one client."""
+    count, client, clock = reader.number(), reader.number(), reader.number(CLOCK_MAX)
+    if client in outline.clocks or not count:
+        raise DamagedError(f"the client {client} appears twice or without items")
+    edges, index = [clock], reader.index
+    starts = outline.starts[client] = array("I")
+    for _ in range(count):
+        starts.append(clock)
+        info = reader.byte()
+        kind = info & 0x1F
+        if info in (_COLLECTED, _SKIPPED):
+            length = reader.number()
+        else:
+            if parent := _place(reader, info, client, clock, cuts):
+                outline.parents.add(parent)
+            if kind == _STRING:
+                start, text = reader.index, reader.text()
+                if (length := len(text) if text.isascii() else len(text.encode("utf-16-le")) // 2) > len(text):
+                    outline.wide_texts.append((client, clock, slice(start, reader.index)))
+            else:
+                length = _content(reader, kind, outline.values)
+                outline.has_subdocuments |= kind == _DOCUMENT
+        if kind in (_TYPE, _DELETED, _COLLECTED):
+            outline.containers.append((client, clock, clock + length))
+        elif kind == _SKIPPED:
+            edges += [clock, clock + length]
+        clock = _end_of(clock, length)
+    edges.append(clock)
+    outline.items += [(client, low, high) for low, high in zip(edges[::2], edges[1::2], strict=True) if low < high]
+    outline.clocks[client], outline.sections[client] = range(edges[0], clock), (count, slice(index, reader.index))
+
+
+def _deletions(reader: Reader) -> Iterator[Span]:
+    for _ in range(reader.number()):
+        client = reader.number()
+        for _ in range(reader.number()):
+            clock = reader.number()
+            yield client, clock, _end_of(clock, reader.number())
+
+
 def _end_of(clock: int, length: int) -> int:
     if not length or clock + length > CLOCK_MAX:
         raise DamagedError(f"a range at the clock {clock} has the length {length}")
     return clock + length
 
 
-def _place(reader: Reader, info: int, client: int, clock: int, cuts: set[tuple[int, int]]) -> bool:
-    """Read the neighbours or the parent of an item; return whether the parent is another item."""
+def _place(reader: Reader, info: int, client: int, clock: int, cuts: set[tuple[int, int]]) -> tuple[int, int] | None:
+    """Read the neighbours or the parent of an item; return the parent if it is another item."""
     references = bool(info & _HAS_LEFT) + bool(info & _HAS_RIGHT)
     names_parent = not references and not reader.number(1)
     for index in range(references + names_parent):
@@ -100,30 +167,38 @@ def _place(reader: Reader, info: int, client: int, clock: int, cuts: set[tuple[i
             reader.text()
         if info & _HAS_KEY:
             reader.text()
-    return names_parent
+    return (other, other_clock) if names_parent else None
 
 
-def _content(reader: Reader, kind: int) -> int:
-    """Read the content of an item that is no text; return how many clocks it takes."""
-    length = 1
+def _content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] | None = None) -> int:
+    """Read the content of an item that is no text, and add to `Outline.values`; return how many clocks it takes."""
+    length, start, values = 1, reader.index, [] if values is None else values
     if kind == _DELETED:
         length = reader.number()
     elif kind == _ANY:
         for _ in range(length := reader.number()):
-            _value(reader, NESTING_MAX)
+            start = reader.index
+            tag = _value(reader, NESTING_MAX)
+            if tag in (_OBJECT, _ARRAY) or (tag == _INTEGER and reader.since(start) == _MINUS_ZERO):
+                values.append(("plain", start, reader.index))
     elif kind == _BINARY:
         reader.block()
     elif kind in (_EMBED, _FORMAT):
         if kind == _FORMAT:
             reader.text()
-        reader.json()
+        start = reader.index
+        if reader.json() not in (b"null", b"true", b"{}"):  # pycrdt must see the null that ends a format
+            values.append(("json", start, reader.index))
     elif kind == _TYPE:
-        if reader.number(_TYPE_MAX) in _NAMED_TYPES:
+        if (shared_type := reader.number(_TYPE_MAX)) == _HOOK:
+            raise DamagedError("pycrdt cannot read a Y.XmlHook; use a Y.XmlElement with attributes")
+        if shared_type == _ELEMENT:
             reader.text()
     elif kind == _DOCUMENT:
         reader.text()
         if _value(reader, NESTING_MAX) != _OBJECT:
             raise DamagedError("the options of a subdocument are not an object")
+        values.append(("subdocument", start, reader.index))
     else:  # also `_JSON`, which Yjs 13 does not write
         raise DamagedError(f"an item has the unknown kind {kind}")
     return length
@@ -134,6 +209,7 @@ def _value(reader: Reader, levels: int) -> int:
     tag = reader.byte()
     if tag in _FIXED_BYTES:
         reader.take(_FIXED_BYTES[tag])
+        reader.has_undefined |= tag == _UNDEFINED
     elif tag == _INTEGER:
         if reader.byte() & 0x80:
             reader.number(2**47 - 1)

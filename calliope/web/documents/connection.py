@@ -6,18 +6,16 @@ from collections.abc import Awaitable, Callable
 from typing import Literal
 
 import anyio
-from anyio import to_thread
 from anyio.lowlevel import checkpoint
 
 from calliope.errors import CalliopeError
 from calliope.runtime.background_tasks import single_error
-from calliope.web.documents.checking import check_state_vector, outline_of
-from calliope.web.documents.document import Document, check_room, content_of
+from calliope.web.documents.checking import check_state_vector
+from calliope.web.documents.document import Document
 from calliope.web.documents.errors import Code, DamagedError, TooLargeError
 from calliope.web.documents.messages import Kind, message, parsed
-from calliope.web.documents.presence import CLIENTS_MAX
 from calliope.web.documents.rooms import Room, Rooms
-from calliope.web.documents.updates import EMPTY, doc_or_none, merged, missing, state_vector_of
+from calliope.web.documents.updates import EMPTY
 
 Right = Literal["write", "read"]
 
@@ -25,7 +23,6 @@ UNSENT_BYTES_MAX = 16 * 1024 * 1024
 """A client is disconnected when this much waits for it. It catches up when it connects again."""
 
 _OVERHEAD_BYTES = 64
-_THREAD_BYTES_MIN = 16 * 1024
 _REASON_BYTES_MAX = 123
 
 _log = logging.getLogger("calliope.web.documents")
@@ -52,7 +49,6 @@ class Connection:
         self._send = send
         self._right = right
         self._right_after_pause = right_after_pause
-        self._clocks: dict[int, int] = {}
         self._has_sent_presence = False
         self._unsent = deque[bytes]()
         self._unsent_bytes = 0
@@ -90,7 +86,7 @@ class Connection:
     async def _receive_all(self, room: Room, document: Document) -> None:
         await room.refresh()
         if self._right == "write":
-            self.post(message(Kind.ASK, state_vector_of(content_of(room.entries))))
+            self.post(message(Kind.ASK, await room.state_vector()))
         room.show_presence(self)
         try:
             while (data := await self._receive()) is not None:
@@ -103,8 +99,7 @@ class Connection:
     async def _handle(self, room: Room, kind: Kind, content: bytes) -> None:
         if kind is Kind.ASK:
             check_state_vector(content)
-            await room.refresh()  # the answer must have all that another process has stored before
-            self.post(message(Kind.ANSWER, missing(content_of(room.entries), content)))
+            self.post(message(Kind.ANSWER, await room.missing(content)))
         elif kind is Kind.PRESENCE:
             room.take_presence(self, content, is_first=not self._has_sent_presence)
             self._has_sent_presence = True
@@ -113,28 +108,9 @@ class Connection:
         elif kind is Kind.DENIED or content == EMPTY:
             return
         elif self._right == "write":
-            await self._store(room, content, is_answer=kind is Kind.ANSWER)
+            await room.store(content)
         else:  # this does not end the connection, because a tab passes on the changes of the other tabs
             self.post(message(Kind.DENIED, b"this document is read-only; the change was not stored"))
-
-    async def _store(self, room: Room, update: bytes, *, is_answer: bool) -> None:
-        is_large = len(update) >= _THREAD_BYTES_MIN
-        outline = await to_thread.run_sync(outline_of, update) if is_large else outline_of(update)
-        merged([update, EMPTY])  # fails here if pycrdt cannot decode it, and not in a write for all clients
-        if is_answer and not outline.clocks:  # every client that connects sends all deletions again
-            content = content_of(room.entries)
-            if merged([content, update]) == merged([content, EMPTY]):
-                return
-        check_room(room.entries, update)
-        # A trial takes milliseconds in a large document. Typing needs none: it continues the client's last update.
-        if outline.names_parent or any(self._clocks.get(each) != new.start for each, new in outline.clocks.items()):
-            content = await room.coming_content()
-            if doc_or_none(merged([content, update])) is None and doc_or_none(content) is not None:
-                raise DamagedError("its items do not fit into the document")
-        if len(self._clocks) > CLIENTS_MAX:
-            self._clocks.clear()
-        self._clocks.update({client: new.stop for client, new in outline.clocks.items()})
-        await room.store(update)
 
     async def _send_all(self) -> None:
         while True:

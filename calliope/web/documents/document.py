@@ -6,13 +6,18 @@ Invariant: one `DELETED` entry makes the document deleted, whatever a concurrent
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 from calliope.limits import RESERVED, checked_number, checked_text
 from calliope.web.documents.errors import DocumentDeletedError, DocumentError, TooLargeError
-from calliope.web.documents.shelf import CHANGE, DELETED, STATE, Entry, Shelf
-from calliope.web.documents.updates import compacted, merged
+from calliope.web.documents.inventory import Inventory
+from calliope.web.documents.outlines import outlined
+from calliope.web.documents.restoring import way_back
+from calliope.web.documents.shelf import CHANGE, DELETED, STATE, Entry, OvertakenError, Shelf
+from calliope.web.documents.updates import compacted, computed
 
 NAME_BYTES_MAX = 256
 """The longest name of a document or label of a version, in UTF-8 bytes."""
@@ -28,6 +33,11 @@ CHANGED_BYTES_MIN = 1024 * 1024
 
 PREFIX = f"{RESERVED}document"
 CONTENT = f"{PREFIX}:"
+
+_RESTORE = "restore"
+_ATTEMPTS_MAX = 200
+_CUT_BYTES_MAX = 40
+"""How much a document grows at most when an item is divided: the second part names both its neighbours."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -92,54 +102,76 @@ class Document:
             raise DocumentDeletedError(f"the document {self.name!r} was deleted, and its name cannot be used again")
         return entries
 
-    async def change(self, update: bytes, known: Sequence[Entry]) -> None:
-        """Store an update durably. `known` is a recent result of `entries`."""
-        if known and self.shelf.now() >= self._next_version_at:
-            await self.keep_version(known, only_if_due=True)
-        elif not known:
-            self._next_version_at = self.shelf.now() + self._interval
-        await self.shelf.add(self.list_id, CHANGE, update)
+    async def change(self, update: bytes, known: Sequence[Entry], *, is_restore: bool = False) -> None:
+        """Store an update durably. `known` is a recent result of `entries`.
+
+        Raises:
+            DocumentError: the document has no room for it.
+            OvertakenError: it is a restore, and there may have been another one since `known`.
+        """
+        before = known
+        for attempt in range(_ATTEMPTS_MAX):
+            await check_room(stored := updates_in(known), update)
+            if not known:
+                self._next_version_at = self.shelf.now() + self._interval
+            elif not attempt and (is_restore or self.shelf.now() >= self._next_version_at):
+                await self._keep_version(known, only_if_due=not is_restore)
+            # Typing far below the limit has no condition, or the workers of a busy document would hinder each other.
+            may_fill = sum(map(len, stored)) + 256 * len(update) > DOCUMENT_BYTES_MAX * 3 // 4
+            try:
+                seen = known if is_restore or may_fill else None
+                await self.shelf.add(self.list_id, CHANGE, update, label=_RESTORE if is_restore else "", seen=seen)
+            except OvertakenError:
+                known, ids = await self.entries(known), {each.id for each in before}
+                if is_restore and any(each.label or each.kind == STATE for each in known if each.id not in ids):
+                    raise
+            else:
+                return
+        raise self._busy_error()
+
+    async def restore(self, version: Version | str) -> None:
+        """Give the document the content of a version, unless it has that content."""
+        content = await self.content_at(version)
+        for _ in range(_ATTEMPTS_MAX):
+            stored = updates_in(entries := await self.entries())
+            with suppress(OvertakenError):
+                if update := await computed([*stored, content], partial(way_back, stored, content)):
+                    await self.change(update, entries, is_restore=True)
+                    await self.compact_if_due(await self.entries(entries))
+                return
+        raise self._busy_error()
 
     async def compact_if_due(self, known: Sequence[Entry]) -> None:
         """Replace the entries by one if `known`, a recent result of `entries`, has many."""
         if _is_due(known) and _is_due(entries := await self.entries(known)):
-            await self.shelf.add(self.list_id, STATE, compacted(content_of(entries)), replacing=entries)
+            await self.shelf.add(self.list_id, STATE, await _state_of(entries), replacing=entries)
             await self.entries(entries)  # the state must not outlive a concurrent deletion
-
-    async def keep_version(self, entries: Sequence[Entry], *, only_if_due: bool = False) -> None:
-        """Save entries as an automatic version, and remove the oldest versions."""
-        list_id = self._version_lists["auto"]
-        kept = await self.shelf.read(list_id)
-        last_at = (kept[-1] if kept else entries[0]).timestamp
-        if not only_if_due or self.shelf.now() >= last_at + self._interval:
-            oldest = kept[: max(len(kept) + 1 - self._versioning.kept, 0)]
-            last_at = (await self.shelf.add(list_id, STATE, compacted(content_of(entries)), replacing=oldest)).timestamp
-            await self.entries(entries)
-        self._next_version_at = last_at + self._interval
 
     async def save_version(self, label: str) -> Version:
         """Save the content as a version that stays."""
         checked_text("label", label, NAME_BYTES_MAX)
         entries = await self.entries()
-        entry = await self.shelf.add(self._version_lists["saved"], STATE, compacted(content_of(entries)), label=label)
+        entry = await self.shelf.add(self._version_lists["saved"], STATE, await _state_of(entries), label=label)
         await self.entries(entries)
         return _version_of("saved", entry)
 
-    async def versions(self) -> dict[Version, bytes]:
-        """Return the versions with their content, the newest first."""
+    async def versions(self) -> list[Version]:
+        """Return the versions, the newest first."""
         found = [
-            (_version_of(origin, entry), entry.data)
+            (origin, entry)
             for origin, list_id in self._version_lists.items()
-            for entry in await self.shelf.read(list_id)
+            for entry in await self.shelf.heads(list_id)
         ]
-        await self.entries()
-        return dict(sorted(found, key=lambda each: each[0].timestamp)[::-1])
+        if any(entry.kind == DELETED for entry in await self.shelf.heads(self.list_id)):
+            await self.entries()  # raises
+        return sorted((_version_of(*each) for each in found), key=lambda each: each.timestamp)[::-1]
 
     async def content_at(self, version: Version | str) -> bytes:
         """Return the content of a version."""
         wanted = version.id if isinstance(version, Version) else version
-        for each, content in (await self.versions()).items():
-            if each.id == wanted:
+        if any(each.id == wanted for each in await self.versions()):
+            origin, _, entry_id = wanted.partition("-")
+            if content := await self.shelf.data_of(self._version_lists[origin], entry_id):
                 return content
         raise DocumentError(f"the document {self.name!r} has no version {wanted!r:.100}; `versions` lists them")
 
@@ -156,35 +188,71 @@ class Document:
     def _interval(self) -> int:
         return self._versioning.interval // timedelta(microseconds=1)
 
+    def _busy_error(self) -> DocumentError:
+        return DocumentError(f"other writers kept changing the document {self.name!r}; nothing was changed, try again")
+
+    async def _keep_version(self, entries: Sequence[Entry], *, only_if_due: bool) -> None:
+        """Save entries as an automatic version unless the last one has them, and remove the oldest versions."""
+        list_id = self._version_lists["auto"]
+        for _ in range(_ATTEMPTS_MAX):
+            kept = await self.shelf.heads(list_id)
+            self._next_version_at = (kept[-1] if kept else entries[0]).timestamp + self._interval
+            if only_if_due and self.shelf.now() < self._next_version_at:
+                return
+            state, last = await _state_of(entries), await self.shelf.data_of(list_id, kept[-1].id) if kept else None
+            if last and await computed([last, state], partial(_are_equal, last, state)):
+                return
+            with suppress(OvertakenError):
+                oldest = kept[: max(len(kept) + 1 - self._versioning.kept, 0)]
+                added = await self.shelf.add(list_id, STATE, state, replacing=oldest, seen=kept)
+                self._next_version_at = added.timestamp + self._interval
+                await self.entries(entries)
+                return
+        raise self._busy_error()
+
     async def _purge(self) -> None:
         for list_id in (self.list_id, *self._version_lists.values()):
-            entries = await self.shelf.read(list_id)
+            entries = await self.shelf.heads(list_id)
             if any(entry.kind != DELETED for entry in entries):
                 await self.shelf.add(list_id, DELETED, b"", replacing=entries)
         await self.shelf.delete_presence(self.presence_id)
 
 
-def content_of(entries: Sequence[Entry]) -> bytes:
-    """Return the update that has all entries."""
-    return merged([entry.data for entry in entries])
+def updates_in(entries: Sequence[Entry]) -> list[bytes]:
+    """Return the updates of entries."""
+    return [entry.data for entry in entries]
 
 
-def check_room(entries: Sequence[Entry], update: bytes) -> None:
+async def check_room(stored: Sequence[bytes], update: bytes) -> None:
     """Raise `TooLargeError` unless a document has room for an update, or does not grow by it.
 
     A deletion can enlarge a document too: it divides items, and it is kept even if its items never arrive.
     """
-    if sum(len(entry.data) for entry in entries) + len(update) > DOCUMENT_BYTES_MAX:
-        content = content_of(entries)
-        size = len(compacted(merged([content, update])))
-        if size > DOCUMENT_BYTES_MAX and size > len(compacted(content)):
+    updates = [*stored, update]
+    if sum(map(len, updates)) * _CUT_BYTES_MAX > DOCUMENT_BYTES_MAX:
+        await computed(updates, partial(_check_size, updates))
+
+
+def _check_size(updates: Sequence[bytes]) -> None:
+    if sum(len(each) + _CUT_BYTES_MAX * outlined(each).new_cuts for each in updates) > DOCUMENT_BYTES_MAX:
+        size = len(compacted(*updates))
+        if size > DOCUMENT_BYTES_MAX and size > len(compacted(*updates[:-1])):
             raise TooLargeError(f"a document may have at most {DOCUMENT_BYTES_MAX} bytes, not {size}")
+
+
+async def _state_of(entries: Sequence[Entry]) -> bytes:
+    return await computed(updates := updates_in(entries), partial(compacted, *updates))
+
+
+def _are_equal(first: bytes, second: bytes) -> bool:
+    return Inventory(first).has(second) and Inventory(second).has(first)
 
 
 def _is_due(entries: Sequence[Entry]) -> bool:
     state = max((len(entry.data) for entry in entries if entry.kind == STATE), default=0)
     changed = sum(len(entry.data) for entry in entries) - state
-    return len(entries) >= CHANGES_MAX or changed > max(state, CHANGED_BYTES_MIN)
+    is_overfull = changed > 0 and state + changed > DOCUMENT_BYTES_MAX
+    return len(entries) >= CHANGES_MAX or changed > max(state, CHANGED_BYTES_MIN) or is_overfull
 
 
 def _version_of(origin: str, entry: Entry) -> Version:

@@ -42,6 +42,7 @@ class Documents(StoredDocuments):
     """Yjs documents in a journal. Mount this under any prefix, and enter `running` in the lifespan.
 
     The path below the prefix is the name of a document. All processes that open the journal share its documents.
+    `Y.snapshot` does not work, even with `gc: false`, because the server drops deleted content: use `save_version`.
 
     Args:
         journal: an open journal, or a function that returns one to open, such as `lambda: Journal.open("notes.db")`.

@@ -16,11 +16,13 @@ class Reader:
 
     Attributes:
         index: where the next value begins.
+        has_undefined: whether the caller has found JavaScript's `undefined` so far.
     """
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: bytes, index: int = 0) -> None:
         self._data = data
-        self.index = 0
+        self.index = index
+        self.has_undefined = False
 
     def byte(self) -> int:
         """Return one byte."""
@@ -31,14 +33,17 @@ class Reader:
 
     def number(self, maximum: int = NUMBER_MAX) -> int:
         """Return an unsigned integer."""
-        value = 0
-        for shift in range(0, 56, 7):
-            byte = self.byte()
-            value |= (byte & 0x7F) << shift
-            if byte < 0x80 and value <= maximum:
-                return value
+        value = shift = 0
+        for byte in self._data[self.index : self.index + 8]:
             if byte < 0x80:
-                break
+                if (value := value | byte << shift) > maximum:
+                    break
+                self.index += shift // 7 + 1
+                return value
+            value |= (byte & 0x7F) << shift
+            shift += 7
+        else:
+            self.take(8)  # raises if the number is cut off
         raise DamagedError(f"a number is above {maximum}")
 
     def take(self, count: int) -> bytes:
@@ -47,6 +52,10 @@ class Reader:
             raise DamagedError("it ends too early")
         self.index += count
         return self._data[self.index - count : self.index]
+
+    def since(self, start: int) -> bytes:
+        """Return the bytes that were read since an index."""
+        return self._data[start : self.index]
 
     def block(self) -> bytes:
         """Return bytes that follow their length."""
@@ -93,3 +102,14 @@ def number(value: int) -> bytes:
 def block(data: bytes) -> bytes:
     """Return bytes after their length."""
     return number(len(data)) + data
+
+
+def encoded_vector(clocks: dict[int, int]) -> bytes:
+    """Return the state vector with the next clock of each client."""
+    return number(len(clocks)) + b"".join(number(client) + number(clock) for client, clock in clocks.items())
+
+
+def clocks_in(state_vector: bytes) -> dict[int, int]:
+    """Return the next clock of each client in a state vector."""
+    reader = Reader(state_vector)
+    return {reader.number(): reader.number() for _ in range(reader.number())}

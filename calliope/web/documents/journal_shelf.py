@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from calliope.errors import EventsRemovedError, StorageError
+from calliope.errors import EventsRemovedError, ExpectedVersionError, StorageError
 from calliope.events.document_part import DocumentPart
 from calliope.events.payload import stored_type_of
 from calliope.journal import Journal
@@ -23,8 +23,9 @@ from calliope.stores.protocol import AppendRequest, StoredSnapshot
 from calliope.stores.record import NewEvent, StoredRecord, StoredType, encode_plain
 from calliope.stores.removing import checked_removing
 from calliope.web.documents.errors import DocumentError
-from calliope.web.documents.shelf import DELETED, NOBODY, PRESENCE_SECONDS, Entry, parts_of
+from calliope.web.documents.shelf import DELETED, NOBODY, PRESENCE_SECONDS, STATE, Entry, OvertakenError, parts_of
 
+_HEAD_BYTES_MAX = 4096
 _TYPE = stored_type_of(DocumentPart)
 _PRESENCE = StoredType("calliope.document.presence", 1)
 _decode = msgspec.msgpack.Decoder(DocumentPart).decode
@@ -62,16 +63,54 @@ class JournalShelf:
             if page.complete:
                 return entries
 
+    async def heads(self, list_id: str) -> list[Entry]:
+        """See `Shelf`. This skips all but the first event of a large entry."""
+        entries, after, limit = list[Entry](), 0, 1
+        while records := await records_left(self._store, list_id, after, limit):
+            for record in records:
+                if record.sequence_number > after:
+                    part = _part_in(record)
+                    after = record.sequence_number + part.parts - part.part - 1
+                    limit = min(2 * limit, 16) if part.parts == 1 and len(part.data) < 2 * _HEAD_BYTES_MAX else 1
+                    if part.replaces and part.kind != DELETED:
+                        entries = [each for each in entries if int(each.id) > part.replaces]
+                    entries.append(Entry(str(after), part.kind, b"", part.label, record.timestamp))
+        return entries
+
+    async def data_of(self, list_id: str, entry_id: str) -> bytes | None:
+        """See `Shelf`."""
+        parts = list[DocumentPart]()
+        while not parts or parts[-1].part:
+            number = int(entry_id) - len(parts)
+            records = await records_left(self._store, list_id, number - 1, 1)
+            if not records or records[0].sequence_number != number:
+                return None
+            parts.append(_part_in(records[0]))
+        return b"".join(b64decode(each.data) for each in reversed(parts))
+
     async def add(
-        self, list_id: str, kind: str, data: bytes, *, label: str = "", replacing: Sequence[Entry] = ()
+        self,
+        list_id: str,
+        kind: str,
+        data: bytes,
+        *,
+        label: str = "",
+        replacing: Sequence[Entry] = (),
+        seen: Sequence[Entry] | None = None,
     ) -> Entry:
         """See `Shelf`."""
         parts, through, now = [b64encode(part).decode() for part in parts_of(data)], _last_number(replacing), self.now()
+        if kind == STATE and len(data) > _HEAD_BYTES_MAX:
+            parts.insert(0, "")  # all that `heads` reads
         events = [
             NewEvent(_TYPE, encode_plain(DocumentPart(kind, part, index, len(parts), through, label)))
             for index, part in enumerate(parts)
         ]
-        records = await self._store.append(AppendRequest(list_id, "plain", events, now))
+        expected = None if seen is None else _last_number(seen)
+        try:
+            records = await self._store.append(AppendRequest(list_id, "plain", events, now, expected))
+        except ExpectedVersionError:
+            raise OvertakenError from None
         if through:
             store = checked_removing(self._store)
             # The ledger gets no gap, as for its own old events: a reader of the journal lacks nothing without them.

@@ -8,18 +8,20 @@ A room that fails disconnects its clients. They connect again, and send what the
 import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, Protocol
 
 import anyio
 
 from calliope.errors import CalliopeError
 from calliope.runtime.background_tasks import single_error
-from calliope.web.documents.document import Document, content_of
+from calliope.web.documents.document import Document, check_room, updates_in
 from calliope.web.documents.errors import Code, DocumentDeletedError
+from calliope.web.documents.inventory import Inventory, items_in
 from calliope.web.documents.messages import ABSENT, Kind, Presence, encoded_presences, message, presences_in
 from calliope.web.documents.presence import Presences
 from calliope.web.documents.shelf import CHANGE, Entry
-from calliope.web.documents.updates import merged, missing, state_vector_of
+from calliope.web.documents.updates import admitted, check_fit, computed, merged, missing
 
 WAITING_BYTES_MAX = 256 * 1024
 """When this much waits to be stored, a room takes no further updates until the next write begins."""
@@ -57,6 +59,9 @@ class Room:
         self.is_open = True
         self._document = document
         self._presences = Presences()
+        self._inventory = Inventory()  # of the entries and of all accepted updates
+        self._taking = anyio.Lock(fast_acquire=True)  # guards the inventory, which threads use
+        self._unread: list[bytes] = []  # written, but perhaps not in `entries` yet
         self._writing: list[bytes] = []
         self._waiting: list[bytes] = []
         self._waiting_bytes = 0
@@ -94,27 +99,51 @@ class Room:
     async def refresh(self) -> None:
         """Read the new entries, and send them to all clients."""
         async with self._reading:
+            written = len(self._unread)
             before, entries = self.entries, await self._document.entries(self.entries)
             known = {entry.id for entry in before}
             new = [entry for entry in entries if entry.id not in known]
+            if updates := updates_in(new):
+                async with self._taking:
+                    await computed(updates, partial(self._inventory.add, *updates))
             if new and self._is_loaded:
-                update = content_of(new)
-                if any(entry.kind != CHANGE for entry in new):  # it may have changes that this room never read
-                    update = missing(update, state_vector_of(content_of(before)))
+                # A state may have changes that this room never read.
+                sent = updates_in(before) if any(entry.kind != CHANGE for entry in new) else []
+                update = await computed([*updates, *sent], lambda: missing(updates, items_in(sent).state_vector()))
                 self._post(message(Kind.UPDATE, update))
             self.entries, self._is_loaded = entries, True
+            del self._unread[:written]
 
-    async def coming_content(self) -> bytes:
-        """Return the content together with the updates that are not durable yet. No client may see it."""
-        coming = [*self._writing, *self._waiting]
+    async def state_vector(self) -> bytes:
+        """Return how much of each client the room has accepted."""
+        async with self._taking:
+            return self._inventory.items.state_vector()
+
+    async def missing(self, state_vector: bytes) -> bytes:
+        """Return what a client with a state vector lacks of all that any process has stored."""
         await self.refresh()
-        return merged([content_of(self.entries), *coming])
+        async with self._reading:  # no later update overtakes the result
+            return await computed(stored := updates_in(self.entries), partial(missing, stored, state_vector))
 
     async def store(self, update: bytes) -> None:
-        """Accept a checked update for the next write. Wait afterwards if many updates are waiting."""
-        self._waiting.append(update)
-        self._waiting_bytes += len(update)
-        self._has_work.set()
+        """Accept an update for the next write, unless it has nothing new. Wait afterwards if many updates are waiting.
+
+        Raises:
+            DamagedError, TooLargeError: the update is refused.
+        """
+        update = await computed([update], partial(admitted, update))
+        async with self._taking:
+            if await computed([update], partial(self._inventory.has, update)):
+                return  # each client that connects sends all deletions again, and tabs pass on each other's changes
+            coming = [*updates_in(self.entries), *self._unread, *self._writing, *self._waiting]
+            await check_room(coming, update)
+            if not await computed([update], partial(self._inventory.is_continued_by, update)):
+                await computed([*coming, update], partial(check_fit, coming, update))
+            # The update waits before the inventory has it: a cancellation in between must not make it look stored.
+            self._waiting.append(update)
+            self._waiting_bytes += len(update)
+            self._has_work.set()
+            await computed([update], partial(self._inventory.add, update))
         if self._waiting_bytes >= WAITING_BYTES_MAX:
             await self._has_room.wait()
 
@@ -158,7 +187,9 @@ class Room:
             self._writing, self._waiting, self._waiting_bytes = self._waiting, [], 0
             self._has_room.set()
             self._has_room = anyio.Event()
-            await self._document.change(merged(self._writing), self.entries)
+            update = await computed(self._writing, partial(merged, self._writing))
+            await self._document.change(update, self.entries)
+            self._unread.append(update)
             self._writing = []
             await self._document.compact_if_due(self.entries)
         self.is_open = False

@@ -15,6 +15,10 @@ NOBODY = b"\0"
 CHANGE, STATE, DELETED = "change", "state", "deleted"
 
 
+class OvertakenError(Exception):
+    """A list has an entry that the writer has not seen. Nothing was written."""
+
+
 class Entry(NamedTuple):
     """An element of a list.
 
@@ -22,7 +26,7 @@ class Entry(NamedTuple):
         id: unique in its list.
         kind: `CHANGE`; `STATE`: a whole document; `DELETED`: the document was deleted.
         data: a Yjs update.
-        label: describes a saved version.
+        label: describes a saved version, or marks the change of a restore.
         timestamp: when it was added, in microseconds since 1970 UTC.
     """
 
@@ -44,10 +48,29 @@ class Shelf(Protocol):
         """Return the durable entries of a list, the oldest first. `known`, an earlier result, saves work."""
         ...
 
+    async def heads(self, list_id: str) -> list[Entry]:
+        """Return the entries of a list without their data."""
+        ...
+
+    async def data_of(self, list_id: str, entry_id: str) -> bytes | None:
+        """Return the data of an entry from `heads`, or None if it is gone."""
+        ...
+
     async def add(
-        self, list_id: str, kind: str, data: bytes, *, label: str = "", replacing: Sequence[Entry] = ()
+        self,
+        list_id: str,
+        kind: str,
+        data: bytes,
+        *,
+        label: str = "",
+        replacing: Sequence[Entry] = (),
+        seen: Sequence[Entry] | None = None,
     ) -> Entry:
-        """Add an entry durably. Only then remove `replacing`, which are the first entries of a result of `read`."""
+        """Add an entry durably. Only then remove `replacing`, which are the first entries of a result of `read`.
+
+        Raises:
+            OvertakenError: `seen`, a result of `read` or `heads`, lacks an entry that this journal or node has.
+        """
         ...
 
     async def watch(self, list_id: str, known: Sequence[Entry], on_change: Callable[[], object]) -> None:

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from calliope.limits import checked_text
-from calliope.web.documents.checking import outline_of
 from calliope.web.documents.document import (
     CONTENT,
     DOCUMENT_BYTES_MAX,
@@ -13,13 +12,12 @@ from calliope.web.documents.document import (
     Document,
     Version,
     Versioning,
-    check_room,
-    content_of,
+    updates_in,
 )
+from calliope.web.documents.drafts import Draft
 from calliope.web.documents.errors import TooLargeError
-from calliope.web.documents.restoring import way_back
-from calliope.web.documents.shelf import Entry, Shelf
-from calliope.web.documents.updates import doc_of, merged
+from calliope.web.documents.shelf import Shelf
+from calliope.web.documents.updates import computed, doc_of
 
 # isort: split
 from pycrdt import Doc  # `updates` names the extra
@@ -43,7 +41,8 @@ class StoredDocuments:
             DocumentError: there is no such version.
         """
         document = self._document(name)
-        return doc_of(content_of(await document.entries()) if version is None else await document.content_at(version))
+        stored = updates_in(await document.entries()) if version is None else [await document.content_at(version)]
+        return await computed(stored, lambda: doc_of(*stored))
 
     @asynccontextmanager
     async def edit(self, name: str) -> AsyncIterator[Doc[Any]]:
@@ -52,18 +51,23 @@ class StoredDocuments:
         The changes merge with those that others make meanwhile, and open editors show them.
 
         Raises:
-            DocumentError: the document would be too large; nothing was changed.
+            DocumentError: an index lies inside a character, pycrdt cannot make or keep a change, or the document would
+                be too large; nothing was changed.
         """
-        document, updates = self._document(name), list[bytes]()
-        entries = await document.entries()
-        doc = doc_of(content_of(entries))
-        subscription = doc.observe(lambda event: updates.append(event.update))
-        try:
-            yield doc
-        finally:
-            doc.unobserve(subscription)
-        if updates:
-            await _change(document, merged(updates), await document.entries(entries))
+        document = self._document(name)
+        stored = updates_in(entries := await document.entries())
+        draft = await computed(stored, lambda: Draft(stored))
+        with draft.recording():
+            yield draft
+        # What a change deletes may make it smaller, but reading it would take long.
+        if (size := sum(map(len, draft.recorded()))) > 4 * DOCUMENT_BYTES_MAX:
+            raise TooLargeError(f"a document may have at most {DOCUMENT_BYTES_MAX} bytes; this change has {size}")
+        update = await computed([*stored, *draft.recorded()], draft.change)
+        draft.warn_of_subdocuments(name, update)
+        if update:
+            await document.change(update, entries := await document.entries(entries))
+            await document.compact_if_due(await document.entries(entries))
+        draft.release()
 
     async def names(self, prefix: str = "") -> list[str]:
         """Return the sorted names of the documents that begin with a prefix."""
@@ -73,7 +77,7 @@ class StoredDocuments:
 
     async def versions(self, name: str) -> list[Version]:
         """Return the saved and the automatic versions of a document, the newest first."""
-        return list(await self._document(name).versions())
+        return await self._document(name).versions()
 
     async def save_version(self, name: str, label: str) -> Version:
         """Save the present content as a version that stays until the document is deleted."""
@@ -82,17 +86,13 @@ class StoredDocuments:
     async def restore(self, name: str, version: Version | str) -> None:
         """Give a document the content of a version, by a new change that open editors follow.
 
-        The content before it becomes an automatic version. Changes that others make meanwhile stay.
+        The content before it becomes an automatic version. Changes that others make meanwhile stay. A document that
+        has this content already stays as it is, so two calls at once restore once.
 
         Raises:
             DocumentError: there is no such version, or the result would differ from it; nothing was changed.
         """
-        document = self._document(name)
-        content = await document.content_at(version)
-        if entries := await document.entries():
-            update = way_back(content_of(entries), content)
-            await document.keep_version(entries)
-            await _change(document, update, entries)
+        await self._document(name).restore(version)
 
     async def delete(self, name: str) -> bool:
         """Delete a document with its versions and presence, and disconnect its editors. Return whether it existed.
@@ -103,12 +103,3 @@ class StoredDocuments:
 
     def _document(self, name: str) -> Document:
         return Document(self._shelf(), name, self._versioning)
-
-
-async def _change(document: Document, update: bytes, entries: list[Entry]) -> None:
-    if len(update) > 4 * DOCUMENT_BYTES_MAX:  # what it deletes may make it smaller, but reading it would take long
-        raise TooLargeError(f"a document may have at most {DOCUMENT_BYTES_MAX} bytes; this change has {len(update)}")
-    outline_of(update)  # raises for a value that editors could not read
-    check_room(entries, update)
-    await document.change(update, entries)
-    await document.compact_if_due(await document.entries(entries))

@@ -6,26 +6,63 @@ following letters: a compaction would move letters, or store a document that Yjs
 """
 
 import re
+from collections.abc import Iterator, Sequence
 
-from calliope.web.documents.checking import outline_of
 from calliope.web.documents.encoding import Reader, block
+from calliope.web.documents.outlines import outlined
 
 _WIDE_IN_UTF8 = re.compile(rb"[\xf0-\xf4][\x80-\xbf]{3}")
 _WIDE = re.compile("[\U00010000-\U0010ffff]")
+_ESCAPE = re.compile(rb"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNORECASE)
 
 
-def with_halves_replaced(update: bytes, later: bytes | None = None) -> bytes:
-    """Return an update with two U+FFFD for each character that it divides, or that a later update divides."""
-    if not _WIDE_IN_UTF8.search(update):
-        return update
-    outline, pieces, copied = outline_of(update), list[bytes](), 0
-    cuts = outline.cuts if later is None else outline.cuts | outline_of(later).cuts
-    for client, clock, place in outline.wide_texts:
+def divided_in(updates: Sequence[bytes]) -> set[tuple[int, int]]:
+    """Return the client and the second clock of each character that some updates have and divide."""
+    halves: dict[int, set[int]] = {}
+    for update in filter(_WIDE_IN_UTF8.search, updates):
+        for client, clock, place in outlined(update).wide_texts:
+            halves.setdefault(client, set()).update(half for _, half in _halves(Reader(update[place]).text(), clock))
+    return {
+        (client, clock)
+        for update in (updates if halves else ())
+        for client, cuts in outlined(update).cuts.items()
+        if client in halves
+        for clock in halves[client].intersection(cuts)
+    }
+
+
+def with_halves_replaced(updates: Sequence[bytes]) -> Sequence[bytes]:
+    """Return updates with two U+FFFD for each character that one of them divides."""
+    divided = divided_in(updates)
+    return [_replaced(update, divided) for update in updates] if divided else updates
+
+
+def with_whole_json(update: bytes) -> bytes:
+    """Return an update with U+FFFD for half a character in a format or an embed, which pycrdt refuses.
+
+    Yjs does the same in all other values when it encodes them.
+    """
+    mended = bytearray(update)
+    for form, start, stop in outlined(update).values:
+        if form == "json":
+            text = Reader(update, start).block()
+            mended[stop - len(text) : stop] = _ESCAPE.sub(lambda match: rb"\ufffd" if match[1] else match[0], text)
+    return update if mended == update else bytes(mended)
+
+
+def _halves(text: str, clock: int) -> Iterator[tuple[int, int]]:
+    """Yield the index and the second clock of each wide character of a text that begins at a clock."""
+    for before, match in enumerate(_WIDE.finditer(text)):
+        yield match.start(), clock + match.start() + before + 1
+
+
+def _replaced(update: bytes, divided: set[tuple[int, int]]) -> bytes:
+    pieces, copied = list[bytes](), 0
+    for client, clock, place in outlined(update).wide_texts:
         text = Reader(update[place]).text()
-        wide = enumerate(match.start() for match in _WIDE.finditer(text))
-        if divided := [index for before, index in wide if (client, clock + index + before + 1) in cuts]:
+        if indexes := [index for index, half in _halves(text, clock) if (client, half) in divided]:
             letters = list(text)
-            for index in divided:
+            for index in indexes:
                 letters[index] = "\ufffd\ufffd"
             pieces += [update[copied : place.start], block("".join(letters).encode())]
             copied = place.stop

@@ -1,15 +1,23 @@
-"""Merges and compacts Yjs updates with pycrdt.
+"""Merges and compacts Yjs updates with pycrdt. Values keep their bytes.
 
 A `Doc` of pycrdt 0.14 loses letters if it receives updates out of order. So no `Doc` lives on: updates are merged
 first, and a new `Doc` receives them as one.
+
+Pass stored updates as they are, not their merge: their outlines are known already.
 """
 
 from collections.abc import Callable, Sequence
 from functools import wraps
+from itertools import pairwise
 from typing import Any, ParamSpec, TypeVar
 
+from anyio import to_thread
+
+from calliope.web.documents.encoding import clocks_in, encoded_vector, number
 from calliope.web.documents.errors import DamagedError
-from calliope.web.documents.surrogates import with_halves_replaced
+from calliope.web.documents.outlines import outlined
+from calliope.web.documents.stand_ins import StandIns
+from calliope.web.documents.surrogates import with_halves_replaced, with_whole_json
 
 try:
     from pycrdt import Doc, get_update, merge_updates
@@ -23,6 +31,18 @@ T = TypeVar("T")
 EMPTY = b"\0\0"
 """The update that changes nothing."""
 
+_THREAD_BYTES_MIN = 16 * 1024
+
+
+async def computed(updates: Sequence[bytes], function: Callable[[], T]) -> T:
+    """Return the result of a function that reads some updates. It runs in a thread if they are large."""
+    return await to_thread.run_sync(function) if sum(map(len, updates)) >= _THREAD_BYTES_MIN else function()
+
+
+def is_panic(error: BaseException) -> bool:
+    """Return whether an error is a panic of pycrdt's Rust code, whose class cannot be imported."""
+    return type(error).__name__ == "PanicException"
+
 
 def guarded(function: Callable[P, T]) -> Callable[P, T]:
     """Make a function raise `DamagedError` if pycrdt fails. A panic of its Rust code is not an `Exception`."""
@@ -32,7 +52,7 @@ def guarded(function: Callable[P, T]) -> Callable[P, T]:
         try:
             return function(*arguments, **named)
         except BaseException as error:
-            if not isinstance(error, ValueError | RuntimeError) and type(error).__name__ != "PanicException":
+            if not isinstance(error, ValueError | RuntimeError) and not is_panic(error):
                 raise
             reason = str(error)
         raise DamagedError(f"pycrdt cannot process it: {reason:.200}")
@@ -41,43 +61,89 @@ def guarded(function: Callable[P, T]) -> Callable[P, T]:
 
 
 @guarded
+def admitted(update: bytes) -> bytes:
+    """Return an update from outside as it can be stored. Raise `DamagedError` unless Yjs and pycrdt can read it."""
+    update = with_whole_json(update)
+    merge_updates(update, EMPTY)
+    return update
+
+
+def check_fit(stored: Sequence[bytes], update: bytes) -> None:
+    """Raise `DamagedError` if an update would make a document unreadable. This loads the document."""
+    if not _loads([*stored, update]) and _loads(stored):
+        raise DamagedError("its items do not fit into the document")
+
+
 def merged(updates: Sequence[bytes]) -> bytes:
     """Return one update with the effect of all."""
-    if len(updates) > 16:  # one merge of many updates takes quadratic time
-        return merge_updates(merged(updates[: len(updates) // 2]), merged(updates[len(updates) // 2 :]))
-    return updates[0] if len(updates) == 1 else merge_updates(EMPTY, *updates)
+    return updates[0] if len(updates) == 1 else missing(updates, b"\0")
 
 
 @guarded
-def doc_of(update: bytes) -> Doc[Any]:
-    """Return a new `Doc` with the content of an update."""
+def missing(updates: Sequence[bytes], state_vector: bytes) -> bytes:
+    """Return what a client with a state vector lacks of some updates. This includes all deletions."""
+    clocks, sections, deletions = clocks_in(state_vector), dict[int, list[tuple[range, int, bytes]]](), list[bytes]()
+    for update in updates:
+        outline = outlined(update)
+        if outline.deletions_index < len(update) - 1:
+            deletions.append(b"\0" + update[outline.deletions_index :])
+        for client, (count, place) in outline.sections.items():
+            if outline.clocks[client].stop > clocks.get(client, 0):
+                sections.setdefault(client, []).append((outline.clocks[client], count, update[place]))
+    joined = [_joined(client, sections[client], clocks.get(client, 0)) for client in sorted(sections, reverse=True)]
+    return b"".join([number(len(joined) - joined.count(b"")), *joined, _merged(deletions)[1:]])
+
+
+@guarded
+def load(doc: Doc[Any], updates: Sequence[bytes]) -> None:
+    """Give an empty `Doc` the content of some updates."""
+    Doc.apply_update(doc, _merged(with_halves_replaced(updates)))
+
+
+def doc_of(*updates: bytes) -> Doc[Any]:
+    """Return a new `Doc` with the content of some updates."""
     doc = Doc[Any]()
-    doc.apply_update(with_halves_replaced(update))
+    load(doc, updates)
     return doc
 
 
-def doc_or_none(update: bytes) -> Doc[Any] | None:
-    """Return `doc_of`, or None if pycrdt refuses the update. Yjs can still read some of these."""
+@guarded
+def compacted(*updates: bytes) -> bytes:
+    """Return one update without the content that some updates delete. What waits for a missing update stays."""
+    stand_ins, doc = StandIns(), Doc[Any]()
+    update = _merged([stand_ins.hide(each) for each in with_halves_replaced(updates)])
     try:
-        return doc_of(update)
+        guarded(doc.apply_update)(update)
+    except DamagedError:  # Yjs can still read some of these
+        return merged(updates)
+    return stand_ins.reveal(merge_updates(doc.get_update(), get_update(update, doc.get_state())))
+
+
+def _loads(updates: Sequence[bytes]) -> bool:
+    try:
+        doc_of(*updates)
     except DamagedError:
-        return None
+        return False
+    return True
 
 
-@guarded
-def compacted(update: bytes) -> bytes:
-    """Return an update without the content that it deletes. What waits for a missing update stays."""
-    doc = doc_or_none(update)
-    return update if doc is None else merge_updates(doc.get_update(), get_update(update, doc.get_state()))
+def _joined(client: int, sections: list[tuple[range, int, bytes]], clock: int) -> bytes:
+    """Return one section with the items of a client from a clock on. Adjacent sections are only copied."""
+    sections.sort(key=lambda each: each[0].start)
+    spans, counts, items = zip(*sections, strict=True)
+    if spans[0].start >= clock and all(first.stop == second.start for first, second in pairwise(spans)):
+        return b"".join([number(sum(counts)), number(client), number(spans[0].start), *items])
+    stand_ins = StandIns()
+    updates = [
+        b"\1%b%b%b%b\0" % (number(count), number(client), number(span.start), data) for span, count, data in sections
+    ]
+    update = _merged([stand_ins.hide(each) for each in updates])
+    return stand_ins.reveal(get_update(update, encoded_vector({client: clock})))[1:-1]
 
 
-def state_vector_of(update: bytes) -> bytes:
-    """Return how much of each client an update certainly has without a gap."""
-    doc = doc_or_none(update)
-    return b"\0" if doc is None else doc.get_state()
-
-
-@guarded
-def missing(update: bytes, state_vector: bytes) -> bytes:
-    """Return what a client with a state vector lacks of an update. This includes all deletions."""
-    return get_update(update, state_vector)
+def _merged(updates: Sequence[bytes]) -> bytes:
+    """Merge with pycrdt, which changes values."""
+    if len(updates) > 16:  # one merge of many updates takes quadratic time
+        first = len(updates) // 2 if 2 * len(updates[0]) < sum(map(len, updates)) else 1  # read a large state once
+        return merge_updates(_merged(updates[:first]), _merged(updates[first:]))
+    return updates[0] if len(updates) == 1 else merge_updates(EMPTY, *updates)

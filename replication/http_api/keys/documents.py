@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from calliope.web.documents.document import Versioning
-from calliope.web.documents.shelf import DELETED, NOBODY, PRESENCE_SECONDS, STATE, Entry, parts_of
+from calliope.web.documents.shelf import DELETED, NOBODY, PRESENCE_SECONDS, STATE, Entry, OvertakenError, parts_of
 from calliope.web.documents.stored import StoredDocuments
 from crdts import ORSet
 from replication.errors import UnreadableKeyError
@@ -44,18 +44,37 @@ class KeyShelf:
 
     async def read(self, list_id: str, known: Sequence[Entry] = ()) -> list[Entry]:
         """See `Shelf`."""
-        entries: dict[str, Entry] = {}
-        for timestamp, entry_id, part, kind, label, data in sorted(await self._replicator.get(list_id, ORSet[Any])):
-            entries[entry_id] = Entry(entry_id, kind, entries[entry_id].data + data if part else data, label, timestamp)
-        return list(entries.values())
+        entries, parts = {each.id: each for each in known}, dict[str, list[Any]]()
+        for element in sorted(await self._replicator.get(list_id, ORSet[Any])):
+            parts.setdefault(element[1], []).append(element)
+        return [entries.get(entry_id) or _entry_of(elements) for entry_id, elements in parts.items()]
+
+    async def heads(self, list_id: str) -> list[Entry]:
+        """See `Shelf`. The node loads the whole key, but nothing is copied."""
+        elements = sorted(await self._replicator.get(list_id, ORSet[Any]))
+        return [_entry_of([each])._replace(data=b"") for each in elements if not each[2]]
+
+    async def data_of(self, list_id: str, entry_id: str) -> bytes | None:
+        """See `Shelf`."""
+        elements = sorted(each for each in await self._replicator.get(list_id, ORSet[Any]) if each[1] == entry_id)
+        return _entry_of(elements).data if elements else None
 
     async def add(
-        self, list_id: str, kind: str, data: bytes, *, label: str = "", replacing: Sequence[Entry] = ()
+        self,
+        list_id: str,
+        kind: str,
+        data: bytes,
+        *,
+        label: str = "",
+        replacing: Sequence[Entry] = (),
+        seen: Sequence[Entry] | None = None,
     ) -> Entry:
         """See `Shelf`."""
         entry, replaced = Entry(secrets.token_hex(8), kind, data, label, self.now()), {each.id for each in replacing}
 
         def change(elements: ORSet[Any]) -> None:
+            if seen is not None and {each[1] for each in elements} - {each.id for each in seen}:
+                raise OvertakenError
             if replaced:
                 _remove(elements, replaced)
             for index, part in enumerate(parts_of(data)):
@@ -93,6 +112,11 @@ class KeyShelf:
         """See `Shelf`."""
         if may_be_coming or await self.read(list_id):
             await self._replicator.update(list_id, ORSet[Any], lambda elements: elements.clear())
+
+
+def _entry_of(elements: list[Any]) -> Entry:
+    timestamp, entry_id, _, kind, label, _ = elements[0]
+    return Entry(entry_id, kind, b"".join(each[-1] for each in elements), label, timestamp)
 
 
 def _remove(elements: ORSet[Any], entry_ids: set[str]) -> None:

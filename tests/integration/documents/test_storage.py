@@ -141,7 +141,7 @@ def test_a_change_to_half_an_emoji_has_the_result_of_yjs_and_moves_no_other_lett
 
 def test_a_version_whose_emoji_was_divided_later_is_not_restored_wrongly():
     with pytest.raises(DocumentError, match="would differ"):
-        way_back(updates.merged([EMOJIS, b"\1\1\2\0\xc4\1\3\1\4\1x\0"]), EMOJIS)
+        way_back([EMOJIS, b"\1\1\2\0\xc4\1\3\1\4\1x\0"], EMOJIS)
 
 
 def test_content_that_pycrdt_refuses_is_kept_for_the_browsers():
@@ -149,7 +149,7 @@ def test_content_that_pycrdt_refuses_is_kept_for_the_browsers():
     with pytest.raises(DocumentError):
         updates.doc_of(child_of_a_letter)
     assert updates.compacted(child_of_a_letter) == child_of_a_letter
-    assert updates.state_vector_of(child_of_a_letter) == b"\0"
+    assert updates.missing([child_of_a_letter], b"\0") == child_of_a_letter
 
 
 async def test_nothing_is_left_of_a_deleted_document_and_its_name_stays_closed():

@@ -1,0 +1,145 @@
+"""`Draft`: the copy of a document that an `edit` block changes, and the update that results from it."""
+
+import logging
+import os
+from collections import OrderedDict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from calliope.web.documents.checking import CLOCK_MAX
+from calliope.web.documents.encoding import clocks_in, encoded_vector
+from calliope.web.documents.errors import DamagedError, DocumentError
+from calliope.web.documents.inventory import Inventory, items_in
+from calliope.web.documents.outlines import outlined
+from calliope.web.documents.surrogates import divided_in, with_halves_replaced
+from calliope.web.documents.updates import admitted, check_fit, is_panic, load, merged, missing
+
+# isort: split
+from pycrdt import Array, Doc, Map, TransactionEvent  # `updates` names the extra
+
+from calliope.web.documents.text_checks import CheckedDoc
+
+_IDLE_CLIENTS_MAX = 10_000
+
+_idle_clients = OrderedDict[tuple[int, int, int], bool]()
+"""The process, the id and the next clock of each Yjs client that a draft may continue.
+
+Each client stays in its document for ever, so drafts reuse them. Two items must never get one id. So a client is here
+only while no draft has it and all its items are stored, and a draft takes it only if its copy has exactly these items.
+"""
+
+_log = logging.getLogger("calliope.web.documents")
+
+
+class Draft(CheckedDoc):
+    """A `Doc` with the content of some updates. It keeps imported updates as they came, also those that must wait."""
+
+    def __init__(self, stored: Sequence[bytes]) -> None:
+        self._stored = stored
+        self._stored_vector = items_in(stored).state_vector()
+        self._imported: list[bytes] = []
+        self._made: list[bytes] = []
+        self._last_clock: int | None = None
+        super().__init__(client_id=_take_client(self._stored_vector))
+        load(self, stored)
+
+    def apply_update(self, update: bytes) -> None:
+        """Import an update. Raise `DocumentError` if it is damaged."""
+        update, count = admitted(update), len(self._made)
+        self._imported.append(update)
+        super().apply_update(with_halves_replaced([update])[0])
+        del self._made[count:]
+
+    def get_update(self, state: bytes | None = None) -> bytes:
+        """See `Doc`. A change after the block must not get out, because a later draft uses the same ids."""
+        if self._last_clock not in (None, _own_clock(self)):
+            raise DocumentError("this copy was changed after its `edit` block; change a copy from `read` instead")
+        return super().get_update(state)
+
+    @contextmanager
+    def recording(self) -> Iterator[None]:
+        """Record the changes during a block, and turn a panic of pycrdt into a `DocumentError`."""
+
+        def record(event: TransactionEvent) -> None:
+            self._made.append(event.update)
+
+        subscription = self.observe(record)
+        try:
+            yield
+        except BaseException as error:
+            if is_panic(error):
+                raise DocumentError(f"pycrdt cannot make this change, so nothing was stored: {error!s:.200}") from None
+            raise
+        finally:
+            self.unobserve(subscription)
+            self._last_clock = _own_clock(self)
+
+    def recorded(self) -> list[bytes]:
+        """Return the changes and imports of this draft."""
+        return [*self._made, *self._imported]
+
+    def change(self) -> bytes | None:
+        """Return the update with all changes and imports of this draft, or None if it has nothing new.
+
+        Raises:
+            DocumentError: the changes cannot be stored whole.
+        """
+        stored, imported, update = self._stored, self._imported, self._own_update()
+        if not imported:
+            return update if self._made else None
+        if self._made and divided_in([*stored, *imported]) != divided_in(stored).union(
+            *(divided_in([each]) for each in imported)
+        ):
+            raise DocumentError("an imported update divides an emoji; import it in an `edit` block of its own")
+        update, inventory = missing([update, *imported], self._stored_vector), Inventory(*stored)
+        if not inventory.is_continued_by(update):
+            check_fit(stored, update)
+        return None if inventory.has(update) else update
+
+    def release(self) -> None:
+        """Let a later draft continue this client. Call it only after the change is stored."""
+        if self._last_clock and self._last_clock < CLOCK_MAX // 2:
+            _idle_clients[os.getpid(), self.client_id, self._last_clock] = True
+        if len(_idle_clients) > _IDLE_CLIENTS_MAX:
+            _idle_clients.popitem(last=False)
+
+    def warn_of_subdocuments(self, name: str, update: bytes | None) -> None:
+        """Warn if a block has written into a subdocument, whose content is no part of the document."""
+        updates = [*self._stored, *([update] if update else ())]
+        if any(outlined(each).has_subdocuments for each in updates) and any(
+            map(_has_filled_subdocument, self.values())
+        ):
+            _log.warning(
+                "the content of a subdocument is not stored with %r; insert an empty Doc(guid=…), and `edit` "
+                "a document of that name",
+                name,
+            )
+
+    def _own_update(self) -> bytes:
+        """Return the block's own changes. pycrdt reports an import too if it shares a transaction with them."""
+        update = merged(self._made)
+        if others := outlined(update).clocks.keys() - {self.client_id}:
+            update = missing([update], encoded_vector(dict.fromkeys(others, CLOCK_MAX)))
+        if outlined(update).has_undefined:
+            raise DamagedError(
+                "a dict, list or attribute has a value that pycrdt would drop, such as a date or a set; "
+                "nothing was stored. Use None, bool, int, float, str, bytes, list and dict"
+            )
+        return update
+
+
+def _has_filled_subdocument(value: Any) -> bool:
+    if isinstance(value, Map | Array):
+        return any(map(_has_filled_subdocument, value.values() if isinstance(value, Map) else value))
+    return isinstance(value, Doc) and value.get_state() != b"\0"
+
+
+def _own_clock(doc: Doc[Any]) -> int:
+    return clocks_in(doc.get_state()).get(doc.client_id, 0)
+
+
+def _take_client(state_vector: bytes) -> int | None:
+    process = os.getpid()  # a forked process must not continue the clients of its parent
+    idle = (each for each in clocks_in(state_vector).items() if _idle_clients.pop((process, *each), False))
+    return next(idle, (None,))[0]

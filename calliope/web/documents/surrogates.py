@@ -13,7 +13,6 @@ from calliope.web.documents.outlines import outlined
 
 _WIDE_IN_UTF8 = re.compile(rb"[\xf0-\xf4][\x80-\xbf]{3}")
 _WIDE = re.compile("[\U00010000-\U0010ffff]")
-_ESCAPE = re.compile(rb"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNORECASE)
 
 
 def divided_in(updates: Sequence[bytes]) -> set[tuple[int, int]]:
@@ -35,19 +34,6 @@ def with_halves_replaced(updates: Sequence[bytes]) -> Sequence[bytes]:
     """Return updates with two U+FFFD for each character that one of them divides."""
     divided = divided_in(updates)
     return [_replaced(update, divided) for update in updates] if divided else updates
-
-
-def with_whole_json(update: bytes) -> bytes:
-    """Return an update with U+FFFD for half a character in a format or an embed, which pycrdt refuses.
-
-    Yjs does the same in all other values when it encodes them.
-    """
-    mended = bytearray(update)
-    for form, start, stop in outlined(update).values:
-        if form == "json":
-            text = Reader(update, start).block()
-            mended[stop - len(text) : stop] = _ESCAPE.sub(lambda match: rb"\ufffd" if match[1] else match[0], text)
-    return update if mended == update else bytes(mended)
 
 
 def _halves(text: str, clock: int) -> Iterator[tuple[int, int]]:

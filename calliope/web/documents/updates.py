@@ -6,6 +6,7 @@ first, and a new `Doc` receives them as one.
 Pass stored updates as they are, not their merge: their outlines are known already.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from functools import wraps
 from itertools import pairwise
@@ -13,11 +14,11 @@ from typing import Any, ParamSpec, TypeVar
 
 from anyio import to_thread
 
-from calliope.web.documents.encoding import clocks_in, encoded_vector, number
+from calliope.web.documents.encoding import Reader, block, clocks_in, encoded_vector, number
 from calliope.web.documents.errors import DamagedError
 from calliope.web.documents.outlines import outlined
 from calliope.web.documents.stand_ins import StandIns
-from calliope.web.documents.surrogates import with_halves_replaced, with_whole_json
+from calliope.web.documents.surrogates import with_halves_replaced
 
 try:
     from pycrdt import Doc, get_update, merge_updates
@@ -32,6 +33,8 @@ EMPTY = b"\0\0"
 """The update that changes nothing."""
 
 _THREAD_BYTES_MIN = 16 * 1024
+_JSON_TOKEN = re.compile(rb'"(?:[^"\\]++|\\.)*+"|[-+.eE\d]+')
+_ESCAPE = re.compile(rb"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNORECASE)
 
 
 async def computed(updates: Sequence[bytes], function: Callable[[], T]) -> T:
@@ -63,7 +66,12 @@ def guarded(function: Callable[P, T]) -> Callable[P, T]:
 @guarded
 def admitted(update: bytes) -> bytes:
     """Return an update from outside as it can be stored. Raise `DamagedError` unless Yjs and pycrdt can read it."""
-    update = with_whole_json(update)
+    pieces, copied = list[bytes](), 0
+    for form, start, stop in outlined(update).values:
+        if form == "json":
+            pieces += [update[copied:start], block(_JSON_TOKEN.sub(_readable, Reader(update, start).block()))]
+            copied = stop
+    update = b"".join([*pieces, update[copied:]])
     merge_updates(update, EMPTY)
     return update
 
@@ -117,6 +125,16 @@ def compacted(*updates: bytes) -> bytes:
     except DamagedError:  # Yjs can still read some of these
         return merged(updates)
     return stand_ins.reveal(merge_updates(doc.get_update(), get_update(update, doc.get_state())))
+
+
+def _readable(match: re.Match[bytes]) -> bytes:
+    """Rewrite a text or a number in a format or an embed if pycrdt would refuse it.
+
+    Half a character becomes U+FFFD, as Yjs does it in all other values. A number keeps its value.
+    """
+    if (token := match[0]).isdigit() and len(token) <= 20 and 2**63 <= int(token) < 2**64:
+        return token + b".0"
+    return _ESCAPE.sub(lambda escape: rb"\ufffd" if escape[1] else escape[0], token)
 
 
 def _loads(updates: Sequence[bytes]) -> bool:

@@ -48,7 +48,12 @@ class Server:
 
 @contextmanager
 def uvicorn(
-    application: str, *options: str, workers: int = 1, environment: Mapping[str, str] = {}, preload: bool = False
+    application: str,
+    *options: str,
+    workers: int = 1,
+    environment: Mapping[str, str] = {},
+    preload: bool = False,
+    port: int = 0,
 ) -> Iterator[Server]:
     """Yield a server whose workers have all started.
 
@@ -58,8 +63,9 @@ def uvicorn(
         workers: the number of worker processes.
         environment: more environment variables. The server has a TMPDIR of its own, unless this sets one.
         preload: whether gunicorn imports the application once and forks uvicorn's workers.
+        port: the port of an earlier server, to restart it.
     """
-    with tempfile.TemporaryDirectory(prefix="asgi-") as folder, socket.create_server(("127.0.0.1", 0)) as listener:
+    with tempfile.TemporaryDirectory(prefix="asgi-") as folder, socket.create_server(("127.0.0.1", port)) as listener:
         descriptor, log_file = listener.fileno(), Path(folder, "log")
         if preload:
             command = ["gunicorn", "--preload", "-k", "uvicorn.workers.UvicornWorker", "--bind", f"fd://{descriptor}"]

@@ -13,4 +13,6 @@ def test_the_benchmark_reports_a_keystroke_loading_and_the_size():
     command = [sys.executable, "-m", "benchmarks.documents", "--edits", "100"]
     result = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=300)
     assert result.returncode == 0, result.stderr
-    assert all(title in result.stdout for title in ("A keystroke", "loading the document", "Size on disk"))
+    assert all(
+        title in result.stdout for title in ("A keystroke", "loading the document", "Size on disk", "A paragraph")
+    )

@@ -3,6 +3,7 @@
 documents.py    `Documents`: the ASGI endpoint; start here
 stored.py       `StoredDocuments`: how Python reads, changes, restores and deletes documents
 connection.py   one client, over any kind of WebSocket
+outbox.py       what waits for one client; pieces.py divides large updates for slow links
 rooms.py        the clients of one document in one process
 presence.py     the cursors and names of those clients
 document.py     one document on a shelf: its changes, compaction, versions and deletion

@@ -1,7 +1,6 @@
 """`Connection`: speaks y-websocket with one client, over any kind of WebSocket."""
 
 import logging
-from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Literal
 
@@ -15,6 +14,7 @@ from calliope.web.documents.checking import check_state_vector, outline_of
 from calliope.web.documents.document import Document, check_room, content_of
 from calliope.web.documents.errors import Code, DamagedError, TooLargeError
 from calliope.web.documents.messages import Kind, message, parsed
+from calliope.web.documents.outbox import Outbox
 from calliope.web.documents.presence import CLIENTS_MAX
 from calliope.web.documents.rooms import Room, Rooms
 from calliope.web.documents.updates import EMPTY, doc_or_none, merged, missing, state_vector_of
@@ -22,9 +22,11 @@ from calliope.web.documents.updates import EMPTY, doc_or_none, merged, missing, 
 Right = Literal["write", "read"]
 
 UNSENT_BYTES_MAX = 16 * 1024 * 1024
-"""A client is disconnected when this much waits for it. It catches up when it connects again."""
+"""A client is disconnected when this much waits beside its largest message. It catches up when it connects again."""
 
-_OVERHEAD_BYTES = 64
+SLOW_SECONDS = 25.0
+"""A connection that is lost after this time, but before the first exchange is complete, has probably hit a timeout."""
+
 _THREAD_BYTES_MIN = 16 * 1024
 _REASON_BYTES_MAX = 123
 
@@ -39,6 +41,7 @@ class Connection:
         send: sends a message; raises `OSError` when the client has left.
         right: what the client may do.
         right_after_pause: waits for some time, and returns what the client may do then.
+        is_browser: whether the client has sent an origin.
     """
 
     def __init__(
@@ -47,16 +50,16 @@ class Connection:
         send: Callable[[bytes], Awaitable[object]],
         right: Right,
         right_after_pause: Callable[[], Awaitable[Right | None]],
+        *,
+        is_browser: bool,
     ) -> None:
         self._receive = receive
-        self._send = send
+        self._outbox = Outbox(send, is_browser=is_browser)
         self._right = right
         self._right_after_pause = right_after_pause
         self._clocks: dict[int, int] = {}
         self._has_sent_presence = False
-        self._unsent = deque[bytes]()
-        self._unsent_bytes = 0
-        self._has_unsent = anyio.Event()
+        self._is_answer_due = right == "write"
         self._scope = anyio.CancelScope()
         self._closing: tuple[int, str] | None = None
 
@@ -64,7 +67,8 @@ class Connection:
         """Serve the client. Return the code and the reason to close with, or None if the client has left."""
         with rooms.joined(document, self) as room, single_error(), self._scope:
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._send_all)
+                tasks.start_soon(self._outbox.send_all)
+                tasks.start_soon(self._outbox.keep_alive)
                 tasks.start_soon(self._watch_right)
                 try:
                     await self._receive_all(room, document)
@@ -75,12 +79,10 @@ class Connection:
 
     def post(self, data: bytes) -> None:
         """Send a message after the earlier ones, without waiting."""
-        if self._unsent_bytes > UNSENT_BYTES_MAX:
+        if self._outbox.backlog_bytes > UNSENT_BYTES_MAX:
             self.end(Code.TOO_SLOW, "the client does not read fast enough")
-            return
-        self._unsent.append(data)
-        self._unsent_bytes += len(data) + _OVERHEAD_BYTES
-        self._has_unsent.set()
+        else:
+            self._outbox.post(data)
 
     def end(self, code: Code, reason: str) -> None:
         """Make `serve` return."""
@@ -92,6 +94,7 @@ class Connection:
         if self._right == "write":
             self.post(message(Kind.ASK, state_vector_of(content_of(room.entries))))
         room.show_presence(self)
+        began_at = anyio.current_time()
         try:
             while (data := await self._receive()) is not None:
                 await self._handle(room, *parsed(data))
@@ -99,15 +102,28 @@ class Connection:
         except (DamagedError, TooLargeError) as error:
             _log.warning("a message for %r is refused: %s", document.name, error)
             self.end(Code.DAMAGED if isinstance(error, DamagedError) else Code.TOO_LARGE, f"message refused: {error}")
+            return
+        if (self._is_answer_due or self._outbox.is_answering) and anyio.current_time() - began_at >= SLOW_SECONDS:
+            _log.warning(
+                "a client of %r was lost before it had synchronised. If its link is slow, start uvicorn with "
+                "--ws-ping-timeout 600, and see 'Large documents and slow links' in the manual",
+                document.name,
+            )
 
     async def _handle(self, room: Room, kind: Kind, content: bytes) -> None:
-        if kind is Kind.ASK:
+        if kind is Kind.ANSWER:
+            self._is_answer_due = False
+        if kind is Kind.ASK and self._outbox.is_answering:  # `resyncInterval` must not queue the document again
+            await room.refresh()
+            self.post(message(Kind.ANSWER, EMPTY))
+        elif kind is Kind.ASK:
             check_state_vector(content)
             await room.refresh()  # the answer must have all that another process has stored before
             self.post(message(Kind.ANSWER, missing(content_of(room.entries), content)))
         elif kind is Kind.PRESENCE:
-            room.take_presence(self, content, is_first=not self._has_sent_presence)
-            self._has_sent_presence = True
+            if not self._outbox.take_echo(content):
+                room.take_presence(self, content, is_first=not self._has_sent_presence)
+                self._has_sent_presence = True
         elif kind is Kind.ASK_PRESENCE:
             room.show_presence(self)
         elif kind is Kind.DENIED or content == EMPTY:
@@ -136,25 +152,11 @@ class Connection:
         self._clocks.update({client: new.stop for client, new in outline.clocks.items()})
         await room.store(update)
 
-    async def _send_all(self) -> None:
-        while True:
-            await self._has_unsent.wait()
-            self._has_unsent = anyio.Event()
-            while self._unsent:
-                data = self._unsent.popleft()
-                self._unsent_bytes -= len(data) + _OVERHEAD_BYTES
-                try:
-                    await self._send(data)
-                except OSError:
-                    return  # the client has left, but its last messages are still to be received
-
     async def _watch_right(self) -> None:
-        while (right := await self._right_after_pause()) == self._right:
+        while await self._right_after_pause() == self._right:
             pass
-        if right is None:
-            self.end(Code.FORBIDDEN, "the right to this document was withdrawn")
-        else:
-            self.end(Code.RECONNECT, "the right to this document has changed")
+        # The page may have a new token by now, so only its next connection can show that it has no right.
+        self.end(Code.RECONNECT, "the right to this document has ended or changed")
 
 
 def shortened_reason(reason: str) -> str:

@@ -5,6 +5,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from datetime import timedelta
+from typing import Literal
 from urllib.parse import unquote
 
 import anyio
@@ -16,6 +17,7 @@ from calliope.web.documents.connection import Connection, Right, shortened_reaso
 from calliope.web.documents.document import Versioning
 from calliope.web.documents.errors import Code
 from calliope.web.documents.journal_shelf import JournalShelf
+from calliope.web.documents.messages import HOCUSPOCUS, is_from_hocuspocus
 from calliope.web.documents.rooms import Rooms
 from calliope.web.documents.stored import StoredDocuments
 from calliope.web.lifespans import supervised
@@ -23,13 +25,19 @@ from calliope.web.origins import checked_origin
 from calliope.web.protocol import Receive, Scope, Send, header, raw_path_below_mount
 from calliope.web.stopping import until_stopped
 
-Decide = Callable[[Scope, str], Right | Awaitable[Right | None] | None]
+Decision = Literal["write", "read", "expired"] | None
+Decide = Callable[[Scope, str], Decision | Awaitable[Decision]]
 
 DECIDING_SECONDS = 10.0
 """How long the function of an application may take to decide."""
 
 CLOSING_SECONDS = 5.0
 """How long a client may take to accept the frame that closes its connection."""
+
+FIRST_MESSAGE_SECONDS = 1.0
+"""How long a refusal waits for the first message, which shows what kind of client this is."""
+
+_TOO_LARGE_FOR_SERVER = 1009
 
 _log = logging.getLogger("calliope.web.documents")
 
@@ -46,6 +54,7 @@ class Documents(StoredDocuments):
     Args:
         journal: an open journal, or a function that returns one to open, such as `lambda: Journal.open("notes.db")`.
         access: gets the ASGI scope of a client and the name; returns "write", "read" or None. It can be async.
+            "expired" refuses like None, but the client keeps trying, so that its page can renew a token.
             Without it, only Python reaches the documents.
         origins: other origins whose pages may connect, such as "https://app.example.org".
         recheck_seconds: how often `access` is asked again for each connection.
@@ -151,37 +160,60 @@ class Documents(StoredDocuments):
         try:
             document = self._document(unquote((raw_path_below_mount(scope) or "/")[1:], errors="strict"))
         except ValueError as error:
-            return Code.DAMAGED, shortened_reason(str(error))
+            return await _refusal(receive, Code.DAMAGED, str(error))
 
         async def received() -> bytes | str | None:
             event = await receive()
             if event["type"] != "websocket.receive":
+                if event.get("code") == _TOO_LARGE_FOR_SERVER:
+                    _log.warning(
+                        "changes to %r are too large for the web server; start uvicorn with --ws-max-size 50000000",
+                        document.name,
+                    )
                 return None
             data: bytes | None = event.get("bytes")
             return "" if data is None else data
 
         async def right_after_pause() -> Right | None:
             await anyio.sleep(self._recheck_seconds)
-            return await self._right(scope, document.name)
+            right = await self._right(scope, document.name)
+            return None if right == "expired" else right
 
         def sent(data: bytes) -> Awaitable[None]:
             return send({"type": "websocket.send", "bytes": data})
 
         try:
             if (right := await self._right(scope, document.name)) is None:
-                return Code.FORBIDDEN, "the application gives this client no right to this document"
-            return await Connection(received, sent, right, right_after_pause).serve(rooms, document)
+                reason = "the application gives this client no right to this document"
+                return await _refusal(receive, Code.FORBIDDEN, reason)
+            if right == "expired":
+                return await _refusal(receive, Code.EXPIRED, "the token or session has expired")
+            is_browser = header(scope, b"origin") is not None
+            connection = Connection(received, sent, right, right_after_pause, is_browser=is_browser)
+            return await connection.serve(rooms, document)
         except _UndecidedError:
             return Code.FAILED, "the application could not decide about access; see its log"
 
-    async def _right(self, scope: Scope, name: str) -> Right | None:
+    async def _right(self, scope: Scope, name: str) -> Decision:
         try:
             with anyio.fail_after(DECIDING_SECONDS):
                 decided = None if self._access is None else self._access(scope, name)
                 right = await decided if inspect.isawaitable(decided) else decided
-            if right not in ("write", "read", None):
-                raise TypeError(f"access must return 'write', 'read' or None, not {right!r:.100}")
+            if right not in ("write", "read", "expired", None):
+                raise TypeError(f"access must return 'write', 'read', 'expired' or None, not {right!r:.100}")
         except Exception as error:
             _log.exception("the access function failed, so a client of %r is disconnected", name)
             raise _UndecidedError from error
         return right
+
+
+async def _refusal(receive: Receive, code: Code, reason: str) -> tuple[int, str] | None:
+    """Return how to close. Hocuspocus has its name and its token in a message, so it seems to have neither."""
+    with anyio.move_on_after(FIRST_MESSAGE_SECONDS):
+        event = await receive()
+        if event["type"] != "websocket.receive":
+            return None
+        if is_from_hocuspocus(event.get("bytes") or b""):
+            _log.warning("a client is refused: %s", HOCUSPOCUS)
+            return Code.DAMAGED, HOCUSPOCUS
+    return code, shortened_reason(reason)

@@ -27,6 +27,7 @@ class Code(IntEnum):
     FAILED = 1011
     RECONNECT = 1012
     TOO_SLOW = 1013
+    EXPIRED = 4001
     DAMAGED = 4400
     FORBIDDEN = 4403
     DELETED = 4410

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import NamedTuple
 
-from calliope.web.documents.errors import TooLargeError
 from calliope.web.documents.messages import ABSENT, Presence
 
 CLIENTS_MAX = 64
@@ -50,15 +49,12 @@ class Presences:
         return [each for each, size in zip(owned, sizes, strict=True) if size <= SHARED_BYTES_MAX]
 
     def take(self, presences: Iterable[Presence], owner: object, now: float) -> list[Presence]:
-        """Note presences, and return those that are new.
-
-        Raises:
-            TooLargeError: the connection speaks for too many clients.
-        """
+        """Note presences, and return those that are new. A connection's clients above `CLIENTS_MAX` are left out."""
         new = {each.client: each for each in presences if self._is_new(each, owner)}
         if new and owner is not None:
-            if len(new.keys() | {client for client, each in self._known.items() if each.owner is owner}) > CLIENTS_MAX:
-                raise TooLargeError(f"a connection may send the presence of at most {CLIENTS_MAX} clients")
+            owned = {client for client, each in self._known.items() if each.owner is owner}
+            for client in [each for each in new if each not in owned][CLIENTS_MAX - len(owned) :]:
+                del new[client]
             self.has_news = True
         self._known.update({client: _Known(each, owner, now) for client, each in new.items()})
         return list(new.values())

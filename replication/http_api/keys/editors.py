@@ -74,13 +74,14 @@ class Editors:
                 replaced.clear()
                 check_covered(rights := await present_rights(request), document.name)
             except RefusedRequestError as error:
-                if isinstance(error, UndecidedError):  # the client must try again, and not give up
+                if isinstance(error, UndecidedError):
                     connection.end(Code.FAILED, str(error))
                 return None
             return _right_of(rights)
 
         with request.app[TOKEN].watched(lambda: loop.call_soon_threadsafe(replaced.set)):
-            connection = Connection(received, socket.send_bytes, _right_of(request[RIGHTS]), right_after_pause)
+            right, is_browser = _right_of(request[RIGHTS]), "Origin" in request.headers
+            connection = Connection(received, socket.send_bytes, right, right_after_pause, is_browser=is_browser)
             code, reason = await connection.serve(self._rooms, document) or (1000, "")
         with anyio.move_on_after(CLOSING_SECONDS) as closing:
             await socket.close(code=code, message=reason.encode())

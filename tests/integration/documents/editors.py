@@ -23,7 +23,7 @@ class Editor:
     def __init__(self, send, receive):
         self.send, self._receive = send, receive
         self.doc = Doc()
-        self.present, self.denials = {}, []
+        self.present, self.denials, self.received = {}, [], []
         self.code, self.is_synced = None, False
         self._updates = []
 
@@ -59,6 +59,7 @@ class Editor:
                 await self._take(await self._receive())
 
     async def _take(self, data: bytes | int) -> None:
+        self.received.append(data)
         if isinstance(data, int):
             self.code = data
         elif data[:2] == b"\0\0":

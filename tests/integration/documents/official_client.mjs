@@ -16,6 +16,19 @@ text(bob).insert(text(bob).length, " online");
 ada.connect();
 await until(() => text(ada).length === 24 && text(bob).length === 24 && nameAt(bob, ada) === "Ada");
 console.log(text(ada).toString(), "=", text(bob).toString());
-text(ada).insert(0, "x".repeat(9e6));
+
+// A large change comes in pieces, and takes effect at once.
+const sizes = [], lengths = [], images = (client) => client.doc.getArray("images");
+bob.ws.addEventListener("message", ({ data }) => sizes.push(data.byteLength));
+bob.doc.on("update", () => lengths.push(text(bob).length, images(bob).length));
+ada.doc.transact(() => {
+  text(ada).insert(3, "ü😀".repeat(1e5));
+  text(ada).delete(0, 2);
+  images(ada).push([..."abcdefgh"].map((letter) => letter.repeat(1e5)));
+});
+await until(() => JSON.stringify([text(ada), images(ada)]) === JSON.stringify([text(bob), images(bob)]));
+console.log(lengths.join(), Math.max(...sizes) < 6e5);
+
+text(ada).insert(0, "x".repeat(42e6));
 console.log((await new Promise((closed) => ada.on("closed", closed))).code, bob.wsconnected);
 process.exit(0);

@@ -117,6 +117,7 @@ async def test_the_changes_of_a_reader_are_neither_stored_nor_passed_on():
     ("options", "code"),
     [
         ({"user": ""}, 4403),
+        ({"user": "expired"}, 4001),
         ({"user": "admin"}, 1011),
         ({"origin": "https://evil.test"}, 403),
         ({"origin": "null"}, 403),
@@ -149,8 +150,8 @@ async def test_a_name_is_only_text(name):
         assert await documents.names() == [name]
 
 
-@pytest.mark.parametrize(("later", "code"), [(None, 4403), ("read", 1012)])
-async def test_a_withdrawn_right_ends_the_connection(later, code):
+@pytest.mark.parametrize(("later", "code"), [(None, 4403), ("expired", 4001), ("read", None)])
+async def test_a_withdrawn_right_ends_the_connection_and_the_next_one_decides(later, code):
     rights = ["write"]
 
     async def access(scope, name):
@@ -158,7 +159,9 @@ async def test_a_withdrawn_right_ends_the_connection(later, code):
 
     async with running(access=access, recheck_seconds=0.01) as documents, editor(documents) as ada:
         rights.append(later)
-        assert await ada.closed() == code
+        assert await ada.closed() == 1012
+        async with editor(documents) as again:
+            assert again.code == code
 
 
 def update_of(content: bytes, place: bytes = b"\1\4text", info: int = 4) -> bytes:
@@ -179,9 +182,7 @@ BAD = {
     "a BigInt that would become a number": update_of(b"\1\x7a" + (2**60).to_bytes(8, "big"), info=8),
     "huge count": framed(b"\0\2", b"\xff\xff\xff\xff\x0f"),
     "state vector": framed(b"\0\0", b"\xff\xff\xff\xff\x0f"),
-    "presence": framed(b"\1", b"\1\1\1\3{{{"),
-    "presence with NaN": framed(b"\1", framed(b"\1\1\1", b'{"a":NaN}')),
-    "presence of a number": framed(b"\1", b"\1\1\1\1" + b"7"),
+    "presence": framed(b"\1", b"\1\1\1\3{}"),
 }
 
 

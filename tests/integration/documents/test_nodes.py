@@ -129,15 +129,15 @@ async def test_a_ticket_opens_one_document_with_the_rights_of_its_token_until_th
             await bob.until(lambda: bob.denials and "a" in bob.text)
             assert await text_of(NodeDocuments(node), "team/a") == "a"
             access.replace(reader)
-            assert await ada.closed() == 4403
+            assert await ada.closed() == 1012
             await bob.send(b"\x09")
             assert await bob.closed() == 4400
 
 
 @pytest.mark.parametrize(
-    ("later", "code"), [(None, 4403), (Rights("write", "other/"), 4403), (Rights("read"), 1012), ("a fault", 1011)]
+    ("later", "code"), [(None, 1012), (Rights("write", "other/"), 1012), (Rights("read"), 1012), ("a fault", 1011)]
 )
-async def test_only_a_withdrawn_right_makes_an_editor_give_up(monkeypatch, later, code):
+async def test_an_editor_whose_right_ends_is_told_to_connect_again(monkeypatch, later, code):
     monkeypatch.setattr(editors, "RECHECK_SECONDS", 0.01)
     rights = [Rights("write")]
     async with (

@@ -9,10 +9,14 @@ import sys
 from pathlib import Path
 from urllib.request import urlopen
 
+import anyio
 import pytest
 
+from calliope import Journal
+from calliope.web.documents import Documents
 from tests.acceptance.browser import expect, opened_page
 from tests.asgi_server import ROOT, uvicorn
+from tests.integration.documents.editors import text_of
 
 PATIENCE_SECONDS = 120.0
 
@@ -42,7 +46,7 @@ def official_clients(folder: Path, *urls: str) -> list[str]:
     return result.stdout.splitlines()
 
 
-EXPECTED = ["offline before 😀 online = offline before 😀 online", "4413 true"]
+EXPECTED = ["offline before 😀 online = offline before 😀 online", "300022,8 true", "4413 true"]
 
 
 def test_the_official_client_works_with_calliope_node(tmp_path):
@@ -60,7 +64,7 @@ def test_the_official_client_works_with_calliope_node(tmp_path):
 def test_the_official_client_works_with_two_workers(tmp_path):
     environment = {"NOTES_JOURNAL": str(tmp_path / "notes.db")}
     with (
-        uvicorn("examples.notes.service:app", environment=environment) as first,
+        uvicorn("examples.notes.service:app", "--ws-max-size", "50000000", environment=environment) as first,
         uvicorn("examples.notes.service:app", environment=environment) as second,
     ):
         assert official_clients(tmp_path, f"{first.url}/notes", f"{second.url}/notes") == EXPECTED
@@ -106,6 +110,59 @@ def test_two_browsers_type_on_two_workers_while_one_is_killed(tmp_path):
             assert all(url.startswith((server.url, "data:")) for url in asked)
             ada.close()  # its console would report the next attempt to connect
             server.stop()  # with an open editor
+
+
+@pytest.mark.soak
+def test_two_browsers_type_through_an_expired_token_a_restart_and_an_offline_spell(tmp_path):
+    application, token, typed = "tests.integration.documents.token_service:app", tmp_path / "token", []
+    environment = {"NOTES_JOURNAL": str(tmp_path / "n.db"), "NOTES_TOKEN": str(token)}
+
+    def type_on():
+        for page in pages * 10:
+            typed.append(chr(0x4E00 + len(typed)))
+            page.keyboard.insert_text(typed[-1])
+
+    def agree():
+        for page in pages:
+            page.wait_for_function(f"document.querySelector('textarea').value.length === {len(typed)}")
+            expect(page.locator("#status")).to_have_text("connected")
+
+    async def stored():
+        async with Journal.open(tmp_path / "n.db") as journal:
+            return await text_of(Documents(journal), "public/plan")
+
+    token.write_text("first")
+    with opened_page("about:blank", PATIENCE_SECONDS) as blank:
+        ada, bob = pages = [blank.context.browser.new_page() for _ in range(2)]
+        with uvicorn(application, environment=environment) as server:
+            for page in pages:
+                page.set_default_timeout(PATIENCE_SECONDS * 1000)
+                page.goto(server.url)
+                page.locator("textarea").focus()
+            type_on()
+            agree()
+
+            bob.route("**/token", lambda route: route.abort())  # so this page reconnects with the expired token
+            token.write_text("second")
+            type_on()
+            expect(bob.locator("#status")).to_contain_text("not saved yet: the token or session has expired")
+            type_on()
+            bob.unroute("**/token")
+            agree()
+            type_on()
+        expect(ada.locator("#status")).to_contain_text("not saved yet")
+        ada.context.set_offline(True)
+        token.write_text("third")
+        type_on()
+        with uvicorn(application, environment=environment, port=int(server.url.rpartition(":")[2])):
+            expect(bob.locator("#status")).to_have_text("connected")
+            type_on()
+            expect(ada.locator("#status")).to_contain_text("not saved yet")
+            ada.context.set_offline(False)
+            agree()
+        first, second = [page.locator("textarea").input_value() for page in pages]
+    assert first == second == anyio.run(stored)
+    assert sorted(first) == typed
 
 
 def test_the_example_has_fewer_than_200_lines():

@@ -1,0 +1,116 @@
+"""Saving goes on through expired tokens, unusable presences, large messages and slow links."""
+
+from random import Random
+
+import pytest
+from pycrdt import Array, Doc, Text
+
+from calliope.web.documents import connection, document, messages, outbox, pieces
+from tests.integration.documents.editors import append, editor, framed
+from tests.integration.documents.test_endpoint import running
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+def small_pieces(monkeypatch):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 200)
+    monkeypatch.setattr(outbox, "WHOLE_BYTES_MAX", 400)
+    monkeypatch.setattr(outbox, "FIRST_ECHO_SECONDS", 0)
+
+
+@pytest.mark.parametrize("state", [b"{{{", b'{"a":NaN}', b"7", b'{"a":"%s"}' % (b"x" * 70_000)], ids=len)
+async def test_an_unusable_presence_is_left_out_and_saving_goes_on(state, caplog):
+    messages._report_once.cache_clear()
+    async with running() as documents, editor(documents) as ada, editor(documents) as bob:
+        for _ in range(2):
+            await ada.send(framed(b"\1", framed(b"\2\1\1", state) + b"\2\1\2{}"))
+        await ada.type("a")
+        await bob.until(lambda: bob.text)
+        assert bob.present == {2: {}}
+    assert caplog.text.count("a presence is not shown") == 1
+
+
+async def test_too_many_presences_are_left_out_and_saving_goes_on():
+    async with running() as documents, editor(documents) as ada, editor(documents) as bob:
+        for client in range(70):
+            await ada.show(client, 1, {})
+        await ada.type("a")
+        await bob.until(lambda: bob.text)
+        assert list(bob.present) == list(range(64))
+
+
+def test_a_whole_document_fits_into_one_message():
+    content = bytes(document.DOCUMENT_BYTES_MAX)
+    assert messages.parsed(framed(b"\0\1", content)) == (messages.Kind.ANSWER, content)
+
+
+async def test_a_client_gets_messages_while_its_upload_is_on_its_way(monkeypatch):
+    monkeypatch.setattr(outbox, "IDLE_SECONDS", 0.01)
+    async with running() as documents, editor(documents) as ada:
+        await ada.until(lambda: ada.received.count(b"\1\1\0") > 3)
+
+
+async def test_a_large_document_and_a_large_change_come_in_pieces(small_pieces, monkeypatch):
+    monkeypatch.setattr(connection, "UNSENT_BYTES_MAX", 1_000)
+    async with running() as documents:
+        await append(documents, "a😀" * 500)
+        async with editor(documents) as ada:
+            assert ada.text == "a😀" * 500
+            await append(documents, "b" * 2_000)
+            await ada.sync()
+            assert ada.text == "a😀" * 500 + "b" * 2_000
+            assert max(map(len, ada.received)) < 400
+
+
+async def test_a_browser_that_confirms_nothing_never_sees_half_a_document(small_pieces, monkeypatch):
+    monkeypatch.setattr(outbox, "ECHO_SECONDS", 0)
+    async with running() as documents:
+        await append(documents, "a" * 2_000)
+        async with editor(documents, origin="https://notes.test") as ada:
+            assert any(b"a" * 2_000 in each for each in ada.received)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_pycrdt_can_apply_the_pieces_one_by_one(small_pieces, seed):
+    random, docs = Random(seed), [Doc({"text": Text(), "list": Array()}, client_id=each) for each in (1, 2, 3, 4)]
+    *writers, reader = docs
+    for step in range(60):
+        doc, other = random.sample(writers, 2)
+        doc.apply_update(other.get_update())
+        doc["text"].insert(random.randint(0, len(doc["text"])), f"{step}." * random.choice([1, 1, 150]))
+        del doc["text"][random.randrange(len(doc["text"]))]
+        doc["list"].extend([f"{step:40}"] * random.choice([1, 9]))
+    for piece in pieces.pieces_in_order(doc.get_update()):
+        reader.apply_update(piece)
+    assert (str(reader["text"]), reader["list"].to_py()) == (str(doc["text"]), doc["list"].to_py())
+
+
+async def sent_after(documents, event, path="/plan", user=b"write"):
+    events, sent = [event, {"type": "websocket.connect"}], []
+
+    async def receive():
+        return events.pop()
+
+    async def send(event):
+        sent.append(event)
+
+    await documents({"type": "websocket", "path": path, "headers": [], "query_string": user}, receive, send)
+    return sent
+
+
+@pytest.mark.parametrize("options", [{}, {"path": "/"}, {"user": b""}])
+@pytest.mark.parametrize("data", [b"\4plan\2\0\0", b"\1a\2\0\1t\0054.8.0", b"\3abc\0\0\1\0"])
+async def test_the_refusal_of_hocuspocus_names_the_provider_to_use(options, data):
+    async with running() as documents:
+        closing = (await sent_after(documents, {"type": "websocket.receive", "bytes": data}, **options))[-1]
+    assert closing["code"] == 4400
+    assert closing["reason"].endswith(messages.HOCUSPOCUS)
+
+
+@pytest.mark.parametrize(("code", "remedy"), [(1009, "--ws-max-size"), (1005, "--ws-ping-timeout")])
+async def test_a_limit_of_the_web_server_is_logged_with_its_remedy(code, remedy, caplog, monkeypatch):
+    monkeypatch.setattr(connection, "SLOW_SECONDS", 0)
+    async with running() as documents:
+        await sent_after(documents, {"type": "websocket.disconnect", "code": code})
+    assert remedy in caplog.text

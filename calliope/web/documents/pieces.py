@@ -109,7 +109,7 @@ def _items(reader: Reader) -> Iterator[_Item]:
                 _place(reader, info, client, clock, set())
                 content = reader.index
                 length = _length(reader.text()) if info & 0x1F == _STRING else _content(reader, info & 0x1F)
-            item = _Item(client, clock, length, reader._data[start : reader.index])
+            item = _Item(client, clock, length, reader.since(start))
             if info & 0x1F in (_STRING, _ANY) and len(item.data) > PIECE_BYTES:
                 yield from _divided(item, content - start)
             elif info != _SKIPPED:

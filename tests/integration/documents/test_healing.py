@@ -2,11 +2,13 @@
 
 from random import Random
 
+import anyio
 import pytest
 from pycrdt import Array, Doc, Text
 
+from calliope.runtime.background_tasks import owned
 from calliope.web.documents import connection, document, messages, outbox, pieces
-from tests.integration.documents.editors import append, editor, framed
+from tests.integration.documents.editors import PATIENCE_SECONDS, append, editor, framed
 from tests.integration.documents.test_endpoint import running
 
 pytestmark = pytest.mark.anyio
@@ -69,6 +71,21 @@ async def test_a_browser_that_confirms_nothing_never_sees_half_a_document(small_
         await append(documents, "a" * 2_000)
         async with editor(documents, origin="https://notes.test") as ada:
             assert any(b"a" * 2_000 in each for each in ada.received)
+
+
+async def test_a_piece_is_sent_only_after_the_one_before_it_is_confirmed(small_pieces, monkeypatch):
+    monkeypatch.setattr(outbox, "ECHO_SECONDS", 600)
+    to_client, from_server = anyio.create_memory_object_stream(100)
+    box = outbox.Outbox(to_client.send, is_browser=True)
+    box.post(framed(b"\0\1", Doc({"text": Text("a" * 2_000)}).get_update()))
+    with to_client, from_server, anyio.fail_after(PATIENCE_SECONDS):
+        async with owned(box.send_all):
+            for _ in range(3):
+                departures = messages.presences_in(messages.parsed(await from_server.receive())[1])
+                await anyio.wait_all_tasks_blocked()
+                assert not from_server.statistics().current_buffer_used
+                assert box.take_echo(messages.encoded_presences(departures[1:]))
+                assert (await from_server.receive())[:2] == b"\0\2"
 
 
 @pytest.mark.parametrize("seed", range(10))

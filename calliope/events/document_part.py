@@ -19,7 +19,7 @@ class DocumentPart:
         part: the index of this part.
         parts: the number of parts.
         replaces: the entry makes the events of its stream up to this sequence number unnecessary.
-        label: describes a saved version.
+        label: describes a saved version, or marks the change of a restore.
     """
 
     kind: str

@@ -5,19 +5,22 @@ compact without a lock.
 Invariant: one `DELETED` entry makes the document deleted, whatever a concurrent writer adds.
 """
 
+import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from functools import partial
+from functools import lru_cache, partial
+from zlib import crc32
 
 from calliope.limits import RESERVED, checked_number, checked_text
+from calliope.web.documents.encoding import Reader
 from calliope.web.documents.errors import DocumentDeletedError, DocumentError, TooLargeError
 from calliope.web.documents.inventory import Inventory
 from calliope.web.documents.outlines import outlined
 from calliope.web.documents.restoring import way_back
 from calliope.web.documents.shelf import CHANGE, DELETED, STATE, Entry, OvertakenError, Shelf
-from calliope.web.documents.updates import compacted, computed
+from calliope.web.documents.updates import EMPTY, compacted, computed
 
 NAME_BYTES_MAX = 256
 """The longest name of a document or label of a version, in UTF-8 bytes."""
@@ -34,12 +37,13 @@ CHANGED_BYTES_MIN = 1024 * 1024
 PREFIX = f"{RESERVED}document"
 CONTENT = f"{PREFIX}:"
 
-_RESTORE = "restore"
 _ATTEMPTS_MAX = 200
 _CUT_BYTES_MAX = 40
 """How much a document grows at most when an item is divided: the second part names both its neighbours."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+_log = logging.getLogger("calliope.web.documents")
 
 
 @dataclass(frozen=True)
@@ -100,6 +104,10 @@ class Document:
         if any(entry.kind == DELETED for entry in entries):
             await self._purge()  # completes an interrupted deletion, and removes what concurrent writers added
             raise DocumentDeletedError(f"the document {self.name!r} was deleted, and its name cannot be used again")
+        restores: dict[str, Entry] = {}
+        for entry in entries:
+            if entry.label and _client_of(restores.setdefault(entry.label, entry)) != _client_of(entry):
+                _warn_of_two_restores(self.name, entry.id)
         return entries
 
     async def change(self, update: bytes, known: Sequence[Entry], *, is_restore: bool = False) -> None:
@@ -109,7 +117,7 @@ class Document:
             DocumentError: the document has no room for it.
             OvertakenError: it is a restore, and there may have been another one since `known`.
         """
-        before = known
+        before, label = known, _restore_label(known) if is_restore else ""
         for attempt in range(_ATTEMPTS_MAX):
             await check_room(stored := updates_in(known), update)
             if not known:
@@ -120,7 +128,7 @@ class Document:
             may_fill = sum(map(len, stored)) + 256 * len(update) > DOCUMENT_BYTES_MAX * 3 // 4
             try:
                 seen = known if is_restore or may_fill else None
-                await self.shelf.add(self.list_id, CHANGE, update, label=_RESTORE if is_restore else "", seen=seen)
+                await self.shelf.add(self.list_id, CHANGE, update, label=label, seen=seen)
             except OvertakenError:
                 known, ids = await self.entries(known), {each.id for each in before}
                 if is_restore and any(each.label or each.kind == STATE for each in known if each.id not in ids):
@@ -141,9 +149,13 @@ class Document:
                 return
         raise self._busy_error()
 
-    async def compact_if_due(self, known: Sequence[Entry]) -> None:
-        """Replace the entries by one if `known`, a recent result of `entries`, has many."""
-        if _is_due(known) and _is_due(entries := await self.entries(known)):
+    async def compact_if_due(self, known: Sequence[Entry], *, early: bool = False) -> None:
+        """Replace the entries by one if `known`, a recent result of `entries`, has many.
+
+        `early` is for a writer that reads all entries for each change. An entry costs it about as much as a kilobyte.
+        """
+        count = min(CHANGES_MAX, 50 + sum(map(len, updates_in(known))) // 1024) if early else CHANGES_MAX
+        if _is_due(known, count) and _is_due(entries := await self.entries(known), count):
             await self.shelf.add(self.list_id, STATE, await _state_of(entries), replacing=entries)
             await self.entries(entries)  # the state must not outlive a concurrent deletion
 
@@ -200,7 +212,7 @@ class Document:
             if only_if_due and self.shelf.now() < self._next_version_at:
                 return
             state, last = await _state_of(entries), await self.shelf.data_of(list_id, kept[-1].id) if kept else None
-            if last and await computed([last, state], partial(_are_equal, last, state)):
+            if last is not None and await computed([last, state], partial(_are_equal, last or EMPTY, state)):
                 return
             with suppress(OvertakenError):
                 oldest = kept[: max(len(kept) + 1 - self._versioning.kept, 0)]
@@ -244,15 +256,30 @@ async def _state_of(entries: Sequence[Entry]) -> bytes:
     return await computed(updates := updates_in(entries), partial(compacted, *updates))
 
 
+def _restore_label(known: Sequence[Entry]) -> str:
+    """Restores get the same label if they follow the same restores, which means that neither has seen the other."""
+    return f"restore-{crc32(repr(sorted(each.id for each in known if each.label)).encode()):x}"
+
+
+def _client_of(restore: Entry) -> int | None:
+    reader = Reader(restore.data)
+    return reader.number() if reader.number() and reader.number() else None  # after the counts of clients and items
+
+
+@lru_cache(1024)  # once for each entry
+def _warn_of_two_restores(name: str, entry_id: str) -> None:
+    _log.warning("two nodes restored %r at the same time, so passages may appear twice; restore it again", name)
+
+
 def _are_equal(first: bytes, second: bytes) -> bool:
     return Inventory(first).has(second) and Inventory(second).has(first)
 
 
-def _is_due(entries: Sequence[Entry]) -> bool:
+def _is_due(entries: Sequence[Entry], count: int) -> bool:
     state = max((len(entry.data) for entry in entries if entry.kind == STATE), default=0)
     changed = sum(len(entry.data) for entry in entries) - state
     is_overfull = changed > 0 and state + changed > DOCUMENT_BYTES_MAX
-    return len(entries) >= CHANGES_MAX or changed > max(state, CHANGED_BYTES_MIN) or is_overfull
+    return len(entries) >= count or changed > max(state, CHANGED_BYTES_MIN) or is_overfull
 
 
 def _version_of(origin: str, entry: Entry) -> Version:

@@ -47,7 +47,8 @@ def way_back(stored: Sequence[bytes], version: bytes) -> bytes | None:
     Raises:
         DocumentError: the result would differ from the version.
     """
-    stand_ins, start = StandIns(), with_halves_replaced([version, *stored])[0]
+    # In the merge, two deletions of half an emoji are one, so that emoji can come back.
+    stand_ins, start = StandIns(), with_halves_replaced([version, merged(stored)])[0]
     present = compacted(start, *stored)
     roots, hidden = list(doc_of(present).keys()), stand_ins.hide(present)
     if _content(hidden, roots) == _content(stand_ins.hide(version), roots):
@@ -60,7 +61,7 @@ def way_back(stored: Sequence[bytes], version: bytes) -> bytes | None:
 
 def _undone(start: bytes, present: bytes, roots: list[str]) -> bytes:
     """Undo one deleted item at a time, because pycrdt brings back several in a random order."""
-    doc = Doc[Any](client_id=_LONG_CLIENT + secrets.randbelow(_LONG_CLIENT), skip_gc=True)
+    doc: Any = Doc(client_id=_LONG_CLIENT + secrets.randbelow(_LONG_CLIENT), skip_gc=True)
     load(doc, [start])
     old, scopes = clocks_in(doc.get_state()), [doc.get(root, type=Map) for root in roots]
     doc.apply_update(missing([present], doc.get_state()))

@@ -66,7 +66,7 @@ class StoredDocuments:
         draft.warn_of_subdocuments(name, update)
         if update:
             await document.change(update, entries := await document.entries(entries))
-            await document.compact_if_due(await document.entries(entries))
+            await document.compact_if_due(await document.entries(entries), early=True)
         draft.release()
 
     async def names(self, prefix: str = "") -> list[str]:

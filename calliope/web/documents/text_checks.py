@@ -38,7 +38,7 @@ def _replace(text: Text, key: Any, value: Any = None) -> None:
         _check_indexes(text, key, key + 1)
 
 
-def _check_indexes(text: Text, *indexes: int | None) -> None:
+def _check_indexes(text: Text | XmlText, *indexes: int | None) -> None:
     length = len(text)
     if not (inner := [index for index in indexes if index and 0 < index < length]):
         return

@@ -72,15 +72,21 @@ class KeyShelf:
         """See `Shelf`."""
         entry, replaced = Entry(secrets.token_hex(8), kind, data, label, self.now()), {each.id for each in replacing}
 
+        unseen = set[str]()
+
         def change(elements: ORSet[Any]) -> None:
-            if seen is not None and {each[1] for each in elements} - {each.id for each in seen}:
-                raise OvertakenError
+            if seen is not None:
+                unseen.update({each[1] for each in elements} - {each.id for each in seen})
+            if unseen:
+                return  # `update` now waits until these are durable, so that the caller's next read has them
             if replaced:
                 _remove(elements, replaced)
             for index, part in enumerate(parts_of(data)):
                 elements.add((entry.timestamp, entry.id, index, kind, label, part))
 
         await self._replicator.update(list_id, ORSet[Any], change)
+        if unseen:
+            raise OvertakenError
         return entry
 
     async def watch(self, list_id: str, known: Sequence[Entry], on_change: Callable[[], object]) -> None:

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
+from pycrdt import Text
 
 from calliope.web.documents import DocumentDeletedError, document
 from replication import Node
@@ -63,6 +64,28 @@ async def test_separated_sites_keep_editing_and_compacting_and_then_agree(monkey
         assert await a.replicator.keys().run_collect() == []
         await NodeDocuments(b).restore("team/plan", version)
         await ada.until(lambda: len(ada.text) == 1_000_000)
+
+
+@pytest.mark.parametrize(("other", "length"), [(0, 3), (1, 9)], ids=["one version", "two versions"])
+async def test_separated_sites_restore_once_or_warn(caplog, other, length):
+    async with two_sites() as (network, a, b, _, _):
+        here, there, versions = NodeDocuments(a), NodeDocuments(b), []
+        for word in ("one", "two"):
+            await append(here, word)
+            versions.append(await here.save_version("plan", word))
+        async with here.edit("plan") as doc:
+            doc.get("text", type=Text).clear()
+
+        async def has_entries(count):
+            return len(await KeyShelf(b).read("calliope:document:plan")) == count
+
+        await eventually(lambda: has_entries(3))
+        network.cut("a", "b")
+        await here.restore("plan", versions[0])
+        await there.restore("plan", versions[other])
+        network.heal()
+        await eventually(lambda: has_entries(5))
+        assert (len(await text_of(there)), "restore it again" in caplog.text) == (length, bool(other))
 
 
 async def test_a_deletion_wins_against_changes_at_a_separated_site():

@@ -78,7 +78,7 @@ def _undone(start: bytes, present: bytes, roots: list[str]) -> bytes:
         while undoing.can_undo():
             undoing.undo()
         del undoing
-    return doc.get_update(before)
+    return bytes(doc.get_update(before))
 
 
 def _removed_items(start: bytes, whole: bytes, old: dict[int, int]) -> Iterator[Span]:

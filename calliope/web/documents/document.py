@@ -5,14 +5,22 @@ compact without a lock.
 Invariant: one `DELETED` entry makes the document deleted, whatever a concurrent writer adds.
 """
 
+import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache, partial
+from zlib import crc32
 
 from calliope.limits import RESERVED, checked_number, checked_text
+from calliope.web.documents.encoding import Reader
 from calliope.web.documents.errors import DocumentDeletedError, DocumentError, TooLargeError
-from calliope.web.documents.shelf import CHANGE, DELETED, STATE, Entry, Shelf
-from calliope.web.documents.updates import compacted, merged
+from calliope.web.documents.inventory import Inventory
+from calliope.web.documents.outlines import outlined
+from calliope.web.documents.restoring import way_back
+from calliope.web.documents.shelf import CHANGE, DELETED, STATE, Entry, OvertakenError, Shelf
+from calliope.web.documents.updates import EMPTY, compacted, computed
 
 NAME_BYTES_MAX = 256
 """The longest name of a document or label of a version, in UTF-8 bytes."""
@@ -29,7 +37,13 @@ CHANGED_BYTES_MIN = 1024 * 1024
 PREFIX = f"{RESERVED}document"
 CONTENT = f"{PREFIX}:"
 
+_ATTEMPTS_MAX = 200
+_CUT_BYTES_MAX = 40
+"""How much a document grows at most when an item is divided: the second part names both its neighbours."""
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+_log = logging.getLogger("calliope.web.documents")
 
 
 @dataclass(frozen=True)
@@ -90,56 +104,86 @@ class Document:
         if any(entry.kind == DELETED for entry in entries):
             await self._purge()  # completes an interrupted deletion, and removes what concurrent writers added
             raise DocumentDeletedError(f"the document {self.name!r} was deleted, and its name cannot be used again")
+        restores: dict[str, Entry] = {}
+        for entry in entries:
+            if entry.label and _client_of(restores.setdefault(entry.label, entry)) != _client_of(entry):
+                _warn_of_two_restores(self.name, entry.id)
         return entries
 
-    async def change(self, update: bytes, known: Sequence[Entry]) -> None:
-        """Store an update durably. `known` is a recent result of `entries`."""
-        if known and self.shelf.now() >= self._next_version_at:
-            await self.keep_version(known, only_if_due=True)
-        elif not known:
-            self._next_version_at = self.shelf.now() + self._interval
-        await self.shelf.add(self.list_id, CHANGE, update)
+    async def change(self, update: bytes, known: Sequence[Entry], *, is_restore: bool = False) -> None:
+        """Store an update durably. `known` is a recent result of `entries`.
 
-    async def compact_if_due(self, known: Sequence[Entry]) -> None:
-        """Replace the entries by one if `known`, a recent result of `entries`, has many."""
-        if _is_due(known) and _is_due(entries := await self.entries(known)):
-            await self.shelf.add(self.list_id, STATE, compacted(content_of(entries)), replacing=entries)
+        Raises:
+            DocumentError: the document has no room for it.
+            OvertakenError: it is a restore, and there may have been another one since `known`.
+        """
+        before, label = known, _restore_label(known) if is_restore else ""
+        for attempt in range(_ATTEMPTS_MAX):
+            await check_room(stored := updates_in(known), update)
+            if not known:
+                self._next_version_at = self.shelf.now() + self._interval
+            elif not attempt and (is_restore or self.shelf.now() >= self._next_version_at):
+                await self._keep_version(known, only_if_due=not is_restore)
+            # Typing far below the limit has no condition, or the workers of a busy document would hinder each other.
+            may_fill = sum(map(len, stored)) + 256 * len(update) > DOCUMENT_BYTES_MAX * 3 // 4
+            try:
+                seen = known if is_restore or may_fill else None
+                await self.shelf.add(self.list_id, CHANGE, update, label=label, seen=seen)
+            except OvertakenError:
+                known, ids = await self.entries(known), {each.id for each in before}
+                if is_restore and any(each.label or each.kind == STATE for each in known if each.id not in ids):
+                    raise
+            else:
+                return
+        raise self._busy_error()
+
+    async def restore(self, version: Version | str) -> None:
+        """Give the document the content of a version, unless it has that content."""
+        content = await self.content_at(version)
+        for _ in range(_ATTEMPTS_MAX):
+            stored = updates_in(entries := await self.entries())
+            with suppress(OvertakenError):
+                if update := await computed([*stored, content], partial(way_back, stored, content)):
+                    await self.change(update, entries, is_restore=True)
+                    await self.compact_if_due(await self.entries(entries))
+                return
+        raise self._busy_error()
+
+    async def compact_if_due(self, known: Sequence[Entry], *, early: bool = False) -> None:
+        """Replace the entries by one if `known`, a recent result of `entries`, has many.
+
+        `early` is for a writer that reads all entries for each change. An entry costs it about as much as a kilobyte.
+        """
+        count = min(CHANGES_MAX, 50 + sum(map(len, updates_in(known))) // 1024) if early else CHANGES_MAX
+        if _is_due(known, count) and _is_due(entries := await self.entries(known), count):
+            await self.shelf.add(self.list_id, STATE, await _state_of(entries), replacing=entries)
             await self.entries(entries)  # the state must not outlive a concurrent deletion
-
-    async def keep_version(self, entries: Sequence[Entry], *, only_if_due: bool = False) -> None:
-        """Save entries as an automatic version, and remove the oldest versions."""
-        list_id = self._version_lists["auto"]
-        kept = await self.shelf.read(list_id)
-        last_at = (kept[-1] if kept else entries[0]).timestamp
-        if not only_if_due or self.shelf.now() >= last_at + self._interval:
-            oldest = kept[: max(len(kept) + 1 - self._versioning.kept, 0)]
-            last_at = (await self.shelf.add(list_id, STATE, compacted(content_of(entries)), replacing=oldest)).timestamp
-            await self.entries(entries)
-        self._next_version_at = last_at + self._interval
 
     async def save_version(self, label: str) -> Version:
         """Save the content as a version that stays."""
         checked_text("label", label, NAME_BYTES_MAX)
         entries = await self.entries()
-        entry = await self.shelf.add(self._version_lists["saved"], STATE, compacted(content_of(entries)), label=label)
+        entry = await self.shelf.add(self._version_lists["saved"], STATE, await _state_of(entries), label=label)
         await self.entries(entries)
         return _version_of("saved", entry)
 
-    async def versions(self) -> dict[Version, bytes]:
-        """Return the versions with their content, the newest first."""
+    async def versions(self) -> list[Version]:
+        """Return the versions, the newest first."""
         found = [
-            (_version_of(origin, entry), entry.data)
+            (origin, entry)
             for origin, list_id in self._version_lists.items()
-            for entry in await self.shelf.read(list_id)
+            for entry in await self.shelf.heads(list_id)
         ]
-        await self.entries()
-        return dict(sorted(found, key=lambda each: each[0].timestamp)[::-1])
+        if any(entry.kind == DELETED for entry in await self.shelf.heads(self.list_id)):
+            await self.entries()  # raises
+        return sorted((_version_of(*each) for each in found), key=lambda each: each.timestamp)[::-1]
 
     async def content_at(self, version: Version | str) -> bytes:
         """Return the content of a version."""
         wanted = version.id if isinstance(version, Version) else version
-        for each, content in (await self.versions()).items():
-            if each.id == wanted:
+        if any(each.id == wanted for each in await self.versions()):
+            origin, _, entry_id = wanted.partition("-")
+            if content := await self.shelf.data_of(self._version_lists[origin], entry_id):
                 return content
         raise DocumentError(f"the document {self.name!r} has no version {wanted!r:.100}; `versions` lists them")
 
@@ -156,35 +200,86 @@ class Document:
     def _interval(self) -> int:
         return self._versioning.interval // timedelta(microseconds=1)
 
+    def _busy_error(self) -> DocumentError:
+        return DocumentError(f"other writers kept changing the document {self.name!r}; nothing was changed, try again")
+
+    async def _keep_version(self, entries: Sequence[Entry], *, only_if_due: bool) -> None:
+        """Save entries as an automatic version unless the last one has them, and remove the oldest versions."""
+        list_id = self._version_lists["auto"]
+        for _ in range(_ATTEMPTS_MAX):
+            kept = await self.shelf.heads(list_id)
+            self._next_version_at = (kept[-1] if kept else entries[0]).timestamp + self._interval
+            if only_if_due and self.shelf.now() < self._next_version_at:
+                return
+            state, last = await _state_of(entries), await self.shelf.data_of(list_id, kept[-1].id) if kept else None
+            if last is not None and await computed([last, state], partial(_are_equal, last or EMPTY, state)):
+                return
+            with suppress(OvertakenError):
+                oldest = kept[: max(len(kept) + 1 - self._versioning.kept, 0)]
+                added = await self.shelf.add(list_id, STATE, state, replacing=oldest, seen=kept)
+                self._next_version_at = added.timestamp + self._interval
+                await self.entries(entries)
+                return
+        raise self._busy_error()
+
     async def _purge(self) -> None:
         for list_id in (self.list_id, *self._version_lists.values()):
-            entries = await self.shelf.read(list_id)
+            entries = await self.shelf.heads(list_id)
             if any(entry.kind != DELETED for entry in entries):
                 await self.shelf.add(list_id, DELETED, b"", replacing=entries)
         await self.shelf.delete_presence(self.presence_id)
 
 
-def content_of(entries: Sequence[Entry]) -> bytes:
-    """Return the update that has all entries."""
-    return merged([entry.data for entry in entries])
+def updates_in(entries: Sequence[Entry]) -> list[bytes]:
+    """Return the updates of entries."""
+    return [entry.data for entry in entries]
 
 
-def check_room(entries: Sequence[Entry], update: bytes) -> None:
+async def check_room(stored: Sequence[bytes], update: bytes) -> None:
     """Raise `TooLargeError` unless a document has room for an update, or does not grow by it.
 
     A deletion can enlarge a document too: it divides items, and it is kept even if its items never arrive.
     """
-    if sum(len(entry.data) for entry in entries) + len(update) > DOCUMENT_BYTES_MAX:
-        content = content_of(entries)
-        size = len(compacted(merged([content, update])))
-        if size > DOCUMENT_BYTES_MAX and size > len(compacted(content)):
+    updates = [*stored, update]
+    if sum(map(len, updates)) * _CUT_BYTES_MAX > DOCUMENT_BYTES_MAX:
+        await computed(updates, partial(_check_size, updates))
+
+
+def _check_size(updates: Sequence[bytes]) -> None:
+    if sum(len(each) + _CUT_BYTES_MAX * outlined(each).new_cuts for each in updates) > DOCUMENT_BYTES_MAX:
+        size = len(compacted(*updates))
+        if size > DOCUMENT_BYTES_MAX and size > len(compacted(*updates[:-1])):
             raise TooLargeError(f"a document may have at most {DOCUMENT_BYTES_MAX} bytes, not {size}")
 
 
-def _is_due(entries: Sequence[Entry]) -> bool:
+async def _state_of(entries: Sequence[Entry]) -> bytes:
+    return await computed(updates := updates_in(entries), partial(compacted, *updates))
+
+
+def _restore_label(known: Sequence[Entry]) -> str:
+    """Restores get the same label if they follow the same restores, which means that neither has seen the other."""
+    return f"restore-{crc32(repr(sorted(each.id for each in known if each.label)).encode()):x}"
+
+
+def _client_of(restore: Entry) -> int | None:
+    reader = Reader(restore.data)
+    return reader.number() if reader.number() and reader.number() else None  # after the counts of clients and items
+
+
+@lru_cache(1024)  # once for each entry
+def _warn_of_two_restores(name: str, entry_id: str) -> None:
+    _log.warning("two nodes restored %r at the same time, so passages may appear twice; restore it again", name)
+
+
+def _are_equal(first: bytes, second: bytes) -> bool:
+    return Inventory(first).has(second) and Inventory(second).has(first)
+
+
+def _is_due(entries: Sequence[Entry], count: int) -> bool:
     state = max((len(entry.data) for entry in entries if entry.kind == STATE), default=0)
     changed = sum(len(entry.data) for entry in entries) - state
-    return len(entries) >= CHANGES_MAX or changed > max(state, CHANGED_BYTES_MIN)
+    is_overfull = changed > 0 and state + changed > DOCUMENT_BYTES_MAX
+    return len(entries) >= count or changed > max(state, CHANGED_BYTES_MIN) or is_overfull
 
 
 def _version_of(origin: str, entry: Entry) -> Version:

@@ -7,6 +7,7 @@ from datetime import datetime
 import anyio
 
 from calliope.journal import Journal
+from calliope.limits import RESERVED
 from calliope.runtime.instants import datetime_of
 from calliope.stores.record import Selection
 from calliope.streams.backwards import page_backwards
@@ -34,7 +35,7 @@ class Activity:
         counts: the number of events in each of `STEPS` equal parts of the period, the oldest first.
         is_complete: False: the period was shortened, and may have more events at its very start.
         types: the most frequent types of the period, each with its number of events.
-        newest: the time of the last event, or None if the journal has none.
+        newest: the time of the last event, or None if the counting has met none.
     """
 
     seconds: float
@@ -44,8 +45,10 @@ class Activity:
     newest: datetime | None
 
 
-async def activity_of(journal: Journal) -> Activity:
+async def activity_of(journal: Journal, *, hides_own: bool = False) -> Activity:
     """Count the events of the last hour, or of the shorter period that has the newest `EVENTS_MAX` events.
+
+    `hides_own` leaves out the streams that Calliope writes for itself.
 
     Raises:
         CorruptRecordError: one of these events is damaged.
@@ -54,12 +57,16 @@ async def activity_of(journal: Journal) -> Activity:
     start, ends_at = now - PERIOD_SECONDS * 1_000_000, anyio.current_time() + READ_SECONDS
     found: list[tuple[int, str]] = []
     is_complete = True
-    while end and (not found or found[-1][0] >= start):
-        if found and (len(found) >= EVENTS_MAX or anyio.current_time() > ends_at):
-            start, is_complete = min(found[-1][0], now - 1_000), False
+    reached: int | None = None  # the time of the last event that was read, even if it is hidden
+    while end and (reached is None or reached >= start):
+        if reached is not None and (len(found) >= EVENTS_MAX or anyio.current_time() > ends_at):
+            start, is_complete = min(reached, now - 1_000), False
             break
         records, end = await page_backwards(journal.store, Selection(), until=end, limit=_PAGE_RECORDS)
-        found += [(record.timestamp, record.type.name) for record in records]
+        for record in records:
+            reached = record.timestamp
+            if not (hides_own and record.stream_id.startswith(RESERVED)):
+                found.append((record.timestamp, record.type.name))
     counts, types = [0] * STEPS, Counter[str]()
     for timestamp, name in found:
         if timestamp >= start:  # the clock of a writer may be ahead: its events count as the newest

@@ -13,6 +13,7 @@ from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.inspection.newest import newest_of_stream
 from calliope.journal import Journal
+from calliope.limits import RESERVED
 from calliope.stores.record import position_of_minted_id
 
 NEAR_EVENTS = 10_000
@@ -67,9 +68,18 @@ async def related_records(journal: Journal, record: RecordedEvent[UntypedEvent])
     return Related(await _cause_of(journal, record), effects)
 
 
-async def neighbours_of(journal: Journal, record: RecordedEvent[UntypedEvent], prefix: str = "") -> Neighbours:
-    """Return the neighbours of an event among the streams with a prefix. Damaged records are logged and left out."""
-    before, after = [await _near(journal, record.position, step, lambda _: True, 1, prefix) for step in (-1, 1)]
+async def neighbours_of(
+    journal: Journal, record: RecordedEvent[UntypedEvent], prefix: str = "", *, hides_own: bool = False
+) -> Neighbours:
+    """Return the neighbours of an event among the streams with a prefix. Damaged records are logged and left out.
+
+    With `hides_own`, the neighbours of an application's event are events of the application too.
+    """
+
+    def is_shown(other: RecordedEvent[UntypedEvent]) -> bool:
+        return not hides_own or record.stream_id.startswith(RESERVED) or not other.stream_id.startswith(RESERVED)
+
+    before, after = [await _near(journal, record.position, step, is_shown, 1, prefix) for step in (-1, 1)]
     number = record.sequence_number
     try:
         near = await newest_of_stream(journal, record.stream_id, limit=3, before=number + 2)

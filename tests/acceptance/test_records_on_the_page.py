@@ -16,8 +16,8 @@ pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed w
 async def test_a_reader_gets_from_the_overview_to_the_fields_of_a_record(tmp_path):
     def look(url: str) -> None:
         with opened_page(f"{url}/ui", 60) as page:
-            page.get_by_role("link", name="1 record").click()
-            page.get_by_role("link", name="things").click()
+            page.get_by_role("link", name="1 record", exact=True).click()
+            page.get_by_role("link", name="things", exact=True).click()
             expect(page.get_by_role("cell", name="<b>Mill</b>")).to_be_visible()
             page.get_by_role("link", name=mill).click()
             expect(page.locator("dt:text-is('notes') + dd")).to_have_text('a "loose" valve')

@@ -99,7 +99,7 @@ class Program:
         failed = JobFailed("report", MORNING, "OSError: no printer", 3)
         await journal.event_stream("calliope:job:office:report", JobFailed).persist(failed)
         await Timers(journal, "reminders").set("tea", at=MORNING)
-        deadline = DeadlineSet("id", "payment", MORNING, Carried("Overdue", 1, {}))
+        deadline = DeadlineSet("id", "<b>payment</b>", MORNING, Carried("Overdue", 1, {}))
         await journal.event_stream("calliope:process:pay:17", DeadlineSet).persist(
             deadline, metadata={"process": "pay"}
         )
@@ -151,13 +151,29 @@ def test_a_user_finds_out_why_a_projection_stands_still_and_resumes_it(page, pro
     expect(notice.locator("pre").first).to_have_text("KeyError: '<b>chair</b>'")  # the reason comes first
     notice.get_by_role("button", name="Retry").click()
     expect(notice).to_contain_text("The retry failed too.")
-    expect(page.get_by_role("row", name=re.compile("pay: 17"))).to_contain_text("payment:")
     program.prices["<b>chair</b>"] = 80
     notice.get_by_role("button", name="Retry").click()
     expect(page.get_by_text("No event is parked.")).to_be_visible()
     page.once("dialog", lambda question: question.accept())
     page.get_by_role("button", name="Rebuild").click()
     expect(page.get_by_text("The last rebuild failed: AtLeastOnce cannot be rebuilt")).to_be_visible()
+
+
+@in_one_scheme
+def test_a_user_reaches_the_timeline_of_a_process_from_its_state_and_from_its_hidden_stream(page):
+    page.get_by_role("link", name="Processes").click()
+    page.locator("[data-name=Waiting] a").click()
+    expect(page.get_by_role("heading", name="Waiting processes of pay")).to_be_visible()
+    expect(page.get_by_role("row", name="17 pay")).to_contain_text("<b>payment</b>:")
+    page.get_by_role("link", name="17", exact=True).click()
+    expect(page.locator(".timeline")).to_contain_text("Set the deadline <b>payment</b>")
+    expect(page.locator(".timeline time").last).to_contain_text(re.compile("2029|2030"))  # in any time zone
+    page.get_by_role("link", name="Streams").click()
+    expect(page.locator("td.title")).to_have_text(["chat", "order-0", "order-1", "order-2"])
+    page.get_by_label("Calliope's own streams").check()
+    page.get_by_role("link", name="calliope:process:pay:17").click()
+    page.get_by_role("link", name="Show the timeline").click()
+    expect(page.locator("dl")).to_contain_text("Waiting")
 
 
 def test_a_user_searches_events_and_follows_causes_and_states(page):
@@ -294,7 +310,7 @@ def test_the_page_fits_on_a_phone(program):
     with opened_page(f"{program.url}/ui", PATIENCE_SECONDS, viewport={"width": 360, "height": 700}) as page:
         page.get_by_label("Token").fill(TOKEN)
         page.get_by_role("button", name="Open").click()
-        for view in ("Overview", "Events", "Streams", "Views and processes", "Jobs", "Replicas"):
+        for view in ("Overview", "Events", "Streams", "Processes", "Workers", "Jobs", "Replicas"):
             page.locator("nav").get_by_role("link", name=re.compile(f"^{view}")).click()
             expect(page.get_by_role("heading", name=view, exact=True)).to_be_visible()
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), view

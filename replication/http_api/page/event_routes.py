@@ -6,9 +6,10 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from calliope import RecordedEvent, Source, UntypedEvent
+from calliope import Journal, RecordedEvent, Source, UntypedEvent
 from calliope.events.bookmark import Bookmark
 from calliope.inspection.activity import activity_of
+from calliope.inspection.application_streams import application_streams
 from calliope.inspection.newest import newest_of_stream, newest_records
 from calliope.inspection.related import neighbours_of, record_at, related_records
 from calliope.streams.selecting import selection_of
@@ -30,6 +31,9 @@ STREAMS = 200
 SEARCH = ("prefix", "type", "tag", "since", "until", "before", "own")
 """The parameters of a search for events."""
 
+HIDE_OWN = "hide_own"
+"""The parameter that leaves out the streams that Calliope writes for itself."""
+
 routes = web.RouteTableDef()
 
 
@@ -37,16 +41,17 @@ routes = web.RouteTableDef()
 @needs(READ_ALL)
 async def show_activity(request: web.Request) -> web.Response:
     """Count the newest events by time and by type."""
-    return answer(msgspec.to_builtins(await activity_of(request.app[JOURNAL])))
+    return answer(msgspec.to_builtins(await activity_of(request.app[JOURNAL], hides_own=HIDE_OWN in request.query)))
 
 
 @routes.get(f"{PAGE}/data/streams")
 @needs(READ_PREFIX)
 async def show_streams(request: web.Request) -> web.Response:
     """List streams in the order of their ids."""
-    check_parameters(request, "prefix", "after")
+    check_parameters(request, "prefix", "after", HIDE_OWN)
+    streams = application_streams if HIDE_OWN in request.query else Journal.streams
     with refusing():
-        source = request.app[JOURNAL].streams(prefix_in(request), text_in(request, "after"))
+        source = streams(request.app[JOURNAL], prefix_in(request), text_in(request, "after"))
     return answer(
         await page(
             "streams",
@@ -109,13 +114,14 @@ async def show_event(request: web.Request) -> web.Response:
     if record is None or not rights.covers(record.stream_id):
         raise RefusedRequestError(404, f"there is no event at position {position!r:.100}")
     related = await related_records(journal, record)
+    neighbours = await neighbours_of(journal, record, rights.prefix, hides_own=HIDE_OWN in request.query)
     cause = related.cause if related.cause is not None and rights.covers(related.cause.stream_id) else None
     return answer(
         {
             "event": record_as_json(record),
             "cause": None if cause is None else record_as_json(cause),
             "effects": [record_as_json(effect) for effect in related.effects if rights.covers(effect.stream_id)],
-            "neighbours": (await neighbours_of(journal, record, rights.prefix))._asdict(),
+            "neighbours": neighbours._asdict(),
             "states": await states_around(journal, request.app[SETTINGS].aggregates, record),
         }
     )

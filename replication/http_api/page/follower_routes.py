@@ -1,4 +1,4 @@
-"""`/ui/data/…`: what reacts to events, for the web page: parked events, processes and jobs."""
+"""`/ui/data/…`: what reacts to events, for the web page: parked events, processes, outboxes and jobs."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -12,6 +12,7 @@ from calliope.domain.projections.reports import Disorder
 from calliope.domain.reacting.parked import Parked
 from calliope.inspection.followers import followers_of, request_rebuild
 from calliope.inspection.jobs import JOBS_MAX, KnownJob, jobs_of, latest_runs, run_now, timers_of
+from calliope.inspection.outboxes import outboxes_of
 from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
 from calliope.runtime.instants import datetime_of
 from replication.http_api.access import PAGE
@@ -19,9 +20,9 @@ from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
 from replication.http_api.cluster.erasures import unfinished
 from replication.http_api.node_key import NODE
-from replication.http_api.page.settings import JOURNAL, LAG_SEARCH, check_changes_allowed
+from replication.http_api.page.settings import JOURNAL, LAG_SEARCH, SETTINGS, check_changes_allowed
 from replication.http_api.plain_values import as_json
-from replication.http_api.rights import MANAGE, READ_ALL, needs
+from replication.http_api.rights import MANAGE, READ_ALL, RIGHTS, needs
 
 PARKED_MAX = 50
 """How many parked events of one follower are sent. One fault can park thousands, each with its traceback."""
@@ -131,6 +132,15 @@ async def show_processes(request: web.Request) -> web.Response:
         for each in await waiting_processes(request.app[JOURNAL])
     ]
     return answer({"processes": processes, "limit": PROCESSES_MAX})
+
+
+@routes.get(f"{PAGE}/data/outboxes")
+@needs(READ_ALL)
+async def show_outboxes(request: web.Request) -> web.Response:
+    """List the outboxes. Their rows are outside the journal, so only a caller who may manage sees them."""
+    places = request.app[SETTINGS].outboxes if request[RIGHTS].includes("manage") else ()
+    outboxes = await outboxes_of(request.app[JOURNAL], places)
+    return answer({"outboxes": msgspec.to_builtins(outboxes)})
 
 
 @routes.get(f"{PAGE}/data/jobs")

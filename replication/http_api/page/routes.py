@@ -6,11 +6,12 @@ from typing import Any
 from aiohttp import web
 
 from calliope.inspection.lag_search import LagSearch
+from calliope.inspection.process_list import ProcessList
 from calliope.journal import Journal
 from replication.http_api.access import PAGE, PAGE_FILES
 from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.node_key import NODE
-from replication.http_api.page import event_routes, follower_routes, key_routes, record_routes
+from replication.http_api.page import event_routes, follower_routes, key_routes, process_routes, record_routes
 from replication.http_api.page.settings import JOURNAL, LAG_SEARCH, SETTINGS, PageSettings
 from replication.http_api.rights import ANY_CALLER, OPEN, RIGHTS, needs
 
@@ -41,8 +42,10 @@ def add_page(app: web.Application, journal: Journal, settings: PageSettings) -> 
     """Add the web page of a journal to an application."""
     app[JOURNAL], app[SETTINGS], app[LAG_SEARCH] = journal, settings, LagSearch(LAG_SEARCH_SECONDS)
     app[record_routes.COUNTING] = record_routes.Counting()
-    for table in (routes, event_routes.routes, follower_routes.routes, key_routes.routes, record_routes.routes):
-        app.add_routes(table)
+    app[process_routes.PROCESS_LIST] = ProcessList(journal)
+    app.add_routes(routes)
+    for module in (event_routes, follower_routes, key_routes, process_routes, record_routes):
+        app.add_routes(module.routes)
     if NODE not in app:  # a node lists the routes of its API there
         app.router.add_get("/", lead_from_root)
 

@@ -20,11 +20,13 @@ class PageSettings:
         allow_changes: whether its users may retry and skip parked events, rebuild views and start jobs.
         aggregates: the page shows the state of these aggregates after each event.
         title: what the page calls the journal; by default its file, or its URL without a password.
+        outboxes: the page shows the rows of these outboxes. Each is a database, as for `Outbox.relay`, and a table.
     """
 
     allow_changes: bool = False
     aggregates: Sequence[Repository[Any, Any, Any]] = field(default_factory=tuple)
     title: str = ""
+    outboxes: Sequence[tuple[object, str]] = field(default=(), repr=False)  # a URL may have a password
 
 
 JOURNAL = web.AppKey("journal", Journal)

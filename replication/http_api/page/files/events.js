@@ -3,7 +3,8 @@
 import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
 import { drawing } from "./drawing.js";
-import { eventLink, events, highlighted, json, streamLink, table, time } from "./parts.js";
+import { address, eventLink, events, highlighted, json, streamLink, table, time } from "./parts.js";
+import { isStep, timelineLink } from "./processes.js";
 
 const FIELDS = [
   ["prefix", "Stream begins with", "text"],
@@ -16,6 +17,9 @@ const FIELDS = [
 function utc(local) {
   return local ? new Date(local).toISOString() : "";
 }
+
+const ownSwitch = (things, isOn) => html`<label class="choice"><input name="own" type="checkbox" value="1" .checked=${isOn}
+  @change=${(event) => event.target.form.requestSubmit()}>Calliope's own ${things}</label>`;
 
 function searched(event) {
   event.preventDefault();
@@ -33,7 +37,7 @@ export async function allEvents(parameters, page) {
   return html`<h1>Events</h1>
     <form @submit=${searched}>
       ${FIELDS.map(([name, label, type]) => html`<label>${label}<input name=${name} type=${type} .value=${asked[name] ?? ""}></label>`)}
-      <label class="choice"><input name="own" type="checkbox" value="1" .checked=${"own" in asked}>Calliope's own events</label>
+      ${ownSwitch("events", "own" in asked)}
       <button class="primary">Search</button>
     </form>
     ${events(answer.events, { empty: none, marked: (event) => event.position > page.seen })}
@@ -42,12 +46,14 @@ export async function allEvents(parameters, page) {
 
 /** One event: its data, what caused it, what it caused, and the state of its aggregate. */
 export async function oneEvent(position) {
-  const { event, cause, effects, states, neighbours } = await ask(`/ui/data/events/${position}`);
+  const { event, cause, effects, states, neighbours } = await ask(`/ui/data/events/${position}`, { hide_own: 1 });
+  const processes = [...new Set([cause, event, ...effects].filter((each) => each && isStep(each)).map((each) => each.stream_id))];
   return html`<div class="heading"><h1>${event.type} <span class="quiet">at position ${event.position}</span></h1>
       <div class="steps">${step(neighbours.previous, "← Previous event")}${step(neighbours.next, "Next event →")}</div></div>
     <dl class="card">
       <dt>Stream</dt><dd>${streamLink(event.stream_id)}, event ${event.sequence_number}
         <span class="steps">${step(neighbours.previous_in_stream, "← Previous in stream")}${step(neighbours.next_in_stream, "Next in stream →")}</span></dd>
+      ${processes.length ? html`<dt>Processes</dt><dd>${processes.map((id) => html`${timelineLink(id, id.replace(/^calliope:process:/, ""))}<br>`)}</dd>` : nothing}
       <dt>Time</dt><dd>${time(event.timestamp)}</dd>
       <dt>Id</dt><dd class="mono">${event.id}</dd>
       ${event.tags.length ? html`<dt>Tags</dt><dd>${event.tags.map((tag) => html`<a href="#/events?tag=${encodeURIComponent(tag)}">${tag}</a> `)}</dd>` : nothing}
@@ -76,16 +82,17 @@ function changed(before, after) {
   return after.split("\n").map((line) => (old.has(line.replace(/,$/, "")) ? [highlighted(line), "\n"] : html`<span class="changed">${highlighted(line)}</span>${"\n"}`));
 }
 
-/** All streams, by id. */
+/** The application's streams, or all streams, by id. */
 export async function allStreams(parameters) {
-  const answer = await ask("/ui/data/streams", Object.fromEntries(parameters));
-  const prefix = parameters.get("prefix") ?? "";
+  const asked = Object.fromEntries(parameters), { prefix = "", after, own } = asked;
+  const answer = await ask("/ui/data/streams", { prefix, after, hide_own: own ? "" : 1 });
   const find = (event) => {
     event.preventDefault();
     location.hash = `#/streams?${new URLSearchParams(new FormData(event.target))}`;
   };
   return html`<h1>Streams</h1>
-    <form @submit=${find}><label>Id begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
+    <form @submit=${find}><label>Id begins with<input name="prefix" .value=${prefix}></label>
+      ${ownSwitch("streams", Boolean(own))}<button class="primary">Search</button></form>
     ${table(
       [
         ["Stream", (stream) => streamLink(stream.stream_id), "title"],
@@ -95,7 +102,7 @@ export async function allStreams(parameters) {
       answer.streams,
       { empty: "No stream has such an id." },
     )}
-    ${answer.next ? html`<p><a href="#/streams?${new URLSearchParams({ prefix, after: answer.next })}">More streams</a></p>` : nothing}`;
+    ${answer.next ? html`<p><a href=${address("streams", { ...asked, after: answer.next })}>More streams</a></p>` : nothing}`;
 }
 
 /** One stream, the newest events first; a replicated stream with a space-time diagram. */
@@ -106,6 +113,7 @@ export async function oneStream(parameters, page) {
   const chosen = answer.events.find((event) => event.position === Number(parameters.get("event")));
   const link = (event) => `#/stream?${new URLSearchParams({ ...Object.fromEntries(parameters), event: event.position })}`;
   return html`<h1>${stream}</h1>
+    ${answer.events.some(isStep) ? html`<p>${timelineLink(stream, "Show the timeline of this process")}</p>` : nothing}
     ${isReplicated ? drawing([...answer.events].reverse(), chosen, link, "event") : nothing}
     ${chosen ? html`<p><a href="#/event/${chosen.position}">Show the chosen event</a></p>` : nothing}
     ${events(answer.events, { empty: "This stream has no events.", showsWriter: isReplicated, marked: (event) => event === chosen || event.position > page.seen })}

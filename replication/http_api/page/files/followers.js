@@ -2,6 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { ask, change } from "./data.js";
+import { outboxSection } from "./outboxes.js";
 import { eventLink, streamLink, table, time } from "./parts.js";
 import { NAMES, lag, named, state, workers } from "./standing.js";
 
@@ -20,14 +21,11 @@ function cut(names, limit, text) {
 /** Everything that reacts to events, with what it could not handle. */
 export async function followers(page) {
   const retriedBefore = new Set(retried); // the answer may be older than a retry that is requested while it loads
-  const [{ head, now, followers: found, erasures }, { processes, limit, error }] = await Promise.all([
-    ask("/ui/data/followers"),
-    ask("/ui/data/processes").catch((error) => ({ processes: [], error: error.message })), // parked events matter more
-  ]);
+  const [{ head, now, followers: found, erasures }, { outboxes }] = await Promise.all([ask("/ui/data/followers"), ask("/ui/data/outboxes")]);
   const parked = found.flatMap((follower) => follower.parked);
   for (const key of retriedBefore) if (!parked.some((each) => keyOf(each) === key)) retried.delete(key);
   noteProblems(page, { followers: found, erasures });
-  return html`<h1>Views and processes</h1>
+  return html`<h1>Workers</h1>
     ${unfinishedErasures(erasures)}
     ${parked.length ? html`<h2 class="bad">Parked events</h2>
       <p>These events could not be handled. A projection stands still at its event. Correct the cause first, then retry. Skip
@@ -51,17 +49,7 @@ export async function followers(page) {
     )}
     ${found.some((each) => each.kind !== "projection") ? html`<p class="quiet">Only projections report their lag. The others save the
       position of the last event that concerned them, up to ten minutes later, so a lower number need not be a lag.</p>` : nothing}
-    <h2>Processes that wait</h2>
-    ${table(
-      [
-        ["Process", (each) => `${each.kind}: ${each.process_id}`],
-        ["Deadlines", (each) => Object.entries(each.deadlines).map(([name, due]) => html`${name}: ${time(due)}<br>`)],
-        ["Commands without an answer", (each) => each.commands, "number"],
-      ],
-      processes,
-      { empty: error ? `The processes cannot be listed: ${error}` : "No process waits." },
-    )}
-    ${cut(processes.map((each) => each.kind), limit, `At most ${limit} processes of each process manager are shown.`)}`;
+    ${outboxSection(outboxes)}`;
 }
 
 /** Tell the frame of the page what is parked, and how the erasures stand. */

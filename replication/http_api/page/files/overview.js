@@ -3,12 +3,10 @@
 import { html, nothing, svg } from "./lit-html.js";
 import { ask } from "./data.js";
 import { noteProblems } from "./followers.js";
-import { counted, duration, table } from "./parts.js";
+import { outboxSection, parkedRows } from "./outboxes.js";
+import { counted, duration, table, tile } from "./parts.js";
 import { mentionOfKeys } from "./records.js";
 import { isStuck, lag, lags, named, state, waited, workers } from "./standing.js";
-
-const tile = (title, value, note, tone, link) => html`<a class="tile" href=${link}>
-  <span class="quiet">${title}</span> <strong class=${tone || nothing}>${value}</strong> <span class="quiet small">${note}</span></a>`;
 
 /** Return a rate in the smallest unit in which it is at least 1. It is that of the last sixth of the period. */
 function rateTile({ counts, seconds }) {
@@ -19,17 +17,19 @@ function rateTile({ counts, seconds }) {
   return tile("Events", html`${shown}<span class="unit"> / ${unit}</span>`, `in the last ${duration(span)}`, "", "#/events");
 }
 
-function tiles(activity, found, now, page) {
+function tiles(activity, found, outboxes, now, page) {
   const idle = found.filter((each) => each.unserved).length, lagging = found.filter((each) => lags(each, now));
-  const stuck = found.filter(isStuck).length + page.failedErasures;
+  const stuck = found.filter(isStuck).length + page.failedErasures + outboxes.filter((each) => each.parked_count).length;
   const longest = Math.max(...lagging.map((each) => waited(each, now)));
   const unknown = found.filter((each) => each.kind === "projection" && !each.is_lag_known).length;
   const reasons = [
     [page.parked, "parked event"],
+    [parkedRows(outboxes), "parked outbox row"],
     [found.filter((each) => each.rebuild_error).length, "failed rebuild"],
     [found.filter((each) => each.stays_disordered).length, "disordered view"],
     [page.failedErasures, "failed erasure"],
   ].filter(([count]) => count).map(([count, noun]) => counted(count, noun));
+  if (outboxes.some((each) => each.parked_count === null)) reasons.push("outbox not checked");
   return html`<div class="tiles">
     ${activity.error ? tile("Events", "–", "cannot be counted", "", "#/events") : rateTile(activity)}
     ${tile("Running", html`${found.length - idle}<span class="unit"> of ${found.length}</span>`,
@@ -51,7 +51,7 @@ function chart({ counts, seconds, is_complete: isComplete, types, newest, error 
           return svg`<rect x=${index * 10 + 1} width="8" y=${100 - height} height=${height}><title>${counted(count, "event")} in ${step}</title></rect>`;
         })}</svg>
       <p class="axis quiet small"><span>${duration(seconds)} ago</span>
-        <span>${total ? `highest: ${most.toLocaleString()} in ${step}` : newest ? `last event ${duration((new Date(now) - new Date(newest)) / 1000)} ago` : "no events yet"}</span><span>now</span></p></section>
+        <span>${total ? `highest: ${most.toLocaleString()} in ${step}` : newest ? `last event ${duration((new Date(now) - new Date(newest)) / 1000)} ago` : "no recent events"}</span><span>now</span></p></section>
     <section class="card" aria-label="Most frequent types"><h2>Most frequent types</h2>
       ${types.length ? html`<ol class="ranking">${types.map(([type, count]) => html`
         <li><a href="#/events?${new URLSearchParams({ type })}" title=${type}>${type}</a><span>${count.toLocaleString()}</span></li>`)}</ol>`
@@ -60,17 +60,18 @@ function chart({ counts, seconds, is_complete: isComplete, types, newest, error 
 }
 
 export async function overview(page) {
-  const [answer, activity, keys] = await Promise.all([
+  const [answer, activity, keys, { outboxes }] = await Promise.all([
     ask("/ui/data/followers"),
-    ask("/ui/data/activity").catch((error) => ({ error: error.message })), // a damaged event must not hide what is stuck
+    ask("/ui/data/activity", { hide_own: 1 }).catch((error) => ({ error: error.message })), // a damaged event must not hide what is stuck
     mentionOfKeys(),
+    ask("/ui/data/outboxes"),
   ]);
   noteProblems(page, answer);
   const { followers: found, now } = answer;
   const urgency = (each) => (isStuck(each) ? 0 : each.unserved ? 1 : lags(each, now) ? 2 : 3);
   return html`<h1>Overview</h1>
-    ${tiles(activity, found, now, page)}
     ${keys}
+    ${tiles(activity, found, outboxes, now, page)}
     ${chart(activity, now)}
     <h2>What reacts to events</h2>
     ${table(
@@ -82,5 +83,6 @@ export async function overview(page) {
       ],
       found.toSorted((one, other) => urgency(one) - urgency(other)),
       { empty: "No projection, process manager, receptor or scheduler has used this journal." },
-    )}`;
+    )}
+    ${outboxSection(outboxes)}`;
 }

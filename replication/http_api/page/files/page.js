@@ -6,16 +6,20 @@ import { TokenNeeded, ask, hasToken, keepToken } from "./data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "./events.js";
 import { followers, jobs, noteProblems } from "./followers.js";
 import { overview } from "./overview.js";
+import { allProcesses, oneProcess } from "./processes.js";
 import { oneCollection, oneRecord, recordsAndKeys } from "./records.js";
 import { oneKey, replicas } from "./replicas.js";
 
 const REFRESH_SECONDS = 2;
 
+/** The pause while the server reads the journal for a view, one part for each request. */
+const READING_SECONDS = 0.25;
+
 const OUTCOME_SECONDS = 8;
 
 const CHANGE_WITHOUT_EVENTS = ["overview", "followers", "jobs", "replicas", "key", "records", "collection", "record"];
 
-const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false, act };
+const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false, isReading: false, act };
 
 /** The address and the last position of the journal when the present view was loaded. */
 let loaded = { address: null, head: null };
@@ -26,7 +30,8 @@ const LINKS = [
   ["events", "Events"],
   ["streams", "Streams"],
   ["records", "Records and keys"],
-  ["followers", "Views and processes"],
+  ["processes", "Processes"],
+  ["followers", "Workers"],
   ["jobs", "Jobs"],
   ["replicas", "Replicas"],
 ];
@@ -34,7 +39,7 @@ const LINKS = [
 /** A journal without a node has no replicas, and a token with a prefix sees nothing that concerns the whole journal. */
 function isOffered(view) {
   if (view === "replicas") return page.about?.replica_id;
-  return !page.about?.prefix || !["overview", "followers", "jobs"].includes(view);
+  return !page.about?.prefix || !["overview", "processes", "followers", "jobs"].includes(view);
 }
 
 function place() {
@@ -50,6 +55,8 @@ function viewOf({ view, argument, parameters }) {
     case "event": return oneEvent(argument);
     case "streams": return allStreams(parameters);
     case "stream": return oneStream(parameters, page);
+    case "processes": return allProcesses(parameters, page);
+    case "process": return oneProcess(parameters, page);
     case "followers": return followers(page);
     case "jobs": return jobs(page);
     case "replicas": return replicas(parameters, page);
@@ -63,7 +70,7 @@ function viewOf({ view, argument, parameters }) {
 
 function draw() {
   const { view } = place(), problems = page.parked + page.failedErasures;
-  const current = { event: "events", stream: "streams", key: "replicas", collection: "records", record: "records" }[view] ?? view;
+  const current = { event: "events", stream: "streams", process: "processes", key: "replicas", collection: "records", record: "records" }[view] ?? view;
   render(
     html`<header><strong class="brand">Calliope</strong>
         <nav>${LINKS.filter(([name]) => isOffered(name)).map(([name, title]) => html`
@@ -109,11 +116,13 @@ function tokenForm() {
 async function show({ onlyIfChanged = false } = {}) {
   const number = ++lastLoad, address = location.hash, isNew = address !== loaded.address;
   let view = isNew || needsToken ? nothing : page.view, head = null, failure = null, here = place();
+  const wasReading = page.isReading;
+  page.isReading = false;
   loading++;
   try {
     page.about = await ask("/ui/data/about");
     here = place(); // the first view depends on the rights
-    const isSame = !isNew && page.about.head === loaded.head && !CHANGE_WITHOUT_EVENTS.includes(here.view);
+    const isSame = !isNew && !wasReading && page.about.head === loaded.head && !CHANGE_WITHOUT_EVENTS.includes(here.view);
     if (onlyIfChanged && isSame) {
       if (page.failedErasures || page.hasErasingViews) await countProblems(); // an erasure fails or ends without an event
       return;
@@ -182,7 +191,7 @@ async function countProblems() {
 async function refresh() {
   const isSelected = getSelection()?.type === "Range" && !getSelection().isCollapsed; // the reader wants to copy text
   if (!document.hidden && !loading && !needsToken && !isSelected) await show({ onlyIfChanged: true });
-  setTimeout(refresh, REFRESH_SECONDS * 1000);
+  setTimeout(refresh, (page.isReading ? READING_SECONDS : REFRESH_SECONDS) * 1000);
 }
 
 document.body.replaceChildren();

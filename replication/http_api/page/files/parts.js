@@ -2,6 +2,8 @@
 
 import { html, nothing } from "./lit-html.js";
 
+export const address = (view, parameters) => `#/${view}?${new URLSearchParams(parameters)}`;
+
 export const eventLink = (position) => html`<a href="#/event/${position}">${position}</a>`;
 
 export const streamLink = (id) => html`<a href="#/stream?id=${encodeURIComponent(id)}">${id}</a>`;
@@ -52,8 +54,11 @@ export function duration(seconds) {
   return `${(seconds / length).toLocaleString(undefined, { maximumFractionDigits: seconds / length < 10 ? 1 : 0 })} ${unit}`;
 }
 
-/** Return a state as a label. `tone` is "good", "warn" or "bad". */
+/** Return a state as a label. `tone` is "plain", "good", "warn" or "bad". */
 export const pill = (tone, text) => html`<span class="pill ${tone}">${text}</span>`;
+
+export const tile = (title, value, note, tone, link) => html`<a class="tile" href=${link}>
+  <span class="quiet">${title}</span> <strong class=${tone || nothing}>${value}</strong> <span class="quiet small">${note}</span></a>`;
 
 /** Return a table. Columns are [title, function of a row, class name]; on narrow screens each row becomes a list. */
 export function table(columns, rows, { empty = "There is nothing here yet.", marked = () => false } = {}) {

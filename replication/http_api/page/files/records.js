@@ -2,16 +2,14 @@
 
 import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
-import { brief, counted, highlighted, inOrder, json, pill, table } from "./parts.js";
+import { address, brief, counted, highlighted, inOrder, json, pill, table, tile } from "./parts.js";
 
 const PREFIX = "calliope:record:";
 
-const PAGE_KEYS = 50, COLUMNS_MAX = 8, CELL_CHARACTERS = 120;
+const PAGE_KEYS = 50, COLUMNS_MAX = 8, TILES_MAX = 8, CELL_CHARACTERS = 120;
 
 /** How long the overview waits for a count. It shows the previous one meanwhile. */
 const COUNT_MILLISECONDS = 500;
-
-const address = (view, parameters) => `#/${view}?${new URLSearchParams(parameters)}`;
 
 export const keyLink = (name, title = name) => html`<a href=${address(name.startsWith(PREFIX) ? "record" : "key", { name })}>${title}</a>`;
 
@@ -21,14 +19,18 @@ const failure = (each) => html`<span class="bad">${each.error}</span>`;
 
 let counting = null, lastCounts = null;
 
-/** A sentence that counts the records and keys, if there are any. */
+/** The numbers of records and keys, if there are any, with a tile for each of the largest collections. */
 export async function mentionOfKeys() {
   counting ??= ask("/ui/data/collections").catch(() => null).then((counts) => ([counting, lastCounts] = [null, counts]));
   await Promise.race([counting, new Promise((resolve) => setTimeout(resolve, COUNT_MILLISECONDS))]);
   if (!lastCounts) return nothing;
   const records = lastCounts.collections.reduce((sum, each) => sum + each.records, 0), keys = lastCounts.keys + lastCounts.document_keys;
   const parts = [records && counted(records, "record"), keys && counted(keys, "key")].filter(Boolean);
-  return parts.length ? html`<p>Besides events, this journal has <a href="#/records">${parts.join(" and ")}</a>.</p>` : nothing;
+  if (!parts.length) return nothing;
+  const largest = lastCounts.collections.toSorted((one, other) => other.records - one.records).slice(0, TILES_MAX);
+  return html`<section class="collections" aria-label="Records and keys"><p>This journal has <a href="#/records">${parts.join(" and ")}</a>.</p>
+    <div class="tiles">${largest.map(({ name, records: count }) =>
+      tile(name, count.toLocaleString(), count === 1 ? "record" : "records", "", address("collection", { name })))}</div></section>`;
 }
 
 /** The collections, and the keys that are no records. */

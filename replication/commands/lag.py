@@ -8,9 +8,10 @@ import msgspec
 
 from calliope.inspection import UnfinishedView, unfinished_views
 from calliope.inspection.followers import Follower, followers_of
+from calliope.inspection.outboxes import outboxes_of
 from calliope.journal import Journal
 from replication.commands.journals import chosen, existing, journal_option
-from replication.commands.output import Listing, format_option
+from replication.commands.output import Listing, format_option, note
 from replication.complaints import printable
 
 
@@ -23,7 +24,7 @@ def show_lag(named: str | None, journal: str | None, form: str) -> None:
 
     Each line shows the kind and name, the position up to which it has handled events, the last position of the journal,
     and how many events are parked. A projection also shows a requested rebuild, an erasure that waits or has failed,
-    and a view that has concurrent events in the wrong order.
+    and a view that has concurrent events in the wrong order. On a terminal, a note follows for each outbox.
 
     Places are saved now and then, and when a program stops, so a running program can be further.
     """
@@ -47,6 +48,9 @@ async def _show(opened: Journal, form: str) -> None:
             form,
         )
         listing.show(followers)
+        for outbox in await outboxes_of(journal):
+            if outbox.last_batch is not None:
+                note(f"outbox {outbox.outbox_id[:8]}: last batch at {outbox.last_batch.isoformat(timespec='seconds')}")
 
 
 def _cells(follower: Follower, head: int, view: UnfinishedView) -> list[str]:

@@ -1,5 +1,6 @@
 """`calliope events` and `calliope streams`: list the contents of a journal, one line each."""
 
+import sys
 from functools import partial
 from typing import Any
 
@@ -10,7 +11,9 @@ import msgspec
 from calliope.errors import CalliopeError
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
+from calliope.inspection.application_streams import application_streams, hides_streams
 from calliope.journal import Journal
+from calliope.limits import RESERVED
 from calliope.stores.protocol import StreamSummary
 from replication.commands.journals import (
     archive_option,
@@ -62,16 +65,19 @@ def show_events(
 @click.argument("named", metavar="[JOURNAL]", required=False)
 @journal_option
 @click.option("--prefix", default="", metavar="PREFIX", help="Only streams whose ids begin with this text.")
+@click.option("--all", "shows_all", is_flag=True, help="Also show Calliope's own streams on a terminal.")
 @format_option
-def show_streams(named: str | None, journal: str | None, prefix: str, form: str) -> None:
+def show_streams(named: str | None, journal: str | None, prefix: str, form: str, *, shows_all: bool = False) -> None:
     """Show the streams of JOURNAL in the order of their ids, with their number of events.
+
+    The table on a terminal leaves out Calliope's own streams. A pipe and JSON lines get all streams.
 
     Without --prefix, a note on standard error counts the journal's CRDT keys and records, if it has some.
     """
     opened = existing(chosen(named, journal), read_only=True)
-    anyio.run(
-        _show_streams, opened, prefix, Listing("stream", ("   events", "stream"), _stream_cells, _stream_as_json, form)
-    )
+    listing = Listing("stream", ("   events", "stream"), _stream_cells, _stream_as_json, form)
+    hides_own = form == "text" and sys.stdout.isatty() and not shows_all and hides_streams(prefix)
+    anyio.run(partial(_show_streams, opened, prefix, listing, hides_own=hides_own))
 
 
 async def _show_events(
@@ -101,12 +107,14 @@ async def _show_events(
     listing.end()
 
 
-async def _show_streams(opened: Journal, prefix: str, listing: Listing[StreamSummary]) -> None:
+async def _show_streams(opened: Journal, prefix: str, listing: Listing[StreamSummary], *, hides_own: bool) -> None:
     async with opened as journal:
         with checked_arguments():
-            streams = journal.streams(prefix)
+            streams = application_streams(journal, prefix) if hides_own else journal.streams(prefix)
         await streams.run_for_each(listing.add)
         listing.end()
+        if hides_own and await journal.store.streams(prefix=RESERVED, after="", limit=1):
+            note("--all also shows Calliope's own streams")
         if not prefix:
             await mention_keys(journal, "Besides its streams, the journal has {}. `calliope ui JOURNAL` shows them.")
 

@@ -65,7 +65,7 @@ WITH_JOURNAL = {name: line for name, line in (USES | SERVICES).items() if "{}" i
 CREATING = {"import", "node", "restore"}
 HEADERS = {
     "events j.db party": "number time type data",
-    "streams j.db": "events stream",
+    "streams j.db --all": "events stream",
     "lag j.db": "follower position state",
     "parked j.db": "follower position type stream error",
     "hub list --data hub": "space devices size journal",
@@ -138,6 +138,14 @@ def folder(prepared: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.setattr("logging.basicConfig", lambda **_: None)  # services would log to a stream of this test
     with TemporaryDirectory() as name, chdir(name):  # another user cannot reach pytest's folders
         yield shutil.copytree(prepared, Path(name), dirs_exist_ok=True)
+
+
+def test_only_the_table_on_a_terminal_hides_calliopes_own_streams(folder):
+    table = run("streams j.db", terminals=("out", "err"))
+    assert ("party" in table.out, "calliope:" in table.out, "--all" in table.err) == (True, False, True)
+    assert "calliope:" in run("streams j.db").out
+    for option in ("--all", "--format jsonl", "--prefix calliope:"):
+        assert "calliope:" in run(f"streams j.db {option}", terminals=("out",)).out
 
 
 def test_every_command_is_tried_here():

@@ -3,6 +3,7 @@
 import logging
 import signal
 import sys
+from dataclasses import replace
 from typing import Any
 
 import anyio
@@ -37,6 +38,8 @@ _log = logging.getLogger("calliope.replication")
     help="A function that takes the Journal and returns a Repository. The page then shows the state of its aggregates"
     " after each event; repeatable.",
 )
+@click.option("--outbox", metavar="DATABASE", help="Show the rows of the outbox in this SQLite file or PostgreSQL URL.")
+@click.option("--outbox-table", default="calliope_outbox", show_default=True, metavar="NAME", help="Its table.")
 @changes_option
 def serve_page(
     named: str | None,
@@ -49,6 +52,8 @@ def serve_page(
     http_rights_file: str | None = None,
     http_origins: tuple[str, ...] = (),
     http_access: str | None = None,
+    outbox: str | None = None,
+    outbox_table: str = "calliope_outbox",
 ) -> None:
     """Serve a web page that shows the events of JOURNAL, and what reacts to them, until Ctrl-C.
 
@@ -59,11 +64,10 @@ def serve_page(
         checked_place(http, access)
         makers = [function_named("--aggregates", function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)
+    settings = PageSettings(allow_changes, outboxes=[(outbox, outbox_table)] if outbox else [])
     log_to_terminal("WARNING")
     try:
-        received_signal = anyio.run(
-            _run, opened, http, access, makers, allow_changes, (http_token_file, http_rights_file)
-        )
+        received_signal = anyio.run(_run, opened, http, access, makers, settings, (http_token_file, http_rights_file))
     except ListenError as error:
         raise ListenError(error.address, f"{error.reason}; choose another address with --http") from None
     if received_signal == signal.SIGINT:
@@ -76,13 +80,13 @@ async def _run(
     http: str,
     access: Access,
     makers: list[Any],
-    changes: bool,  # noqa: FBT001
+    settings: PageSettings,
     files: tuple[str | None, str | None],
 ) -> signal.Signals:
     # Without a file of rights, SIGHUP ends the command, as when its terminal closes.
     with received(signal.SIGTERM, signal.SIGINT, *(() if files[1] is None else RELOADING)) as signals:
         async with opened as journal:
-            settings = PageSettings(changes, [_repository(make, journal) for make in makers])
+            settings = replace(settings, aggregates=[_repository(make, journal) for make in makers])
             async with serving_journal(journal, http, access, page=settings) as url:
                 echo(f"The page is at {url}/ui")
                 sys.stdout.flush()

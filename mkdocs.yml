@@ -5,6 +5,8 @@ copyright: Apache License 2.0
 theme:
   name: material
   font: false
+  logo: pictures/logo.svg
+  favicon: pictures/logo.svg
   features:
     - navigation.footer
     - content.code.copy
@@ -23,6 +25,7 @@ extra_css: [wide.css]
 markdown_extensions:
   - admonition
   - attr_list
+  - md_in_html
   - tables
   - toc:
       permalink: true
@@ -44,10 +47,19 @@ plugins:
             show_root_toc_entry: false
             show_source: false
 nav:
-  - index.md
-  - Learn:
+  - Home: index.md
+  - learn/install.md
+  - A service with events:
       - learn/tutorial.md
+      - learn/service-rule.md
+      - learn/service-view.md
+      - learn/service-feed.md
+  - An offline application:
       - learn/offline-application.md
+      - learn/offline-form.md
+      - learn/offline-hub.md
+      - learn/offline-upgrade.md
+  - Learn more:
       - learn/crdt-tutorial.md
       - learn/examples.md
       - learn/when-not-to-use.md
@@ -89,6 +101,7 @@ nav:
       - replicas/sync-state.md
       - replicas/mirrors.md
       - replicas/members.md
+      - replicas/proxies.md
       - replicas/repeating-changes.md
       - replicas/archiving.md
       - replicas/spaces.md
@@ -109,7 +122,6 @@ nav:
       - stores/postgresql.md
       - stores/nats.md
       - stores/moving-a-journal.md
-      - stores/performance.md
   - Run in production:
       - production/backup.md
       - production/restarts.md
@@ -119,8 +131,10 @@ nav:
       - production/web-page.md
       - production/command-line.md
   - Look up:
+      - reference/glossary.md
       - reference/limits.md
       - reference/errors.md
+      - reference/performance.md
       - reference/stored-formats.md
       - reference/compatibility.md
       - calliope: reference/calliope.md
@@ -129,6 +143,38 @@ nav:
       - crdts: reference/crdts.md
       - replication: reference/replication.md
       - Test kits and tools: reference/tools.md
+  - Rules in detail:
+      - Events:
+          - reference/details/log-formats.md
+          - reference/details/removed-events.md
+          - reference/details/erasure.md
+      - The domain:
+          - reference/details/aggregates.md
+          - reference/details/decisions.md
+          - reference/details/views.md
+          - reference/details/outbox.md
+          - reference/details/jobs.md
+      - Web services:
+          - reference/details/servers.md
+          - reference/details/http.md
+      - Shared data:
+          - reference/details/records.md
+          - reference/details/keys.md
+          - reference/details/crdts.md
+          - reference/details/undo.md
+          - reference/details/replicated-events.md
+      - Clusters:
+          - reference/details/membership.md
+          - reference/details/quorums.md
+          - reference/details/connections.md
+      - Stores:
+          - reference/details/sqlite.md
+          - reference/details/postgresql.md
+          - reference/details/poolers.md
+          - reference/details/nats.md
+      - Production:
+          - reference/details/restores.md
+          - reference/details/earlier-releases.md
   - How it works:
       - internals/how-the-journal-works.md
       - internals/how-replication-works.md

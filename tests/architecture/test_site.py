@@ -46,7 +46,7 @@ def test_the_page_on_errors_lists_each_public_error() -> None:
 
 def test_the_page_on_the_http_api_lists_its_routes() -> None:
     listed = re.findall(
-        r"^\| (GET|POST|DELETE) \| `(\S+)`", (DOCS / "replicas" / "http-api.md").read_text(), re.MULTILINE
+        r"^\| (GET|POST|DELETE) \| `(\S+)`", (DOCS / "reference" / "details" / "http.md").read_text(), re.MULTILINE
     )
     assert listed == re.findall(r"^(GET|POST|DELETE) +(\S+)", replication.http_api.__doc__ or "", re.MULTILINE)
 

@@ -25,8 +25,9 @@ pytestmark = pytest.mark.anyio
 
 def documented(number: int) -> str:
     """Return one of the SQL examples in the documentation, which use a schema `orders`."""
-    page = Path(__file__).parents[3] / "docs" / "stores" / "postgresql.md"
-    return re.findall(r"^```sql\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)[number]
+    docs = Path(__file__).parents[3] / "docs"
+    text = "".join((docs / folder / "postgresql.md").read_text() for folder in ("stores", "reference/details"))
+    return re.findall(r"^```sql\n(.*?)^```", text, re.DOTALL | re.MULTILINE)[number]
 
 
 async def test_roles_need_no_more_than_the_documented_rights(running: OwnServer) -> None:

@@ -12,7 +12,7 @@ from tests.unit.replication.http_api.http_nodes import two_apis
 pytestmark = pytest.mark.anyio
 
 PAGE = (Path(__file__).parents[4] / "docs" / "replicas" / "http-api.md").read_text()
-SECTION = PAGE[: PAGE.index("## Routes")]
+SECTION = PAGE[: PAGE.index("## Access")]
 COMMANDS = re.findall(r"^\$ (curl .*)\n(\{.*\}\n)?", SECTION, re.MULTILINE)
 VERSION = re.compile(r"\d+@[a-z]+~[0-9a-f]+")
 

@@ -1,0 +1,103 @@
+"""Follows the two tutorials from page to page, as a reader does: saves their files and types their commands."""
+
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+from anyio.from_thread import start_blocking_portal
+
+from replication.spaces import Hub
+
+ROOT = Path(__file__).parents[2]
+
+ADDRESS = "127.0.0.1:7401"
+SERVICE = "127.0.0.1:8000"
+ENVIRONMENT = {"PYTHONPATH": str(ROOT), "PATH": "/usr/bin:/bin"}
+ANSWER = re.compile(r"^(\w+ \[.*\]:) ?(.*)\n", re.MULTILINE)
+
+
+def pages_from(name: str) -> list[str]:
+    page = (ROOT / "docs" / "learn" / name).read_text()
+    following = re.search(r"^Next: .*\((\S+)\)", page, re.MULTILINE)
+    return [page, *(pages_from(following[1]) if following else [])]
+
+
+@contextmanager
+def service_in(folder: Path, command: str) -> Iterator[str]:
+    """Run uvicorn on a free port. The socket listens already, so requests wait for the start."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        descriptor, port = listener.fileno(), listener.getsockname()[1]
+        arguments = [sys.executable, "-m", *command.split(), f"--fd={descriptor}", "--log-level=warning"]
+        server = subprocess.Popen(arguments, cwd=folder, env=ENVIRONMENT, pass_fds=[descriptor], stderr=subprocess.PIPE)
+    with server:
+        try:
+            yield f"127.0.0.1:{port}"
+            server.terminate()
+            assert server.communicate(timeout=60)[1] == b""
+        finally:
+            server.kill()
+
+
+@contextmanager
+def hub_in(folder: Path) -> Iterator[str]:
+    """Serve a hub on a free port, because that of the page may be taken."""
+    with (
+        start_blocking_portal() as portal,
+        portal.wrap_async_context_manager(Hub.open(folder, listen="127.0.0.1:0")) as hub,
+    ):
+        yield hub.address
+
+
+def typed(command: str, answers: str, folder: Path) -> str:
+    """Run a command of the page in a shell, and return what it prints."""
+    python = f'"{sys.executable}" -W error'
+    command = re.sub("^calliope", f"{python} -m replication.cli", re.sub("^python", python, command))
+    command = re.sub("^curl", "curl --silent --show-error", command)  # no progress, as on a terminal
+    done = subprocess.run(
+        ["/bin/sh", "-c", command],
+        cwd=folder,
+        env=ENVIRONMENT,
+        input=answers,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (0, ""), command
+    return done.stdout
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("first", ["tutorial.md", "offline-application.md"])
+def test_each_command_prints_what_the_page_shows(first: str, tmp_path: Path) -> None:
+    pages = pages_from(first)
+    assert len(pages) == 4
+    text = "".join(pages)
+    address, count = ADDRESS, 0
+    with ExitStack() as stack:
+        for name, block in re.findall(
+            r'^```(?:python title="(\S+)"[^\n]*|console)\n(.*?)^```', text, re.DOTALL | re.MULTILINE
+        ):
+            if name:
+                (tmp_path / name).write_text(block.replace(ADDRESS, address))
+                continue
+            for command, shown in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", block, re.MULTILINE):
+                count += 1
+                if command == f"calliope hub serve --data hub --listen {ADDRESS}":
+                    address = stack.enter_context(hub_in(tmp_path / "hub"))
+                    continue
+                if command.startswith("uvicorn "):
+                    stack.close()
+                    address = stack.enter_context(service_in(tmp_path, command))
+                    continue
+                answers = "".join(f"{answer}\n" for _, answer in ANSWER.findall(shown))
+                printed = typed(command.replace(SERVICE, address), answers, tmp_path)
+                if command.startswith("curl "):  # JSON comes without a line end
+                    printed = printed.removesuffix("\n") + "\n"
+                assert printed == ANSWER.sub(r"\1 ", shown), command
+    assert count == text.count("\n$ ")

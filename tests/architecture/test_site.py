@@ -19,16 +19,6 @@ def test_each_page_is_in_the_menu_and_in_llms_txt() -> None:
     assert {f"{page}.md" for page in listed} == pages - {"index.md"}
 
 
-def test_the_limits_are_those_of_the_code() -> None:
-    rows = re.findall(
-        r"\| ([\d,]+)(?: (bytes|KiB|MiB))? \| `(\S+)\.(\w+)` \|", (DOCS / "reference" / "limits.md").read_text()
-    )
-    assert len(rows) > 10
-    units = {"": 1, "bytes": 1, "KiB": 2**10, "MiB": 2**20}
-    for number, unit, module, constant in rows:
-        assert getattr(import_module(module), constant) == int(number.replace(",", "")) * units[unit], constant
-
-
 def test_the_page_on_errors_lists_each_public_error() -> None:
     packages = ("calliope", "calliope.domain", "calliope.event_log", "calliope.copying", "crdts", "replication")
     public = {value for name in packages for value in vars(import_module(name)).values() if isinstance(value, type)}

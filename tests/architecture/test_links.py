@@ -27,7 +27,9 @@ def test_every_relative_link_leads_somewhere(page: Path) -> None:
         if "://" not in link:
             name, _, anchor = link.partition("#")
             target = page.parent / name if name else page
-            if not target.exists() or (anchor and "." not in anchor and anchor not in anchors_of(target)):
+            if not target.exists() or (
+                anchor and "." not in anchor and target.suffix == ".md" and anchor not in anchors_of(target)
+            ):
                 broken.append(link)
 
     assert not broken

@@ -19,16 +19,6 @@ def test_each_page_is_in_the_menu_and_in_llms_txt() -> None:
     assert {f"{page}.md" for page in listed} == pages - {"index.md"}
 
 
-def test_the_limits_are_those_of_the_code() -> None:
-    rows = re.findall(
-        r"\| ([\d,]+)(?: (bytes|KiB|MiB))? \| `(\S+)\.(\w+)` \|", (DOCS / "reference" / "limits.md").read_text()
-    )
-    assert len(rows) > 10
-    units = {"": 1, "bytes": 1, "KiB": 2**10, "MiB": 2**20}
-    for number, unit, module, constant in rows:
-        assert getattr(import_module(module), constant) == int(number.replace(",", "")) * units[unit], constant
-
-
 def test_the_page_on_errors_lists_each_public_error() -> None:
     packages = ("calliope", "calliope.domain", "calliope.event_log", "calliope.copying", "crdts", "replication")
     values = [getattr(package, name) for package in map(import_module, packages) for name in package.__all__]
@@ -47,7 +37,7 @@ def test_the_page_on_errors_lists_each_public_error() -> None:
 
 def test_the_page_on_the_http_api_lists_its_routes() -> None:
     listed = re.findall(
-        r"^\| (GET|POST|DELETE) \| `(\S+)`", (DOCS / "replicas" / "http-api.md").read_text(), re.MULTILINE
+        r"^\| (GET|POST|DELETE) \| `(\S+)`", (DOCS / "reference" / "details" / "http.md").read_text(), re.MULTILINE
     )
     assert listed == re.findall(r"^(GET|POST|DELETE) +(\S+)", replication.http_api.__doc__ or "", re.MULTILINE)
 

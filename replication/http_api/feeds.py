@@ -126,7 +126,7 @@ async def feed(
 
 async def end_cancelled_feed(request: web.Request, error: RefusedRequestError) -> web.StreamResponse | None:
     """Send the last line of a feed whose handler was cancelled, and return its response; None if no feed has begun."""
-    writer = request.get(_WRITER)
+    writer: _Writer | None = request.get(_WRITER)
     if writer is None or not writer.response.prepared:
         return None
     with anyio.move_on_after(PARTING_SECONDS), suppress(ConnectionError):

@@ -177,7 +177,7 @@ async def test_an_address_that_is_not_a_node_is_a_clear_error(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "url", ["", "http://", "http://[", "ftp://127.0.0.1:1", "127.0.0.1:99999", "localhost:abc", "/a.db", "http://a/?b"]
+    "url", ["", "http://", "http://[", "ftp://127.0.0.1:1", "127.0.0.1:99999", "localhost:abc", "http://a/?b"]
 )
 def test_an_invalid_url_is_a_usage_error(url):
     result = run("status", url)

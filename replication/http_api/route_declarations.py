@@ -77,6 +77,7 @@ AFTER = Parameter("after", "Continue after this position or sequence number.", _
 SKIP_REMOVED = Parameter(
     "skip_removed", "Leave out archived and deleted events, instead of the status 410.", {"type": "boolean"}
 )
+AFTER_OR_ID = Parameter("after", "Continue after this position, sequence number or id.", {"anyOf": [_POSITION, _TEXT]})
 AFTER_OR_NOW = Parameter(
     "after",
     'Continue after this position, sequence number or id; "now": new events only.',

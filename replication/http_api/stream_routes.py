@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -38,8 +39,8 @@ from replication.http_api.preconditions import if_match_in
 from replication.http_api.records import record_as_json
 from replication.http_api.rights import READ_NAME, READ_PREFIX, RIGHTS, WRITE_NAME, needs, prefix_in
 from replication.http_api.route_declarations import (
-    AFTER,
     AFTER_NAME,
+    AFTER_OR_ID,
     AFTER_OR_NOW,
     CHECKED_IDS,
     EVENT_TYPE,
@@ -69,6 +70,7 @@ _TRACEPARENT = re.compile("00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-
 
 routes = web.RouteTableDef()
 
+Record = RecordedEvent[UntypedEvent]
 Stream = EventStream[UntypedEvent] | ReplicatedEventStream[UntypedEvent]
 
 
@@ -87,14 +89,15 @@ async def list_streams(request: web.Request) -> web.Response:
 @routes.get("/streams/{stream}/events")
 @routes.get("/stream/events")
 @needs(READ_NAME)
-@takes(AFTER, LIMIT, KIND, is_named=True)
+@takes(AFTER_OR_ID, LIMIT, KIND, CHECKED_IDS, is_named=True)
 @returning(shapes.EventPage)
 async def list_events(request: web.Request) -> web.Response:
     """List the events of a stream, one page at a time. `next` is the sequence number to continue after, or null."""
-    after, limit = number_in(request, "after", 0), limit_in(request)
+    after, limit = _after_in(request), limit_in(request)
     stream = await _existing(request)
-    source = stream.records(after)
-    return answer(await page("events", source, limit, record_as_json, lambda record: record.sequence_number))
+    if not after.is_bare:
+        await _checked(request, stream, after, "after")
+    return await _page_of(request, stream.records(after.number), limit, lambda record: record.sequence_number)
 
 
 @routes.post("/streams/{stream}/events")
@@ -158,16 +161,16 @@ async def follow_stream(request: web.Request) -> web.StreamResponse:
 
 @routes.get("/events")
 @needs(READ_PREFIX)
-@takes(AFTER, LIMIT, PREFIX, EVENT_TYPE, TAG, SKIP_REMOVED)
+@takes(AFTER_OR_ID, LIMIT, PREFIX, EVENT_TYPE, TAG, SKIP_REMOVED, CHECKED_IDS)
 @returning(shapes.EventPage)
 async def list_all_events(request: web.Request) -> web.Response:
     """List the events of all streams, one page at a time. `next` is the position to continue after, or null."""
-    after, limit = number_in(request, "after", 0), limit_in(request)
+    journal, after, limit = request.app[NODE].journal, _after_in(request), limit_in(request)
     with refusing():
-        source: Source[RecordedEvent[UntypedEvent]] = request.app[NODE].journal.records(
-            after, **_selection(request), event_type=UntypedEvent
-        )
-    return answer(await page("events", source, limit, record_as_json, lambda record: record.position))
+        if not after.is_bare:
+            await _checked(request, journal, after, "after")
+        source: Source[Record] = journal.records(after.number, **_selection(request), event_type=UntypedEvent)
+    return await _page_of(request, source, limit, lambda record: record.position)
 
 
 @routes.get("/feed")
@@ -179,9 +182,7 @@ async def follow_all(request: web.Request) -> web.StreamResponse:
     journal = request.app[NODE].journal
     with refusing():
         start = await _start_in(request, journal, journal.store.tail.position)
-        source: Source[RecordedEvent[UntypedEvent]] = journal.live_records(
-            start.number, **_selection(request), event_type=UntypedEvent
-        )
+        source: Source[Record] = journal.live_records(start.number, **_selection(request), event_type=UntypedEvent)
     return await _feed_of(request, source, lambda record: record.position, start)
 
 
@@ -227,26 +228,37 @@ def _selection(request: web.Request) -> dict[str, Any]:
     }
 
 
+def _after_in(request: web.Request) -> Bookmark:
+    return Bookmark.parse(request.query.get("after", "")) or Bookmark(number_in(request, "after", 0))
+
+
 async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmark:
     """Return where a feed begins: after a number or an id, at "now", or where a reconnecting client stopped."""
-    text = request.query.get("after", "")
-    asked = Bookmark(now) if text == "now" else Bookmark.parse(text) or Bookmark(number_in(request, "after", 0))
+    is_now = request.query.get("after") == "now"
+    asked = Bookmark(now) if is_now else _after_in(request)
     start = resumed_after(request, asked)
-    is_resumed, is_hidden = start is not asked, await _is_hidden(request, events, start.number)
-    name = f"{'Last-Event-ID' if is_resumed else 'after'} {start}"
-    if is_hidden and start.checksum is not None:  # the answer must not confirm a guess
-        start = start._replace(checksum=None)
-        if start.is_bare:
-            raise RefusedRequestError(409, f"{name} {REPLACED}")
-    if (not start.is_bare or start.number > max(now, asked.number)) and (reason := await why_stale(events, start)):
-        raise RefusedRequestError(409, f"{name} {reason}")
+    is_resumed = start is not asked
+    if not start.is_bare or start.number > max(now, asked.number):
+        start = await _checked(request, events, start, "Last-Event-ID" if is_resumed else "after")
     if not start.is_bare:
         return start
     is_checked = flag_in(request, "checked_ids")
-    if start.number and (is_resumed or text != "now"):
+    if start.number and (is_resumed or not is_now):
         warn_of_bare_id("Open the feed with checked_ids=true, and after `now`, or the id or feed_id of an event")
     found = await id_at(events, start.number) if is_checked else start
-    return found._replace(checksum=None) if is_hidden else found
+    return found._replace(checksum=None) if await _is_hidden(request, events, start.number) else found
+
+
+async def _checked(request: web.Request, events: Numbered, seen: Bookmark, name: str) -> Bookmark:
+    """Return what the caller may know of an id. Refuse the request if its event was replaced or lost."""
+    known = seen
+    if seen.checksum is not None and await _is_hidden(request, events, seen.number):  # confirm no guess
+        known = seen._replace(checksum=None)
+        if known.is_bare:
+            raise RefusedRequestError(409, f"{name} {seen} {REPLACED}")
+    if reason := await why_stale(events, known):
+        raise RefusedRequestError(409, f"{name} {seen} {reason}")
+    return known
 
 
 async def _is_hidden(request: web.Request, events: Numbered, number: int) -> bool:
@@ -262,23 +274,29 @@ async def _is_hidden(request: web.Request, events: Numbered, number: int) -> boo
     return record is None or not rights.covers(record.stream_id)
 
 
+async def _page_of(
+    request: web.Request, records: Source[Record], limit: int, number_of: Callable[[Record], int]
+) -> web.Response:
+    with_id = partial(_with_id, number_of, is_checked=flag_in(request, "checked_ids"))
+    return answer(await page("events", records, limit, lambda record: with_id(record)[1], number_of))
+
+
 async def _feed_of(
-    request: web.Request,
-    records: Source[RecordedEvent[UntypedEvent]],
-    number_of: Callable[[RecordedEvent[UntypedEvent]], int],
-    start: Bookmark,
+    request: web.Request, records: Source[Record], number_of: Callable[[Record], int], start: Bookmark
 ) -> web.StreamResponse:
     """Send records. Name the start first if a client that reconnects before its first event needs more than the URL."""
     is_checked = flag_in(request, "checked_ids")
-
-    def with_id(record: RecordedEvent[UntypedEvent]) -> tuple[Bookmark, dict[str, Any]]:
-        if not is_checked:
-            return Bookmark(number_of(record)), record_as_json(record)
-        bookmark = Bookmark.of(number_of(record), record)
-        return bookmark, record_as_json(record) | {"feed_id": str(bookmark)}  # JSON lines have no other place for it
-
-    source = records.map(with_id)
+    source = records.map(partial(_with_id, number_of, is_checked=is_checked))
     return await feed(request, source, start if is_checked or request.query.get("after") == "now" else None)
+
+
+def _with_id(
+    number_of: Callable[[Record], int], record: Record, *, is_checked: bool
+) -> tuple[Bookmark, dict[str, Any]]:
+    if not is_checked:
+        return Bookmark(number_of(record)), record_as_json(record)
+    bookmark = Bookmark.of(number_of(record), record)
+    return bookmark, record_as_json(record) | {"feed_id": str(bookmark)}  # pages and JSON lines have no other place
 
 
 def _kind_in(request: web.Request) -> StreamKind | None:

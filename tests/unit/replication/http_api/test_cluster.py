@@ -162,4 +162,5 @@ async def test_the_description_in_openapi_lists_every_route_and_what_it_takes():
             "type",
             "tag",
             "skip_removed",
+            "checked_ids",
         ]

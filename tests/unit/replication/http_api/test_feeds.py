@@ -138,6 +138,21 @@ async def test_a_checked_id_is_refused_after_its_stream_began_again(after):
                 assert f"{last} names an event that was replaced" in (await response.json())["error"]
 
 
+@pytest.mark.parametrize("route", ["/events", "/streams/room/events"])
+async def test_a_page_continues_after_an_id_only_if_it_names_the_same_event(route):
+    path = f"{route}?checked_ids=true&after="
+    async with api() as berlin, api() as other:
+        for server, texts in ((berlin, "12"), (other, "34")):
+            room = server.node.journal.event_stream("room", UntypedEvent)
+            await room.persist([UntypedEvent("Said", {"text": text}) for text in texts])
+        async with berlin.client.get(path + "0") as response:
+            first, second = (await response.json())["events"]
+        async with berlin.client.get(path + first["feed_id"]) as response:
+            assert (await response.json())["events"] == [second]
+        async with other.client.get(path + first["feed_id"]) as response:
+            assert response.status == 409
+
+
 @pytest.mark.parametrize("flag", ["", "&checked_ids=true"])
 async def test_json_lines_continue_after_a_feed_id_and_a_bare_number_is_logged_once(caplog, flag):
     warn_of_bare_id.cache_clear()

@@ -39,6 +39,19 @@ def test_each_thing_that_is_unclear_names_the_option_that_settles_it(shell: Shel
     assert shell.events() == [("A-1", "Created", {"note": "Müller"}), ("A-1", "Paid", {"note": "by card"})]
 
 
+def test_kept_times_cause_a_warning_only_in_a_journal_that_may_have_been_restored(shell: Shell, caplog) -> None:
+    def warns(stream_column, *options):
+        caplog.clear()
+        arguments = [*COLUMNS, *OPTIONS, "--keep-time", "--time-zone", "Europe/Rome", "--stream-column", stream_column]
+        told = shell.run("import", "log.csv", "--into", "orders.db", *arguments, *options)
+        assert " 2 events in " in told.stdout
+        return "rebuild or reload them" in caplog.text
+
+    assert not warns(COLUMNS[1])
+    assert warns("note")
+    assert not warns(COLUMNS[1], "--type-column", "note", "--not-restored")
+
+
 def test_a_dry_run_shows_events_and_makes_no_journal(shell: Shell) -> None:
     told = shell.run("import", "log.csv", "--dry-run", *COLUMNS, *OPTIONS, "--keep-time", "--time-zone", "Europe/Rome")
     assert told.returncode == 0
@@ -144,7 +157,9 @@ def test_an_export_writes_through_links_and_pipes(shell: Shell) -> None:
 def test_an_import_does_not_show_the_password_of_its_journal(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     in_memory = Journal.open("memory://")
     monkeypatch.setattr(Journal, "open", lambda url: in_memory)
-    told = shell.run("import", "log.csv", "--into", "postgresql://ada:secret@/shop", *COLUMNS, *OPTIONS)
+    told = shell.run(
+        "import", "log.csv", "--into", "postgresql://ada:secret@/shop", "--not-restored", *COLUMNS, *OPTIONS
+    )
     assert told.stdout == "postgresql://ada@/shop: 2 events in 1 streams\n"
 
 

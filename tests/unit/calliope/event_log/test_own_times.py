@@ -27,3 +27,13 @@ async def test_a_time_without_a_zone_is_not_guessed() -> None:
 async def test_a_time_before_1970_is_refused() -> None:
     log = file(CLEAN.replace("2026-03-02", "1969-03-02"))
     assert "from 1970 to 9999" in error_of(with_own_times(read_csv(log, COLUMNS), ROME)).reason
+
+
+@pytest.mark.parametrize(
+    ("keeps_times", "not_restored", "count"), [(True, False, 1), (True, True, 0), (False, False, 0)]
+)
+async def test_new_rows_that_could_hide_a_restore_cause_one_warning(journal, caplog, keeps_times, not_restored, count):
+    for _ in range(2):  # the second import adds nothing
+        rows = read_csv(file(CLEAN), COLUMNS)
+        await import_rows(journal, with_own_times(rows, ROME) if keeps_times else rows, not_restored=not_restored)
+    assert caplog.text.count("rebuild or reload them") == count

@@ -25,6 +25,7 @@ class TestSqliteStore(
         return await SqliteStore.open(folder / "journal.db")
 
 
+@pytest.mark.slow  # the same code as above, except for one setting
 class TestRelaxedSqliteStore(DurableEventStoreContract):
     @pytest.fixture(params=["asyncio", pytest.param("trio", marks=pytest.mark.soak)])
     def anyio_backend(self, request: pytest.FixtureRequest) -> str:

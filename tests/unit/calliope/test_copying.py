@@ -272,6 +272,7 @@ async def test_plain_streams_are_copied_into_the_journal_of_another_replica(tmp_
         assert [e.number for e in await carts.query().run_collect()] == [1, 2]
 
 
+@pytest.mark.slow
 async def test_a_source_in_use_is_copied_with_all_that_its_snapshots_have_seen(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -286,6 +286,7 @@ async def test_records_of_all_streams_come_in_the_order_of_their_positions(journ
     assert [record.data for record in log[:3]] == [ItemAdded("0"), ItemAdded("1"), Paid(1)]
 
 
+@pytest.mark.slow
 async def test_records_are_chosen_by_tag_type_and_prefix(journal: Journal):
     log = await _shop(journal)
     for tags, types, prefix in product(

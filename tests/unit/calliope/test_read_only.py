@@ -172,6 +172,7 @@ class TestAnotherUser:
             with pytest.raises(ReadOnlyJournalError):
                 await persist(journal)
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("options", [{}, {"read_only": True}])
     def test_may_read_and_never_locks_the_owner_out(self, folder: Path, options: dict[str, bool]):
         as_user(self.OWNER, partial(write, folder / "j.db"))
@@ -181,11 +182,13 @@ class TestAnotherUser:
         as_user(self.OWNER, partial(write, folder / "j.db"))
         assert verify_journal(folder / "j.db").event_count == 6
 
+    @pytest.mark.slow
     def test_reads_where_nothing_may_be_written(self, folder: Path):
         as_user(self.OWNER, partial(leave_killed, folder / "j.db"))
         folder.chmod(0o555)
         as_user(self.OTHER, partial(self._read_and_fail_to_write, folder / "j.db", read_only=True))
 
+    @pytest.mark.slow
     def test_root_makes_files_for_the_owner(self, folder: Path):
         as_user(self.OWNER, partial(write, folder / "j.db"))
         (folder / "j.db").chmod(0o660)

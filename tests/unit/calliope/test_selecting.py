@@ -24,6 +24,7 @@ SELECTIONS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("streams_max", [1, 64])
 async def test_every_record_that_matches_is_found_however_few_there_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, streams_max: int

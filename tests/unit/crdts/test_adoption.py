@@ -63,6 +63,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crdt_type", COMMANDS, ids=lambda crdt_type: crdt_type.type_name)
 def test_changes_of_a_copy_count_like_those_of_another_replica(crdt_type):
     some = st.lists(COMMANDS[crdt_type], max_size=4)

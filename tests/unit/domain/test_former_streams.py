@@ -125,6 +125,7 @@ async def test_a_timer_in_a_stream_of_the_program_can_be_cancelled(shop: Shop) -
     assert await shop.versions("invoice-7") == [2]
 
 
+@pytest.mark.slow
 async def test_jobs_continue_in_their_former_streams(shop: Shop) -> None:
     office = shop.office()
     assert [job.job_id for job in await office.jobs()] == ["daily", "hourly", "long"]

@@ -44,6 +44,7 @@ def test_the_example_of_the_rfc_is_reproduced():
     assert (made.version, made.int >> 64 & 0xFFF) == (7, 0)
 
 
+@pytest.mark.slow
 @given(st.integers(0, (1 << 48) * 1000 - 2), st.integers(1, 10**6), st.binary(min_size=8, max_size=8))
 def test_ids_sort_by_the_microsecond_they_were_made_in(time, later, random):
     later = min(time + later, (1 << 48) * 1000 - 1)

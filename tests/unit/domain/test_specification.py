@@ -57,6 +57,7 @@ rules = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(rules, st.integers(-20, 20))
 def test_a_combination_follows_boolean_logic_and_has_reasons_exactly_if_it_fails(rule, candidate):
     combined, meaning = rule

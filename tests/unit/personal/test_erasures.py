@@ -85,6 +85,7 @@ async def test_a_second_journal_adopts_the_keys_that_the_first_destroyed_once(ke
             assert await subjects(shop) == [{"ada"}, None]
 
 
+@pytest.mark.slow
 async def test_a_restored_journal_adopts_the_keys_that_were_destroyed_since_its_backup(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH)
@@ -112,6 +113,7 @@ async def test_stored_erasures_keep_their_numbers(sample, named, tmp_path):
         assert await subjects(journal) == [named, {"grace"}]
 
 
+@pytest.mark.slow
 async def test_readers_continue_after_a_lost_key_is_given_up(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH[1])

@@ -40,6 +40,7 @@ async def exported(journal, export=export_json_lines):
     return text.getvalue()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["plain", "replicated"])
 @pytest.mark.parametrize("stream_id", ["calliope:forgotten", "calliope:keys", "calliope:removed"])
 async def test_foreign_events_destroy_no_keys_and_forgetting_goes_on(stream_id, kind, tmp_path):

@@ -67,6 +67,7 @@ async def test_data_about_two_people_is_forgotten_with_either_of_them(tmp_path):
         ]
 
 
+@pytest.mark.slow
 async def test_a_backup_with_keys_made_before_forgets_them_when_it_is_opened(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(EVENTS)
@@ -87,6 +88,7 @@ async def test_a_backup_with_keys_made_before_forgets_them_when_it_is_opened(tmp
         assert len(keys.ids_of(["ada", "grace"])) == 1
 
 
+@pytest.mark.slow
 async def test_a_copy_needs_the_same_keys_and_forgets_with_them(tmp_path):
     async with opened(tmp_path) as journal, Journal.open(tmp_path / "copy.db") as copy:
         await journal.event_stream("people", Happened).persist(EVENTS)

@@ -155,6 +155,7 @@ async def test_a_notice_that_arrived_without_keys_counts_when_they_are_back(clus
             ]
 
 
+@pytest.mark.slow
 async def test_a_node_forgets_when_its_store_of_keys_works_again(cluster, caplog):
     destroyed = anyio.Event()
 

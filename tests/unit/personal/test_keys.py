@@ -119,6 +119,7 @@ async def test_forgetting_is_completed_by_the_next_start(tmp_path):
         assert not keys.ids_of(["ada"])
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_tasks_that_heed_the_forgotten_at_once_miss_nobody(tmp_path):
     async with opened(tmp_path) as journal, opened(tmp_path) as other:

@@ -41,6 +41,7 @@ async def logged(text, caplog):
             await anyio.sleep(0.01)
 
 
+@pytest.mark.slow
 async def test_a_query_reports_a_late_key_after_the_events_before_it(early):
     seen = []
     with pytest.raises(KeyPendingError, match="has not arrived"):
@@ -128,6 +129,7 @@ async def test_a_replica_that_lost_its_keys_receives_them_again(cluster):
             assert await emails(b, 2) == [ADA, GRACE]
 
 
+@pytest.mark.slow
 async def test_a_removed_replica_is_sent_no_more_keys(cluster):
     async with cluster.node("a") as a:
         async with cluster.node("b", "a") as b:
@@ -137,6 +139,7 @@ async def test_a_removed_replica_is_sent_no_more_keys(cluster):
         assert await envelopes(a.journal) == []
 
 
+@pytest.mark.slow
 async def test_foreign_and_invalid_events_in_the_stream_of_keys_are_ignored(cluster, caplog):
     async with cluster.node("a") as a:
         await people(a).persist(BOTH[0])

@@ -46,6 +46,7 @@ def evolve(state: tuple[str, ...], event: Registered | Reminded) -> tuple[str, .
 WELCOMING: Process[tuple[str, ...], Any] = Process((), lambda record: record.data.customer_id, react, evolve)
 
 
+@pytest.mark.slow
 async def test_commands_and_deadlines_of_a_process_forget(tmp_path, caplog):
     caplog.set_level(logging.DEBUG)
     clock = ManualClock(1_000_000)

@@ -37,6 +37,7 @@ async def saved(journal: Journal, snapshot_id: str = "book") -> list[int]:
     return [summary.sequence_number for summary in await journal.snapshots.list_snapshots(snapshot_id)]
 
 
+@pytest.mark.slow
 async def test_a_snapshot_is_unreadable_when_one_person_in_it_is_forgotten(tmp_path):
     async with opened(tmp_path) as journal:
         for command in (Registered("ada", ADA), Registered("grace", GRACE), Moved("ada", "GB"), Moved("ada", "FR")):
@@ -49,6 +50,7 @@ async def test_a_snapshot_is_unreadable_when_one_person_in_it_is_forgotten(tmp_p
         assert (await book(journal).load("book")).state == {"ada": "", "grace": GRACE}
 
 
+@pytest.mark.slow
 async def test_a_state_from_before_is_not_saved_after_somebody_was_forgotten(tmp_path):
     async with opened(tmp_path) as journal:
         stream = journal.event_stream("book", Happened)
@@ -72,6 +74,7 @@ async def test_a_state_from_before_is_not_saved_after_somebody_was_forgotten(tmp
         assert await journal.snapshots.load_snapshot("report", Addresses) is None
 
 
+@pytest.mark.slow
 async def test_a_later_snapshot_knows_the_people_of_the_earlier_ones(tmp_path):
     async with opened(tmp_path) as journal:
         stream = journal.event_stream("book", Happened)
@@ -157,6 +160,7 @@ async def test_the_progress_of_a_projection_is_reported_after_forget_and_read_wi
         assert await JournalOffsets(journal).load_lineage("mails") == "another journal"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted_after", [4, 6, 12])
 async def test_an_aggregate_without_its_first_events_loads_after_forget(deleted_after, tmp_path):
     commands = [

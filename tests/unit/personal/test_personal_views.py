@@ -26,6 +26,7 @@ def addresses(journal: Journal, view: SqlView) -> Projection[SqlTransaction]:
     return projection
 
 
+@pytest.mark.slow
 async def test_a_view_in_memory_is_built_anew(tmp_path):
     async with opened(tmp_path) as journal:
         target = InMemory[list[str]](list)
@@ -130,6 +131,7 @@ def listing(journal, target, **settings):
     return projection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [Index, TracedIndex])
 async def test_a_target_of_the_program_is_rebuilt_once_also_after_a_restart(tmp_path, make):
     async with opened(tmp_path) as journal:
@@ -158,6 +160,7 @@ async def test_a_target_of_the_program_can_have_versions_if_it_saves_a_lineage(t
             listing(journal, Index(), version=2)
 
 
+@pytest.mark.slow
 async def test_a_target_that_cannot_be_rebuilt_reports_a_failure_until_it_has_a_handler(tmp_path):
     async with opened(tmp_path) as journal:
         seen = []

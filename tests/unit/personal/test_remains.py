@@ -82,6 +82,7 @@ async def test_keys_snapshots_and_views_remain_until_each_is_done(tmp_path):
         assert (await remains_of(journal, "ada")).keys == 1
 
 
+@pytest.mark.slow
 async def test_the_view_of_a_second_journal_remains_though_forget_was_not_called_there(tmp_path):
     async with opened(tmp_path) as shop, Journal.open(tmp_path / "club.db", keys=tmp_path / "keys.db") as club:
         await club.event_stream("people", Happened).persist(BOTH)
@@ -195,6 +196,7 @@ async def test_a_key_that_only_a_lost_replica_had_can_be_given_up(cluster, monke
         assert await people(b).query().run_collect() == [Registered("ada", "")]
 
 
+@pytest.mark.slow
 async def test_the_view_in_the_memory_of_each_worker_remains_until_that_worker_is_done(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH)
@@ -260,6 +262,7 @@ async def test_a_view_is_rebuilt_when_its_handlers_of_personal_data_are_removed(
         assert (await view.fetch("SELECT x FROM t"), files_with(ADA, tmp_path)) == ([("GB",)], [])
 
 
+@pytest.mark.slow
 async def test_a_copy_with_other_positions_still_knows_its_views(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH)
@@ -273,6 +276,7 @@ async def test_a_copy_with_other_positions_still_knows_its_views(tmp_path):
         assert await names(copy, "ada") == ["addresses"]
 
 
+@pytest.mark.slow
 async def test_the_lost_key_of_a_person_who_returned_remains_also_in_the_archive(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH[0])

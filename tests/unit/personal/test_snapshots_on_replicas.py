@@ -57,6 +57,7 @@ async def test_forgetting_destroys_the_snapshots_everywhere_and_the_next_command
             assert await readable_states(b) == [("", GRACE, *"cdefg")]
 
 
+@pytest.mark.slow
 async def test_a_state_is_not_saved_if_a_person_is_forgotten_while_it_is_computed(cluster, monkeypatch):
     save = SharedSnapshots.save
 
@@ -100,6 +101,7 @@ async def test_a_snapshot_that_an_offline_replica_saved_after_the_forgetting_is_
             assert await readable_states(a) == await readable_states(b) == []
 
 
+@pytest.mark.slow
 async def test_a_state_of_too_many_people_is_not_saved(cluster, monkeypatch):
     monkeypatch.setattr("calliope.retention.snapshots.states.KEYS_MAX", 3)
     async with cluster.node("a") as a:
@@ -109,6 +111,7 @@ async def test_a_state_of_too_many_people_is_not_saved(cluster, monkeypatch):
         assert await snapshots_in(a.journal, "people") == []
 
 
+@pytest.mark.slow
 async def test_errors_show_no_personal_data_and_a_journal_without_keys_reads_none(cluster):
     async with cluster.node("a") as a:
         await register(a, ADA, GRACE, "c", "d")

@@ -160,6 +160,7 @@ def test_a_class_that_many_fields_lead_to_is_searched_for_marks_once(program, la
         assert not marks_of(module.Level60)
 
 
+@pytest.mark.slow
 async def test_an_event_can_have_an_empty_secret_of_pydantic():
     class Invited(pydantic.BaseModel):
         password: pydantic.SecretStr | None = None

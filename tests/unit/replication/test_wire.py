@@ -222,6 +222,7 @@ def test_a_length_that_is_only_claimed_costs_nothing(before, header):
         decode(bytes((wire.FORMAT,)) + before + header)
 
 
+@pytest.mark.slow
 def test_only_entries_and_states_may_be_large():
     large = b"x" * (wire.SMALL_MESSAGE_BYTES_MAX + 1)
     entry = LogEntry(BERLIN, 1, "events", 0, large)

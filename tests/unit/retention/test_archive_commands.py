@@ -30,6 +30,7 @@ def exported(arguments: str) -> str:
     return "".join(line[0] for line in run(f"export {arguments} --format csv").splitlines()[1:])
 
 
+@pytest.mark.slow
 def test_removed_events_come_from_the_archive_or_are_skipped_on_request():
     for line in ("export j.db", "export j.db --prefix b", "events j.db a"):
         assert "archived or deleted" in run(line, 1)
@@ -54,6 +55,7 @@ def test_archiving_leaves_journals_that_can_be_verified_and_copied():
         run(f"{command} j.db")
 
 
+@pytest.mark.slow
 def test_a_stream_is_deleted_after_confirmation():
     run("delete-stream j.db c", 1, "n\n")
     run("delete-stream j.db a --archive old.db", 0, "y\n")

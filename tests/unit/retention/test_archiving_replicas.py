@@ -60,6 +60,7 @@ async def cluster(url, anyio_backend, monkeypatch):
         yield Cluster(url, network)
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_rows_and_entries_leave_every_journal_and_a_newcomer_gets_all_events(cluster):
     async with cluster.node("anna") as anna, cluster.node("ben", "anna") as ben:
@@ -82,6 +83,7 @@ async def test_rows_and_entries_leave_every_journal_and_a_newcomer_gets_all_even
             assert ours == theirs
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_a_snapshot_of_keys_brings_the_archived_events_along(cluster):
     async with cluster.node("anna") as anna:
@@ -98,6 +100,7 @@ async def test_a_snapshot_of_keys_brings_the_archived_events_along(cluster):
             assert (await new.replicator.get("said", ORSet)).value == set("abcdef")
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_events_written_before_joining_take_their_place_among_archived_ones(cluster):
     async with cluster.node("anna") as anna, cluster.node("late") as late:
@@ -113,6 +116,7 @@ async def test_events_written_before_joining_take_their_place_among_archived_one
         assert (set(ours[:2]), set(ours[2:4]), ours[4:]) == ({"a", "X"}, {"b", "Y"}, ("c", "d", "e"))
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_an_aggregate_loads_without_the_archive_also_on_a_newcomer(cluster):
     async with cluster.node("anna") as anna:
@@ -131,6 +135,7 @@ async def test_an_aggregate_loads_without_the_archive_also_on_a_newcomer(cluster
                     await heard(node)
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_events_stay_until_an_absent_member_holds_them_or_is_removed(cluster):
     async with cluster.node("anna") as anna:
@@ -159,6 +164,7 @@ async def test_writers_continue_and_their_replies_report_the_events_that_are_lef
         assert dict(await other.version()) == {log_id: 5, log_id.replace("anna", "other"): 1}
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_of_two_streams_with_one_id_only_the_plain_one_is_archived(cluster):
     async with cluster.node("anna") as anna, cluster.node("ben", "anna") as ben:
@@ -172,6 +178,7 @@ async def test_of_two_streams_with_one_id_only_the_plain_one_is_archived(cluster
         assert (await read(anna.journal), await heard(anna)) == (before, "abc")
 
 
+@pytest.mark.slow
 async def test_replicated_events_go_nowhere_but_to_the_archive_of_their_node(cluster):
     async with (
         cluster.node("anna") as anna,
@@ -214,6 +221,7 @@ async def test_only_readers_that_may_need_replicated_events_hear_of_their_remova
             assert not (await anna.journal.store.read_all(selection, after=0, limit=9)).records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("archive", [None, "memory://"])
 async def test_without_its_archive_a_node_serves_members_and_refuses_newcomers(cluster, archive, caplog):
     async with cluster.node("anna") as anna, cluster.node("ben", "anna") as ben:
@@ -244,6 +252,7 @@ def restore(backup: str, path: str) -> None:
     copy(backup, path)
 
 
+@pytest.mark.slow
 async def test_a_restored_replica_gets_its_events_back_and_does_not_mix_them_with_its_newer_archive(cluster, url):
     async with cluster.node("ben") as ben:
         async with cluster.node("anna", "ben") as anna:
@@ -281,6 +290,7 @@ async def test_keys_stay_in_the_journal_and_forgetting_reaches_archived_events(c
                 assert [email for email in emails if "@" in email] == ["bob@example.org", "cy@example.org"]
 
 
+@pytest.mark.slow
 async def test_verify_and_copy_understand_the_journal_and_its_archive(cluster, url):
     async with cluster.node("anna") as anna, cluster.node("ben") as ben:
         for node in (anna, ben):  # the first twin goes, and with it all events of its writer
@@ -319,6 +329,7 @@ async def test_a_node_continues_from_a_backup_of_its_journal_and_archive(cluster
             assert sorted(await heard(anna)) == sorted(await heard(ben)) == list("abcde")
 
 
+@pytest.mark.slow
 async def test_the_stored_sample_serves_a_newcomer(cluster, folder_in_memory):
     with tarfile.open(Path(__file__).parents[2] / "data/stored/replica-archive-1.tar.gz") as sample:
         sample.extractall(folder_in_memory, filter="data")

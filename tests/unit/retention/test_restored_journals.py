@@ -29,6 +29,7 @@ async def restored(tmp_path, monkeypatch):
     await restore("monday", "j.db", archive="old.db")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["old.db", "new.db", None])
 async def test_a_stream_does_not_continue_with_lost_events(restored, target):
     async with Journal.open("j.db", archive=target) as journal:
@@ -39,6 +40,7 @@ async def test_a_stream_does_not_continue_with_lost_events(restored, target):
             await journal.event_stream("a", UntypedEvent).query().run_collect()
 
 
+@pytest.mark.slow
 async def test_other_streams_do_not_join_the_lost_events(restored):
     async with Journal.open("j.db", archive="newer.db") as journal:
         await write(journal, "bbb")

@@ -16,6 +16,7 @@ from tests.unit.calliope.event_log.rows import events, file
 TEXTS = ["Ada;=1+1;", "a\n=1", "a\r@b", "a\t+1", "a,-1", 'a;"=1"', "a; =1", " =1", "\uff1d1", "\n=1", "\x1b[2J\x9b2J\0"]
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([*"'\u2060;,\t\r\n=- \"\x1ba", "u001b", "u2060"])).map("".join), st.sampled_from(",;"))
 def test_every_text_is_restored(text, delimiter):
     assert unguarded(guarded(text, delimiter)) == text

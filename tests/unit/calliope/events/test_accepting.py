@@ -102,6 +102,7 @@ def stored(encode: Any, event: Any) -> bytes | None:
         return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_same_values_are_accepted_with_the_same_bytes(kind):
     for field_type in FIELD_TYPES:

@@ -35,6 +35,7 @@ def expressions(monkeypatch):
     return define
 
 
+@pytest.mark.slow
 async def test_a_tree_of_expressions_is_stored_as_an_event_and_as_a_snapshot(expressions):
     tree = expressions()
     ruled = tree.Ruled(tree.Node0(1, tree.Node13(tree.Node0(2, 3), 4)))
@@ -48,6 +49,7 @@ async def test_a_tree_of_expressions_is_stored_as_an_event_and_as_a_snapshot(exp
             await stream.persist(tree.Ruled(tree.Node0(1, tree.Node1(2, "not a number"))))
 
 
+@pytest.mark.slow
 def test_the_shape_of_such_a_tree_depends_on_its_fields_only(expressions):
     shape = shape_of(expressions().Ruled)
     assert shape_of(expressions(name="Term").Ruled) == shape

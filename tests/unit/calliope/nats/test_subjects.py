@@ -10,6 +10,7 @@ AWKWARD_IDS = st.text(st.sampled_from(' !"*+,.-/=>?@~\x7f\x01\x1f\t\naz0\u2028\U
 SUBJECTS = NatsSubjects("orders")
 
 
+@pytest.mark.slow
 @given(IDS | AWKWARD_IDS)
 def test_an_id_reads_back_from_its_subject(stream_id: str):
     assert SUBJECTS.streams.id_in(SUBJECTS.streams.of(stream_id)) == stream_id
@@ -63,6 +64,7 @@ def test_an_event_id_belongs_to_its_stream():
     assert len(subjects) == 3
 
 
+@pytest.mark.slow
 @given(IDS | AWKWARD_IDS, IDS | AWKWARD_IDS)
 def test_a_replicated_stream_has_a_subject_that_no_plain_one_has(one: str, other: str):
     for kind in ("plain", "replicated"):

@@ -156,6 +156,7 @@ async def leave_free_pages(path: Path) -> None:
         await journal.snapshots.delete_snapshots("s-0", keep=1)
 
 
+@pytest.mark.slow
 async def test_a_journal_still_works_after_litestream_used_free_pages_for_its_tables(journal: Path):
     await leave_free_pages(journal)
     async with Journal.open(journal) as opened:

@@ -29,6 +29,7 @@ def test_a_mark_emptied_by_a_power_cut_has_no_value(mark: HighWaterMark, content
     assert mark.read() is None
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_and_every_cut_of_a_mark_is_detected(mark: HighWaterMark) -> None:
     mark.write(JOURNAL_ID, 17)
     whole = mark.path.read_bytes()

@@ -63,6 +63,7 @@ def test_every_page_of_a_database_is_sealed_and_reads_back(path: Path, pages: li
     assert read_all(path) == [(number, f"{number} " * 50) for number in range(ROWS)]
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_of_a_page_is_detected(pages: list[bytes]) -> None:
     unnoticed = [bit for bit in range(PAGE_BYTES * 8) if is_whole(flipped(pages[2], bit), 3)]
     assert unnoticed == []

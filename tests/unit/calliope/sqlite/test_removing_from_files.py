@@ -84,6 +84,7 @@ async def test_a_journal_that_keeps_a_fixed_number_of_days_stops_growing(path: P
     assert damages_of(path) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [30, 700, 9_000])
 async def test_removed_payloads_are_overwritten(path: Path, size: int):
     async with await opened(path) as store:

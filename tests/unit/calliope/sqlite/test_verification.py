@@ -65,6 +65,7 @@ class TestAWholeJournal:
         finally:
             crashed.parent.chmod(0o700)
 
+    @pytest.mark.slow
     def test_is_complete_at_every_moment_while_another_process_writes(self, tmp_path: Path) -> None:
         path = tmp_path / "journal.db"
         written: list[int] = []
@@ -112,6 +113,7 @@ class TestAWholeJournal:
 
 
 class TestPages:
+    @pytest.mark.slow
     def test_a_flipped_bit_is_found_wherever_it_is(self, closed: Path) -> None:
         chance = random.Random(5)
         whole = closed.read_bytes()
@@ -128,6 +130,7 @@ class TestPages:
             flip(closed, byte, byte % 8)
             assert "page 1: does not match its checksum" in damages_of(closed)
 
+    @pytest.mark.slow
     def test_a_zeroed_sector_is_found(self, closed: Path) -> None:
         whole = closed.read_bytes()
         for start in range(0, len(whole), 7 * SECTOR_BYTES):

@@ -330,6 +330,7 @@ class CountingStore(MemoryStore):
         return page
 
 
+@pytest.mark.slow
 async def test_a_reader_that_wants_little_reads_little(anyio_backend):
     store = CountingStore()
 

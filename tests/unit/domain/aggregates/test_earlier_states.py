@@ -51,6 +51,7 @@ async def test_a_time_ends_before_the_first_later_event_even_if_the_clock_went_b
     assert balances == [0, 10, 10, 45, 75]
 
 
+@pytest.mark.slow
 async def test_archived_events_count(tmp_path):
     async with Journal.open(tmp_path / "journal.db", archive=tmp_path / "archive.db") as journal:
         repository = accounts(journal)

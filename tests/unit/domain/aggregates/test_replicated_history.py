@@ -85,6 +85,7 @@ def test_a_command_whose_writer_had_observed_its_first_execution_is_no_twin(chan
     assert history.state == 116
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes_max", [1, 2, 256])
 def test_evolve_may_change_the_state_in_place(changes_max: int) -> None:
     changes = [change(number, {"berlin": number}, "berlin") for number in (1, 2, 3)]

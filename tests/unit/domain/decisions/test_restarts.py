@@ -90,6 +90,7 @@ async def test_a_note_does_not_count_for_other_events_at_its_positions(opened):
         assert (restored.id, await sold(restored, "new")) == (journal_id, 20)
 
 
+@pytest.mark.slow
 async def test_a_note_from_a_program_without_the_archive_does_not_hide_archived_events(opened, tmp_path):
     async with opened(archive=tmp_path / "a.db") as journal:
         await write(journal, {"concert": "new"})
@@ -139,6 +140,7 @@ async def test_removed_events_with_another_form_of_the_tag_are_reported_once(ope
     assert ["up to position 2 were removed" in message for message in messages] == [True] * count
 
 
+@pytest.mark.slow
 async def test_each_change_of_the_tags_after_a_removal_is_reported(opened, caplog, monkeypatch):
     async with opened() as journal:
         await write(journal, {"code": "a"}, "hall:north", name="restarts.seated", count=2)

@@ -314,6 +314,7 @@ async def test_bases_that_only_an_old_event_has_are_found_and_noted(tmp_path, mo
         monkeypatch.delattr(listing, "lineages_of", raising=False)  # the second start reads only the note
 
 
+@pytest.mark.slow
 async def test_a_listing_of_other_events_does_not_count(tmp_path):
     async with Journal.open("memory://") as first, Journal.open(tmp_path / "j.db") as restored:
         await restored.store.take_id(first.store.journal_id)

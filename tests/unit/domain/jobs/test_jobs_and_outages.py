@@ -82,6 +82,7 @@ async def test_a_run_that_ends_during_an_outage_is_recorded_and_not_repeated(wor
     assert len(await world.recorded(JobSucceeded)) == 1
 
 
+@pytest.mark.slow
 async def test_a_long_run_is_not_taken_over_after_an_outage(world: UnreliableWorld) -> None:
     """The scheduler could not renew the run's lease while the journal was unavailable."""
     world.lasts_seconds = 1800

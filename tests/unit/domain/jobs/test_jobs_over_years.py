@@ -79,6 +79,7 @@ async def test_a_run_that_was_missed_while_the_service_was_stopped_is_started(wo
     assert world.minutes == [8 * 60]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [{"data": {"version": 2}}, {"missed": "all"}, {"request_id": "again"}],
@@ -98,12 +99,14 @@ async def test_data_count_as_changed_when_they_are_other_data(world: World) -> N
     assert [repr(scheduled.data["limit"]) for scheduled in await world.recorded(JobScheduled)] == ["nan", "1", "True"]
 
 
+@pytest.mark.slow
 async def test_another_interval_starts_counting_again(world: World) -> None:
     await start_again(world, Every(60 * MINUTE), minutes=45)
     await start_again(world, Every(30 * MINUTE), minutes=45)
     assert world.minutes == [75]
 
 
+@pytest.mark.slow
 async def test_a_cancelled_job_can_be_scheduled_again(world: World) -> None:
     await start_again(world, Every(60 * MINUTE), minutes=45)
     assert await world.scheduler().cancel("report")
@@ -119,6 +122,7 @@ async def test_two_services_that_start_together_schedule_a_job_once(world: World
     assert world.minutes == [0]
 
 
+@pytest.mark.slow
 async def test_loading_a_job_reads_few_events_however_often_it_ran(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

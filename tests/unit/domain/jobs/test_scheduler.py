@@ -61,6 +61,7 @@ async def test_an_interval_may_begin_at_a_time_of_its_own(world: World) -> None:
     assert world.minutes == [1, 7, 11, 17]
 
 
+@pytest.mark.slow
 async def test_a_job_runs_by_a_cron_expression(world: World) -> None:
     scheduler = world.scheduler()
     async with scheduler.running():
@@ -193,6 +194,7 @@ async def test_a_run_that_awaits_something_cancelled_has_failed(world: World) ->
     ]
 
 
+@pytest.mark.slow
 async def test_runs_of_one_job_do_not_overlap(world: World) -> None:
     world.lasts_seconds = 15 * 60
     scheduler = world.scheduler()
@@ -214,6 +216,7 @@ async def test_parallelism_limits_how_many_jobs_run_at_once(world: World) -> Non
     assert len(world.ended) == 10
 
 
+@pytest.mark.slow
 async def test_only_one_of_several_schedulers_runs_a_job(world: World) -> None:
     async with world.scheduler().running(), world.scheduler().running(), world.scheduler().running():
         for number in range(10):
@@ -344,6 +347,7 @@ async def test_invalid_arguments_for_a_job_are_rejected(
     assert await world.scheduler().jobs() == []
 
 
+@pytest.mark.slow
 async def test_jobs_survive_in_a_file(tmp_path: Path) -> None:
     done = anyio.Event()
 

@@ -143,6 +143,7 @@ async def test_if_two_programs_run_the_same_timers_each_timer_fires_once(world: 
     assert sorted(await world.fired(), key=int) == [str(number) for number in range(20)]
 
 
+@pytest.mark.slow
 async def test_a_wall_clock_that_is_set_back_makes_timers_later_never_earlier(world: World) -> None:
     timers = world.timers()
     async with timers.running():

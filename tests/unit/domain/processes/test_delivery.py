@@ -128,6 +128,7 @@ async def test_a_parked_command_can_be_retried_or_skipped_from_elsewhere(world: 
     assert await ParkedEvents(world.journal).all() == []
 
 
+@pytest.mark.slow
 async def test_a_command_waits_while_its_destination_is_unavailable(world: World) -> None:
     world.desk.failures = [ConnectionResetError("away")] * 300
     async with world.manager(attempts=2).running():

@@ -88,6 +88,7 @@ async def test_a_deadline_that_is_set_again_is_only_reached_at_the_new_time(worl
     assert world.desk.commands == [Cancel("17")]
 
 
+@pytest.mark.slow
 async def test_a_wall_clock_that_is_set_back_makes_a_deadline_later_never_earlier(world: World) -> None:
     async with world.manager().running():
         await world.happens(Confirmed("17"))
@@ -158,6 +159,7 @@ async def test_without_its_checkpoint_everything_is_read_again_and_nothing_repea
     assert world.desk.calls == 2
 
 
+@pytest.mark.slow
 async def test_two_managers_of_one_kind_react_once(world: World) -> None:
     async with world.manager(instance="a").running(), world.manager(instance="b").running():
         for number in range(10):
@@ -278,6 +280,7 @@ async def test_managers_with_similar_names_do_not_interfere(world: World) -> Non
     assert await world.manager().parked() == {}
 
 
+@pytest.mark.slow
 async def test_a_deadline_fires_once_even_if_several_managers_notice_it_at_once(world: World) -> None:
     async with world.manager().running():
         await world.happens(Confirmed("17"))
@@ -288,6 +291,7 @@ async def test_a_deadline_fires_once_even_if_several_managers_notice_it_at_once(
     assert len(await world.recorded(DeadlineReached)) == 1
 
 
+@pytest.mark.slow
 async def test_many_deadlines_that_are_due_together_are_reached_without_reading_their_processes(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -348,6 +352,7 @@ async def test_a_checkpoint_names_only_processes_with_something_to_do(world: Wor
     assert snapshot.state.open_ids == ["waiting"]
 
 
+@pytest.mark.slow
 async def test_processes_in_a_file_continue_after_it_is_opened_again(tmp_path: Path) -> None:
     desk = Desk()
 

@@ -58,6 +58,7 @@ async def test_a_command_that_is_delivered_again_is_recognised_by_its_id(journal
     assert await billed(journal) == [7, 7]
 
 
+@pytest.mark.slow
 async def test_one_of_several_programs_delivers_and_another_can_take_over(journal: Journal) -> None:
     clock, first, second = ManualClock(), Office(), Office()
     first_program = anyio.CancelScope()
@@ -192,6 +193,7 @@ async def test_a_kill_repeats_only_the_commands_that_were_being_delivered(journa
     assert delivered == [1, 2, 3, 4, 4, 5, 6]
 
 
+@pytest.mark.slow
 async def test_a_kill_soon_after_the_start_loses_nothing_that_the_last_run_left_open(journal: Journal) -> None:
     numbers, taken = list(range(1, 100)), list[int]()
     program = anyio.CancelScope()

@@ -192,6 +192,7 @@ async def test_a_command_is_not_parked_while_its_destination_is_unavailable(
     ]
 
 
+@pytest.mark.slow
 async def test_a_destination_that_alone_does_not_answer_holds_up_no_other_command(journal: Journal) -> None:
     taken: list[Any] = []
 

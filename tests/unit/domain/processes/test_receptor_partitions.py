@@ -34,6 +34,7 @@ def billing(journal, billed, partitions=4, failing=()):
     )
 
 
+@pytest.mark.slow
 async def test_programs_share_the_partitions_and_take_over(memory_journal):
     journal, here, there, stored = memory_journal, [], [], []
 

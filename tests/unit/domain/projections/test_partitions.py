@@ -85,6 +85,7 @@ def test_the_partition_of_a_stream_never_changes():
     assert found == [1, 3, 1, 3, 0, 2, 0, 2]
 
 
+@pytest.mark.slow
 async def test_partitions_work_at_the_same_time_and_keep_the_order_of_each_stream(journal):
     sent, arrived, all_arrived = [], set(), anyio.Event()
 
@@ -103,6 +104,7 @@ async def test_partitions_work_at_the_same_time_and_keep_the_order_of_each_strea
     assert len(sent) == 12
 
 
+@pytest.mark.slow
 async def test_processes_share_the_partitions_and_take_over(memory_journal):
     journal, here, there, numbers = memory_journal, [], [], iter(range(0, 10**6, 4))
     first, second = mails(journal, here), mails(journal, there)
@@ -123,6 +125,7 @@ async def test_processes_share_the_partitions_and_take_over(memory_journal):
     assert sorted(here + there) == list(range(next(numbers)))
 
 
+@pytest.mark.slow
 async def test_a_parked_event_stops_only_its_partition(journal):
     sent, head = [], await count(journal, range(8))
     projection = mails(journal, sent, handler=Failing(at=1))
@@ -160,6 +163,7 @@ async def test_an_unreadable_event_parks_only_its_partition(memory_journal):
     assert sorted(sent) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(1, 4), (4, 1), (4, 3)])
 async def test_another_number_is_refused_until_repartition(memory_journal, before, after):
     journal, sent = memory_journal, []
@@ -210,6 +214,7 @@ async def test_now_is_the_same_position_for_all_partitions(memory_journal):
     assert sorted(sent) == [4, 5, 6, 7]
 
 
+@pytest.mark.slow
 async def test_only_removed_events_that_a_partition_has_not_passed_stop_it(journal):
     sent = []
     async with mails(journal, sent).running() as projection:
@@ -228,6 +233,7 @@ async def test_only_removed_events_that_a_partition_has_not_passed_stop_it(journ
     assert sent == [0, 4, 8]
 
 
+@pytest.mark.slow
 async def test_an_erasure_comes_once_between_the_events_of_all_partitions(tmp_path):
     calls, is_broken = [], True
 
@@ -254,6 +260,7 @@ async def test_an_erasure_comes_once_between_the_events_of_all_partitions(tmp_pa
         assert await unfinished_views(journal) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["confirm", "give up"])
 async def test_an_open_erasure_stays_open_after_repartition(tmp_path, way):
     async with Journal.open("memory://", keys=tmp_path / "keys.db") as journal:

@@ -294,6 +294,7 @@ async def asked(url, path):
         yield client
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_blocks_no_other_one():
     async with (
         api() as berlin,

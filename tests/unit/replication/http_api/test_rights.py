@@ -102,6 +102,7 @@ async def test_a_route_without_a_declaration_needs_all_rights():
     assert admitted == ["manager"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", TOKENS)
 async def test_each_token_reaches_the_routes_of_its_rights(caller):
     whole_node = ("/metrics", "/erasures", "/members", "/ui/data/followers", "/ui/data/processes", "/ui/data/jobs")
@@ -126,6 +127,7 @@ async def test_every_route_with_a_name_refuses_one_outside_the_prefix_whether_or
                 assert await status(berlin, url, route.method, **bearer("shop-writer")) == 403, url
 
 
+@pytest.mark.slow
 async def test_no_answer_reveals_anything_outside_the_prefix():
     async with shop() as berlin:
         urls = [(route, url) for route, _, url in requests_of(berlin, "shop/z") if route.method == "GET"]
@@ -256,6 +258,7 @@ async def test_a_feed_ends_when_the_function_no_longer_admits_its_caller(monkeyp
         assert "does not admit" in json.loads(await response.read())["error"]
 
 
+@pytest.mark.slow
 async def test_a_ticket_opens_only_feeds_with_the_rights_of_its_token_until_it_expires():
     access = Access(*TOKENS.values())
     async with shop(access) as berlin:

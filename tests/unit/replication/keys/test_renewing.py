@@ -15,6 +15,7 @@ from tests.unit.replication.keys.test_expiring import START, Cluster, Wall, add,
 pytestmark = pytest.mark.anyio
 
 
+@pytest.mark.slow
 async def test_times_that_were_replaced_take_no_memory(monkeypatch):
     monkeypatch.setattr(expiring, "REPLACED_MIN", 4)
     async with running() as a:

@@ -96,6 +96,7 @@ async def large(replica):
     await replica.replicator.checkpoint()
 
 
+@pytest.mark.slow
 async def test_a_large_state_is_not_written_again_for_a_small_change():
     async with running() as a:
         await large(a)
@@ -115,6 +116,7 @@ async def test_a_large_state_is_not_written_again_for_a_small_change():
         assert await value_of(again, "visits", GCounter) == 2
 
 
+@pytest.mark.slow
 async def test_a_large_state_is_written_again_in_the_end():
     async with running() as a:
         await large(a)
@@ -266,6 +268,7 @@ async def test_importing_states_lets_other_tasks_run():
         assert await names(b) == await names(a)
 
 
+@pytest.mark.slow
 async def test_storing_states_lets_other_tasks_run():
     async with running() as a:
         for number in range(500):

@@ -30,6 +30,7 @@ def counters_in_memory():
     return sum(isinstance(each, GCounter) for each in gc.get_objects())
 
 
+@pytest.mark.slow
 async def test_operations_not_yet_in_a_state_take_bounded_memory():
     async with running(behind_bytes_max=20_000) as a:
         highest = 0
@@ -41,6 +42,7 @@ async def test_operations_not_yet_in_a_state_take_bounded_memory():
         assert [await value_of(a, f"key-{number}", GCounter) for number in (0, 77, 149)] == [2, 2, 2]
 
 
+@pytest.mark.slow
 async def test_more_entries_than_memory_holds_are_received():
     async with running(behind_bytes_max=20_000) as b:
         source = await new_store("a~01")

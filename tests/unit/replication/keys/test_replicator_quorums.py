@@ -174,6 +174,7 @@ async def test_each_task_that_shares_a_value_waits_until_its_own_changes_are_dur
 # Reading at a quorum ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_quorum_read_brings_a_lagging_replica_up_to_date_and_later_reads_never_show_less():
     async with cluster("a", "b", "c") as (network, a, b, c):
         isolate(network, a, b, c)
@@ -210,6 +211,7 @@ async def test_entries_that_arrive_too_late_are_not_reported_as_missing_answers(
         )
 
 
+@pytest.mark.slow
 async def test_during_a_partition_the_majority_can_read_and_the_minority_learns_who_answered():
     async with cluster("a", "b", "c", "d", "e") as (network, *nodes):
         few, many = nodes[:2], nodes[2:]
@@ -227,6 +229,7 @@ async def test_during_a_partition_the_majority_can_read_and_the_minority_learns_
         assert await elements(few[1], "all") == {"few", "many"}
 
 
+@pytest.mark.slow
 async def test_a_quorum_read_right_after_a_restart_sees_the_writes_made_meanwhile(tmp_path):
     async with MemoryNetwork() as network, node_on(network, "memory://", "a", "b") as a:
         async with node_on(network, tmp_path / "b.db", "b", "a") as b:

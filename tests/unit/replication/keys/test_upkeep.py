@@ -67,6 +67,7 @@ def opened(folder_in_memory, monkeypatch):
     return lambda: Node.open(folder_in_memory / "till.db", replica_id="till", settings=Settings(garbage_bytes=0))
 
 
+@pytest.mark.slow
 async def test_a_node_that_runs_only_for_a_moment_forgets_what_was_removed(opened):
     async with opened() as node:
         for number in range(LEFT_ENTRIES_MAX):
@@ -172,6 +173,7 @@ async def test_events_alone_move_the_checkpoint():
         assert replica.store.checkpoint == 1
 
 
+@pytest.mark.slow
 async def test_the_operations_of_earlier_runs_leave_the_log():
     store = await new_store()
     for _ in range(30):
@@ -179,6 +181,7 @@ async def test_the_operations_of_earlier_runs_leave_the_log():
     assert KEPT_BYTES <= await entries_in(store) * NOTE_BYTES <= KEPT_BYTES + 2 * STRETCH_BYTES
 
 
+@pytest.mark.slow
 async def test_earlier_runs_leave_the_log_as_far_as_a_member_that_is_always_behind_holds_them():
     store, slow = await new_store(), await new_store("b~01")
     for run in range(30):

@@ -40,6 +40,7 @@ async def tablet(tmp_path) -> Path:
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{"cluster": "bolt"}, {"cluster": "bolt", "move_from": "other"}, {"listen": "127.0.0.1:0"}]
 )
@@ -55,6 +56,7 @@ async def test_a_start_in_another_cluster_is_refused_and_changes_nothing(tablet,
         assert node.journal.store.log_id == before[1]
 
 
+@pytest.mark.slow
 async def test_a_moved_journal_brings_its_data_but_neither_members_nor_removals(tablet):
     for _ in range(2):
         async with (
@@ -70,6 +72,7 @@ async def test_a_moved_journal_brings_its_data_but_neither_members_nor_removals(
             pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"offline": True}, {"offline": True, "cluster": "acme"}])
 async def test_an_offline_node_reads_its_journal_and_dials_nothing(tablet, options):
     async with Node.open(tablet, replica_id="tablet", **options) as node:

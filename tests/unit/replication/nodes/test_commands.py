@@ -117,6 +117,7 @@ def test_a_file_records_which_replica_owns_it(tmp_path):
     assert known_replica_id(None) != known_replica_id(None)
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_the_status_of_a_node_is_shown(tmp_path, monkeypatch):
     (tmp_path / "token").write_bytes(TOKEN + b"\n")

@@ -150,6 +150,7 @@ async def test_a_node_warns_if_its_own_log_cannot_be_compared(opened, tmp_path, 
     assert caplog.text.count("is too far ahead to compare entry 3") == (0 if is_comparable else 1)
 
 
+@pytest.mark.slow
 async def test_a_fork_of_the_log_from_before_the_first_node_is_reported(opened, tmp_path):
     async def write(folder, text):
         (tmp_path / folder).mkdir(exist_ok=True)
@@ -190,6 +191,7 @@ async def test_the_health_check_fails_until_the_operator_has_replaced_one_side(o
         assert (await health())[0] == 200
 
 
+@pytest.mark.slow
 async def test_the_entries_of_a_node_form_one_chain_over_restarts(opened):
     firsts = []
     for items in ("ab", "c", "de"):

@@ -23,6 +23,7 @@ def till_of(network: MemoryNetwork, path: Path) -> Node:
     return Node.open(path, replica_id="till", transport=network.transport("till", address="till"), peers=["office"])
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open")
 async def test_a_node_with_a_deleted_journal_acknowledges_nothing_and_is_not_ready(tmp_path):
     path = tmp_path / "till.db"
@@ -39,6 +40,7 @@ async def test_a_node_with_a_deleted_journal_acknowledges_nothing_and_is_not_rea
             await api.get("/health", 200)  # a liveness probe must not end the process that may have the only copy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["memory://", "office.db"])
 async def test_sales_of_two_empty_journals_have_different_ids_and_are_reported(tmp_path, caplog, where):
     journal = where if "://" in where else tmp_path / where

@@ -61,6 +61,7 @@ async def test_a_write_does_not_go_through_all_logs(opened, monkeypatch):
         assert len(walks) < 30  # a gossip round may come between
 
 
+@pytest.mark.slow
 async def test_waiting_for_replicas_still_counts_every_log(opened):
     async with opened("b", "a") as node:
         async with opened("a"):
@@ -92,6 +93,7 @@ def test_the_fingerprint_of_many_logs_is_the_one_that_earlier_releases_compute(c
     assert fingerprint.__wrapped__(compact(ENDED).raised(changes)) == expected
 
 
+@pytest.mark.slow
 async def test_a_node_warns_once_at_each_step_and_reports_the_limit(opened, monkeypatch, caplog):
     monkeypatch.setattr(log_count, "WARNING_STEP", LARGE)
     monkeypatch.setattr(log_count, "LOGS_MAX", LARGE)

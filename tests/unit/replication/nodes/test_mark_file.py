@@ -67,6 +67,7 @@ async def test_one_log_lasts_over_online_and_offline_restarts(watch, home):
     assert await steps_of_both(watch, home) == [6, 6]
 
 
+@pytest.mark.slow
 async def test_rights_can_be_spent_offline_after_restarts(watch, home):
     async with watch(home) as node:
         await node.replicator.update("stock", BoundedCounter, lambda s: s.increment(9), replicas=2, timeout=LONG)
@@ -77,6 +78,7 @@ async def test_rights_can_be_spent_offline_after_restarts(watch, home):
         assert (await node.replicator.get("stock", BoundedCounter)).value == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_met", [False, True])
 async def test_a_restored_disk_image_loses_no_write(watch, home, tmp_path, has_met):
     await walk(watch(home) if has_met else watch(), 1)
@@ -87,6 +89,7 @@ async def test_a_restored_disk_image_loses_no_write(watch, home, tmp_path, has_m
     assert await steps_of_both(watch, home) == [111, 111]
 
 
+@pytest.mark.slow
 async def test_an_image_from_the_last_run_loses_no_write(watch, home, tmp_path):
     async with watch(home) as node:
         await walk_on(node, 1)
@@ -100,6 +103,7 @@ async def test_an_image_from_the_last_run_loses_no_write(watch, home, tmp_path):
     assert await steps_of_both(watch, home) == [111, 111]
 
 
+@pytest.mark.slow
 async def test_a_start_without_the_mark_file_never_writes_to_its_log(watch, home, tmp_path):
     await walk(watch(home), 1)
     copied(tmp_path, "watch", "image", "-node")
@@ -111,6 +115,7 @@ async def test_a_start_without_the_mark_file_never_writes_to_its_log(watch, home
     assert await steps_of_both(watch, home) == [111, 111]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", [b"", bytes(80), mark_file.HEADER + b"torn"], ids=["empty", "zeros", "torn"])
 async def test_a_lost_mark_costs_one_log(watch, home, tmp_path, left):
     first = await walk(watch(home), 1)
@@ -128,6 +133,7 @@ async def test_commits_do_not_wait_for_the_mark_file(watch, monkeypatch):
     assert len(flushes) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reboots", [False, True], ids=["killed", "power-cut"])
 async def test_without_a_clean_stop_the_log_continues_only_while_the_machine_runs(watch, monkeypatch, reboots):
     first = await walk(watch(), 1)
@@ -137,6 +143,7 @@ async def test_without_a_clean_stop_the_log_continues_only_while_the_machine_run
     assert (await walk(watch(reboots=reboots), 1) != first) == reboots
 
 
+@pytest.mark.slow
 async def test_a_clean_stop_leaves_no_second_mark_in_memory(watch, home, tmp_path):
     """Another machine with the same disks may have continued the log, before the journal was restored."""
     first = await walk(watch(home), 1)
@@ -145,6 +152,7 @@ async def test_a_clean_stop_leaves_no_second_mark_in_memory(watch, home, tmp_pat
     assert await walk(watch(reboots=False), 1) != first
 
 
+@pytest.mark.slow
 async def test_a_copy_that_runs_after_the_original_takes_the_log_with_the_mark_file(watch, home, tmp_path):
     first = await walk(watch(home), 1)
     copied(tmp_path, "watch", "copy")
@@ -154,6 +162,7 @@ async def test_a_copy_that_runs_after_the_original_takes_the_log_with_the_mark_f
     assert await steps_of_both(watch, home) == [111, 111]
 
 
+@pytest.mark.slow
 async def test_a_second_node_runs_without_a_mark_file_that_is_in_use(watch, tmp_path, caplog):
     first = await walk(watch(), 1)
     copied(tmp_path, "watch", "copy")
@@ -189,6 +198,7 @@ def test_a_mark_file_that_is_not_a_path_is_refused(watch):
         watch(mark=True)
 
 
+@pytest.mark.slow
 async def test_a_replica_with_many_logs_warns_and_names_the_remedy(watch, home, monkeypatch, caplog):
     monkeypatch.setattr(log_count, "MANY_LOGS", 2)
     await walk(watch(home, mark=None), 1)

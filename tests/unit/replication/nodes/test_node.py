@@ -24,6 +24,7 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.mark.slow
 async def test_an_address_in_use_is_one_error_and_leaves_the_file_free(tmp_path):
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -52,6 +53,7 @@ async def test_a_file_is_held_under_all_of_its_names(tmp_path):
                 pass
 
 
+@pytest.mark.slow
 async def test_a_node_with_a_transport_of_its_own_holds_its_file_alone_too(tmp_path):
     async with MemoryNetwork() as network:
         transports = [network.transport(name, address=name) for name in "abc"]

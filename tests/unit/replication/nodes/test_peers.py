@@ -30,6 +30,7 @@ async def value_of(node, expected):
     await node.replicator.wait_until("n", lambda counter: counter.value == expected, timeout=20)
 
 
+@pytest.mark.slow
 async def test_replicas_that_only_a_dead_one_had_connected_find_each_other(network):
     network.cut("b", "c")  # on a busy machine, they could suspect and dial each other too early
     async with node_of(network, "b", "a") as b, node_of(network, "c", "a") as c:
@@ -77,6 +78,7 @@ async def test_two_addresses_of_one_replica_count_once(network):
             await b.replicator.update("n", GCounter, GCounter.increment, replicas="all")
 
 
+@pytest.mark.slow
 async def test_a_removed_replica_reports_its_removal(network, tmp_path, caplog):
     async with node_of(network, "a") as a:
         async with node_of(network, "b", "a", url=tmp_path / "b.db") as b:

@@ -51,10 +51,12 @@ def copied(folder: Path, source: str, target: str, *ends: str) -> None:
         shutil.copy(folder / f"{source}.db{end}", folder / f"{target}.db{end}")
 
 
+@pytest.mark.slow
 async def test_a_replica_without_peers_keeps_its_log_over_restarts(tmp_path):
     assert len({await walk(tmp_path / "watch.db", 1) for _ in range(5)}) == 1
 
 
+@pytest.mark.slow
 async def test_a_replica_that_has_met_another_one_keeps_its_log_over_offline_restarts(tmp_path):
     watch, home = tmp_path / "watch.db", tmp_path / "home.db"
     await walk(watch, 1)
@@ -88,6 +90,7 @@ async def test_a_backup_from_after_the_first_contact_loses_no_write(tmp_path, en
     assert await steps_after_meeting(watch, home) == [1111, 1111]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ends", [(), ("-node",)], ids=["journal", "all-files"])
 async def test_a_backup_from_before_the_first_contact_loses_no_write(tmp_path, ends):
     watch, home = tmp_path / "watch.db", tmp_path / "home.db"
@@ -100,6 +103,7 @@ async def test_a_backup_from_before_the_first_contact_loses_no_write(tmp_path, e
     assert await steps_after_meeting(watch, home) == [111, 111]
 
 
+@pytest.mark.slow
 async def test_two_copies_of_a_journal_under_one_name_both_count(tmp_path):
     watch, home = tmp_path / "watch.db", tmp_path / "home.db"
     await walk(watch, 1)
@@ -110,6 +114,7 @@ async def test_two_copies_of_a_journal_under_one_name_both_count(tmp_path):
     assert await steps_after_meeting(tmp_path / "clone.db", home) == [111, 111]
 
 
+@pytest.mark.slow
 async def test_a_backup_of_an_open_journal_from_before_a_peer_was_added_loses_no_write(tmp_path):
     watch, home, backup = tmp_path / "watch.db", tmp_path / "home.db", tmp_path / "backup.db"
     async with (
@@ -148,6 +153,7 @@ async def test_backups_of_unsent_entries_can_be_restored_in_any_order(tmp_path, 
     assert values == [33, 33]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [("watch", "copy"), ("copy", "watch")], ids="-".join)
 async def test_only_the_original_continues_the_log_while_a_copy_runs_too(tmp_path, order):
     first = await walk(tmp_path / "watch.db", 1)
@@ -188,6 +194,7 @@ async def note_as_guest(path: Path, text: str) -> dict[str, int]:
         return journal.store.vector.to_dict()
 
 
+@pytest.mark.slow
 async def test_other_processes_share_one_log_of_their_own_if_they_run_in_turn(tmp_path):
     watch = tmp_path / "watch.db"
     first = await walk(watch, 1)
@@ -197,6 +204,7 @@ async def test_other_processes_share_one_log_of_their_own_if_they_run_in_turn(tm
     assert await walk(watch, 1) == first
 
 
+@pytest.mark.slow
 async def test_other_processes_that_run_together_have_a_log_each_and_observe_their_earlier_events(tmp_path):
     watch = tmp_path / "watch.db"
     async with Node.open(watch, replica_id="watch") as node:
@@ -209,6 +217,7 @@ async def test_other_processes_that_run_together_have_a_log_each_and_observe_the
     assert [number for _, number in vector.items()] == [3, 3, 3]
 
 
+@pytest.mark.slow
 async def test_a_process_that_writes_to_a_restored_journal_before_its_node_starts_loses_no_event(tmp_path):
     watch, home = tmp_path / "watch.db", tmp_path / "home.db"
     await walk(watch, 1)
@@ -225,6 +234,7 @@ async def test_a_process_that_writes_to_a_restored_journal_before_its_node_start
         assert sorted(event.text for event in events) == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 async def test_an_empty_journal_under_an_old_replica_id_repeats_no_version_and_no_event_id(tmp_path):
     home = tmp_path / "home.db"
     for name in ("lost", "new"):

@@ -75,6 +75,7 @@ async def ten_in_an_earlier_log(till):
     await begin_a_log(till)
 
 
+@pytest.mark.slow
 async def test_a_new_log_spends_the_rights_of_an_earlier_one(till, office, ten_in_an_earlier_log):
     async with till() as node:
         await do(node, "decrement", 4)
@@ -85,6 +86,7 @@ async def test_a_new_log_spends_the_rights_of_an_earlier_one(till, office, ten_i
         await do(office, "decrement", 1)
 
 
+@pytest.mark.slow
 async def test_so_does_a_counter_in_a_map(till, office):
     for method, amount in (("increment", 10), ("decrement", 4), ("decrement", 5)):
         async with till() as node:
@@ -94,6 +96,7 @@ async def test_so_does_a_counter_in_a_map(till, office):
     assert (await office.replicator.get("shelf", ORMap)).value == {"tea": 1}
 
 
+@pytest.mark.slow
 async def test_two_values_from_get_inherit_the_rights_only_once(till, office, ten_in_an_earlier_log):
     async with till() as node:
         values = [await node.replicator.get("stock", BoundedCounter, "all", LONG) for _ in range(3)]
@@ -106,6 +109,7 @@ async def test_two_values_from_get_inherit_the_rights_only_once(till, office, te
     assert (await stock_of(office)).value == 2
 
 
+@pytest.mark.slow
 async def test_a_restored_replica_does_not_spend_rights_again(till, office, tmp_path):
     async with till() as node:
         await do(node, "increment", 10)
@@ -124,6 +128,7 @@ async def test_a_restored_replica_does_not_spend_rights_again(till, office, tmp_
     assert (await stock_of(office)).value == 0
 
 
+@pytest.mark.slow
 async def test_a_replica_that_knows_no_member_takes_its_rights_over_only_on_request(till):
     async with till(is_online=False) as node:
         await do(node, "increment", 10, replicas=1)
@@ -135,6 +140,7 @@ async def test_a_replica_that_knows_no_member_takes_its_rights_over_only_on_requ
         assert (await stock_of(node)).rights() == 10
 
 
+@pytest.mark.slow
 async def test_rights_are_transferred_to_a_connected_replica_by_its_id(till, office):
     async with till() as node:
         await do(office, "increment", 10)
@@ -142,6 +148,7 @@ async def test_rights_are_transferred_to_a_connected_replica_by_its_id(till, off
         assert (await stock_of(node)).rights() == 4
 
 
+@pytest.mark.slow
 async def test_rights_are_transferred_to_an_absent_replica_that_has_never_written(till, office):
     async with till():
         await do(office, "increment", 10)
@@ -152,6 +159,7 @@ async def test_rights_are_transferred_to_an_absent_replica_that_has_never_writte
     assert (await stock_of(office)).value == 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("receiver", ["tlil", "tlil~0a", "till"], ids=["unknown", "its log", "removed"])
 async def test_only_members_receive_rights(office, ten_in_an_earlier_log, receiver):
     await office.remove("till")
@@ -164,6 +172,7 @@ async def test_only_members_receive_rights(office, ten_in_an_earlier_log, receiv
     assert (await stock_of(office)).rights() == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("log_count", [0, 2])
 async def test_rights_for_an_absent_replica_can_be_spent_while_another_member_is_away(
     network, office, tmp_path, log_count
@@ -187,6 +196,7 @@ async def test_rights_for_an_absent_replica_can_be_spent_while_another_member_is
         await do(node, "decrement", 4, replicas=1, timeout=0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precaution", ["none", "delete the mark file", "read at all"])
 async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tmp_path, caplog, precaution):
     """The first host sees the same journal and mark as without the failover. It reports what it has spent twice."""
@@ -216,6 +226,7 @@ async def test_a_restore_after_a_failover_needs_a_precaution(network, office, tm
     assert all(re.match("key 'stock': log 'till~.*' took over rights to 10 ", report) for report in reports)
 
 
+@pytest.mark.slow
 async def test_a_device_whose_members_are_away_takes_its_rights_over_after_it_has_caught_up(
     network, till, office, tmp_path
 ):

@@ -47,6 +47,7 @@ async def until_small(*nodes):
                     await anyio.sleep(0.02)
 
 
+@pytest.mark.slow
 async def test_keys_become_small_on_all_nodes():
     async with (
         MemoryNetwork() as network,
@@ -60,6 +61,7 @@ async def test_keys_become_small_on_all_nodes():
             assert (await node.replicator.get("cart", ORMap)).value == {"milk": 200}
 
 
+@pytest.mark.slow
 async def test_what_a_device_wrote_before_it_met_the_others_is_there(tmp_path):
     async with Node.open(tmp_path / "phone.db", replica_id="phone") as phone:
         await phone.replicator.update("sessions", LWWMap, lambda sessions: sessions.assign("session 1", "phone"))

@@ -120,6 +120,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 async def test_a_condition_finds_what_it_says(visits):
     for where, values, names in FOUND:
         found = await visits.things.find(where, order_by="name", **values)

@@ -47,6 +47,7 @@ async def test_a_shallow_copy_whose_shared_parts_are_unchanged_is_stored(device,
     assert "share" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_without_weak_references_a_shared_change_is_warned_of(tmp_path, caplog):
     async with alone(tmp_path, Basket) as (_, _, things):
         basket = await things.insert(shown := Basket([]))

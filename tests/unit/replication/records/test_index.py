@@ -62,6 +62,7 @@ def change_the_header(path):
 HARMS = [delete, delete_all, delete_log, empty, cut, overwrite, change_a_letter, change_the_header]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("is_open", [False, True])
 async def test_a_lost_or_damaged_index_is_rebuilt(tmp_path, harm, is_open):
@@ -80,6 +81,7 @@ async def test_a_lost_or_damaged_index_is_rebuilt(tmp_path, harm, is_open):
         assert await things.find() == expected
 
 
+@pytest.mark.slow
 async def test_the_index_of_another_journal_is_corrected(tmp_path):
     (other := tmp_path / "other").mkdir()
     for folder, site in ((other, "Dam"), (tmp_path, "Mill")):
@@ -157,6 +159,7 @@ async def test_a_deleted_value_is_in_no_file_of_the_index(device, tmp_path):
     assert not is_there()
 
 
+@pytest.mark.slow
 async def test_a_start_converts_no_unchanged_record(tmp_path, monkeypatch):
     async with alone(tmp_path) as (_, _, things):
         await things.insert(Inspection("Mill"))
@@ -166,6 +169,7 @@ async def test_a_start_converts_no_unchanged_record(tmp_path, monkeypatch):
         assert await things.find() == expected
 
 
+@pytest.mark.slow
 async def test_a_changed_default_or_validator_rebuilds_the_table(tmp_path):
     @dataclass
     class First:

@@ -110,6 +110,7 @@ async def test_verify_says_that_it_has_not_decoded_a_type_of_the_application(tmp
     assert "; 2 keys, all decoded but 1, whose type" in told.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("decodes_all", [False, True])
 async def test_what_an_edit_has_left_of_a_deleted_record_does_not_count(both, decodes_all):
     gone, _ = await both.anna.things.insert([Inspection("Mill"), Inspection("Lift")])
@@ -135,6 +136,7 @@ async def test_expired_keys_and_those_of_the_node_do_not_count(device, monkeypat
     assert (await count_keys(journal)).keys == 1
 
 
+@pytest.mark.slow
 async def test_pages_have_each_key_once_while_a_node_writes_and_compacts(tmp_path, monkeypatch):
     monkeypatch.setattr(journal_keys, "PAGE_VALUES", 2)
     async with Node.open(tmp_path / "j.db", replica_id="anna") as node:

@@ -18,6 +18,7 @@ from tests.unit.replication.nodes.operation.test_sync_state import restore_hub
 from tests.unit.replication.records.devices import Inspection
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize("then", ["edit", "replace"])
 async def test_a_change_follows_a_cancelled_edit_that_is_still_being_stored(both, monkeypatch, then):
@@ -70,6 +71,7 @@ async def test_a_watch_ends_when_the_node_closes_before_the_records(tmp_path):
                 await watch()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_hub", [True, False])
 @in_virtual_time
 async def test_unsynced_warns_if_it_cannot_name_a_deletion_that_a_member_lacks(

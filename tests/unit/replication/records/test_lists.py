@@ -11,6 +11,7 @@ from tests.unit.replication.records.devices import Inspection, Part
 LISTS = st.lists(st.integers(0, 7), max_size=9)
 
 
+@pytest.mark.slow
 @given(LISTS, LISTS, LISTS)
 def test_a_list_becomes_what_it_is_changed_to(first, second, third):
     items, before = RGA("anna"), []
@@ -20,6 +21,7 @@ def test_a_list_becomes_what_it_is_changed_to(first, second, third):
         before = after
 
 
+@pytest.mark.slow
 @given(st.permutations(range(6)), st.permutations(range(6)), st.sets(st.integers(0, 5)))
 def test_concurrent_orders_lose_and_double_no_item(annas, bens, deleted):
     anna, start = RGA("anna"), [*range(6)]
@@ -32,6 +34,7 @@ def test_concurrent_orders_lose_and_double_no_item(annas, bens, deleted):
     assert set(anna) >= set(start) - deleted
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_two_devices_that_sort_a_list_end_with_it_sorted(both):
     mill = await both.anna.things.insert(Inspection("Mill", parts=[*map(Part, "dbeac")]))

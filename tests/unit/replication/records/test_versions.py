@@ -51,6 +51,7 @@ def new() -> New:
     return New("Mill", a, [a, b, c], {"k": [a, b]}, {a, b, c}, 7, "Hi")
 
 
+@pytest.mark.slow
 async def test_an_old_class_keeps_unknown_fields_at_any_depth(tmp_path):
     async with pair(tmp_path, New, Old) as both:
         record_id = await both.anna.things.insert(new())
@@ -74,6 +75,7 @@ async def test_an_old_class_keeps_unknown_fields_at_any_depth(tmp_path):
         )
 
 
+@pytest.mark.slow
 async def test_an_old_class_cannot_replace_an_item_that_has_unknown_fields(tmp_path):
     async with pair(tmp_path, New, Old) as both:
         record_id = await both.anna.things.insert(new())
@@ -89,6 +91,7 @@ async def test_an_old_class_cannot_replace_an_item_that_has_unknown_fields(tmp_p
         assert await both.anna.things.get(record_id) == expected
 
 
+@pytest.mark.slow
 async def test_an_old_class_keeps_elements_of_a_set_that_look_equal_to_it(tmp_path):
     async with pair(tmp_path, New, Old) as both:
         record_id = await both.anna.things.insert(New("Mill", spares={NewPart("a", 1), NewPart("a", 2)}))
@@ -113,6 +116,7 @@ async def test_a_new_class_writes_no_default_that_an_edit_left_alone(tmp_path):
         }
 
 
+@pytest.mark.slow
 async def test_a_new_class_can_submit_a_form_of_a_record_that_lacks_its_added_field(tmp_path):
     async with alone(tmp_path, Old) as device:
         record_id = await device.things.insert(Old("Mill", OldPart("a")))
@@ -123,6 +127,7 @@ async def test_a_new_class_can_submit_a_form_of_a_record_that_lacks_its_added_fi
         assert await device.things.get(record_id) == New("Dam", NewPart("b"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "factory", "is_readable"),
     [
@@ -160,6 +165,7 @@ async def test_a_validator_that_reorders_a_list_misplaces_no_edit(tmp_path):
         assert await things.get(record_id) == Sorted(numbers=[5, 7])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "crdt", "change"),
     [

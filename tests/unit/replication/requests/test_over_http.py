@@ -19,6 +19,7 @@ def anyio_backend() -> str:
 INCREMENT = {"type": "GCounter", "method": "increment", "arguments": [1]}
 
 
+@pytest.mark.slow
 async def test_a_repetition_after_a_timeout_counts_once():
     async with api(peers=("nobody",)) as berlin:
         for more in ({}, {"request_age": 1}, {"expires_after": 60}):

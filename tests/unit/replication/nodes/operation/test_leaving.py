@@ -74,6 +74,7 @@ async def test_every_write_that_races_with_leaving_is_handed_over_or_refused(net
         assert await counted(a) == written
 
 
+@pytest.mark.slow
 async def test_a_leaving_node_does_not_take_over_from_another_one(network):
     async with node_of(network, "a") as a, node_of(network, "b", "a") as b, node_of(network, "c", "a", "b") as c:
         await count(c, 3)
@@ -117,6 +118,7 @@ async def test_the_only_member_stays(network):
         await count(a)
 
 
+@pytest.mark.slow
 async def test_the_keys_of_personal_data_are_handed_over(network):
     async with node_of(network, "a", keys="memory://") as a:
         await people(a).persist(Registered("ada", ADA))
@@ -126,6 +128,7 @@ async def test_the_keys_of_personal_data_are_handed_over(network):
             assert await emails(b, 1) == [ADA]
 
 
+@pytest.mark.slow
 async def test_a_removed_node_refuses_every_replicated_write_also_after_a_restart(network, tmp_path):
     async def check(node):
         held = node.journal.store.vector

@@ -53,6 +53,7 @@ async def test_sync_dials_at_once_and_does_not_report_an_old_failure(cluster):
         await cluster.stop("hub")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_many_calls_do_not_flood_an_address(cluster, monkeypatch):
     device = await cluster.start("device", "hub", listens=False)

@@ -122,6 +122,7 @@ async def test_a_token_is_confirmed_only_after_a_member_holds_it(cluster):
     assert (await device.confirmed())[token.log_id] == token.number
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_restored_hub_takes_its_confirmations_back_also_for_a_forgotten_key(cluster, monkeypatch):
     _, device = await pair(cluster, "kept", "deleted")
@@ -183,6 +184,7 @@ async def test_writes_under_a_former_id_stay_unsynced_although_that_id_is_a_memb
     assert not await renamed.unsynced()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 2, 3])
 @in_virtual_time
 async def test_the_other_branch_of_a_forked_log_confirms_nothing(cluster, monkeypatch, lost):
@@ -222,6 +224,7 @@ async def test_a_restored_device_counts_the_writes_that_it_gets_back_as_synced(c
     assert not await device.unsynced()
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_many_confirmations_share_a_commit_and_an_idle_node_stores_none(cluster, monkeypatch):
     hub, device = await pair(cluster, "a")
@@ -298,6 +301,7 @@ async def test_sync_without_a_connection_says_so(cluster, timeout, seconds):
     assert anyio.current_time() - began == pytest.approx(seconds, abs=1)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_sync_with_a_full_disk_here_says_that_this_replica_lacks_entries(cluster, monkeypatch):
     hub, device = await pair(cluster, "a")
@@ -355,6 +359,7 @@ async def test_sync_of_a_removed_replica_says_so(cluster):
         await device.sync()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writer", ["hub", "device"])
 @in_virtual_time
 async def test_sync_waits_for_a_slow_link_unless_it_has_a_timeout(cluster, monkeypatch, writer):

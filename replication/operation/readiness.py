@@ -53,14 +53,18 @@ class Readiness:
         self._clock = clock
         self._started_at = clock()
 
-    async def obstacle(self) -> str:
-        """Return why the node is not ready; empty if it is ready."""
+    def own_obstacle(self) -> str:
+        """Return why the node is not ready, whichever members it reaches; else an empty text."""
         if loss := file_loss(self._store):
             return loss
         if forks := self._engine.fork_reports():
             return forks[0]
-        if self._core.snapshot_progress is not None:
-            return str(self._core.snapshot_progress)
+        return "" if self._core.snapshot_progress is None else str(self._core.snapshot_progress)
+
+    async def obstacle(self) -> str:
+        """Return why the node is not ready; empty if it is ready."""
+        if reason := self.own_obstacle():
+            return reason
         known = self._engine.members()[1:]
         if not known:
             return self._why_not_alone()

@@ -7,6 +7,7 @@ doubted (`core/quorums/recovery.py`).
 """
 
 import os
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import cast
@@ -24,7 +25,8 @@ KNOWN_RESTORE = "known_restore"
 """The name of the fact that names the last restore of the journal after which a node has started."""
 
 LOCK_CHANGED = "lock_changed"
-"""The name of the fact that says when the last node changed the lock file, in nanoseconds as text."""
+"""The name of the fact that says when the last node changed the lock file, in nanoseconds as text. While a node
+changes it again, "@" and the time of that attempt follow."""
 
 STOP_SECONDS = 5.0
 """How long a stop waits to store that time."""
@@ -53,7 +55,7 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
         has_missed_mark: whether a mark file names another entry than the journal's last.
     """
     lock = None if (file := file_of(store)) is None else lock_file_of(file)
-    is_copy = lock is not None and LOCK_CHANGED in facts and facts[LOCK_CHANGED] != _changed(lock)
+    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock)
     if (is_copy or has_missed_mark) and "members" in facts:
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)
@@ -61,8 +63,14 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
     await _outdate_copies(store, facts)
 
 
+def fits_lock(fact: bytes, lock: Path) -> bool:
+    """Return whether the last change of a lock file is one that the fact `LOCK_CHANGED` names."""
+    changed, (known, _, attempt) = _changed(lock), fact.partition(b"@")
+    return changed == known or (attempt.isdigit() and abs(int(changed) - int(attempt)) < STOP_SECONDS * 1e9)
+
+
 async def note_stop(store: EventStore) -> None:
-    """Let the next start doubt a copy that was made during this run. If this fails, it may doubt the journal itself."""
+    """Let the next start doubt a copy that was made during this run."""
     with anyio.move_on_after(STOP_SECONDS, shield=True), suppress(JournalError, OSError):
         await _outdate_copies(store, {})
 
@@ -71,6 +79,8 @@ async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
     """Change the lock file, so that no earlier copy of the journal fits it. This node must hold the lock."""
     if (file := file_of(store)) is not None:
         lock = lock_file_of(file)
+        # Without this, a full disk or a kill between the next two steps would make the journal itself look like a copy.
+        await _remember(store, facts, LOCK_CHANGED, b"%s@%d" % (_changed(lock), time.time_ns()))
         with suppress(PermissionError):  # another user made the file
             os.utime(lock)
         await _remember(store, facts, LOCK_CHANGED, _changed(lock))

@@ -12,7 +12,7 @@ from crdts import VersionVector
 from replication.node import Node
 from replication.restarts.mark import Mark
 from replication.restarts.node_lock import file_of, lock_file_of
-from replication.restarts.restores import KNOWN_RESTORE, LOCK_CHANGED
+from replication.restarts.restores import KNOWN_RESTORE, LOCK_CHANGED, fits_lock
 from replication.transports.protocol import Accept, Connection
 
 HUB_ID = "hub"
@@ -76,10 +76,14 @@ class SpaceNode(Node):
         store = self.journal.store
         facts, is_copy = await cast(ReplicaStore, store).remembered(), self.was_touched
         if LOCK_CHANGED in facts and (file := file_of(store)) is not None:
-            is_copy = int(facts[LOCK_CHANGED]) != lock_file_of(file).stat().st_ctime_ns
+            is_copy = not fits_lock(facts[LOCK_CHANGED], lock_file_of(file))
         if is_copy or (await last_restore(store)).name.encode() != facts.get(KNOWN_RESTORE, b""):
             await self.on_restore()
         await super()._start(stack, mark, watch)
+
+    async def why_not_ready(self) -> str:
+        """Return why the space cannot be served; empty if it can. Devices that are off or ahead are no reason."""
+        return self._departure.reason or self._readiness.own_obstacle()
 
     @property
     def written_log(self) -> str:

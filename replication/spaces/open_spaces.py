@@ -6,7 +6,7 @@ Each space opens, runs and closes in a task of its own. So a slow or damaged spa
 import logging
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import copy_context
 from math import inf
 from weakref import WeakValueDictionary
@@ -22,7 +22,7 @@ from replication.spaces.descriptors import Descriptors, raise_limit
 from replication.spaces.logs import logging_for
 from replication.spaces.registry import Registry
 from replication.spaces.sleep import Lobby
-from replication.spaces.space import OpenSpace, Rules, files_of
+from replication.spaces.space import RETRY_SECONDS, OpenSpace, Rules, files_of
 from replication.spaces.tables import PAUSES, SPACES, SpaceRow
 
 OPEN_MAX = 256
@@ -169,6 +169,7 @@ class OpenSpaces:
 
         while True:
             await anyio.sleep(FILES_SECONDS)
+            await self._keep_failed_due()
             if known := {id_: lobby.files for id_, lobby in self._lobbies.items() if lobby.files is not None}:
                 for space_id in await anyio.to_thread.run_sync(changed, known):
                     self.lobby(space_id).wake()
@@ -286,6 +287,13 @@ class OpenSpaces:
             await anyio.sleep(FAILED_SECONDS)
         finally:
             self._applying.discard(number)
+
+    async def _keep_failed_due(self) -> None:
+        """Make the failed spaces due whose next attempt the registry could not store, as on a full disk."""
+        query = "UPDATE spaces SET due = 0 WHERE id = ? AND NOT is_deleted AND (due IS NULL OR due > ?)"
+        if failed := [(id_, time.time() + RETRY_SECONDS) for id_ in self._failed]:
+            with suppress(CalliopeError):  # each space has logged it
+                await self._tables.transaction(lambda connection: connection.executemany(query, failed).rowcount)
 
     def _erase(self, space_id: str) -> None:
         self._registry.folder.erase(space_id)

@@ -25,6 +25,7 @@ from calliope.errors import JournalBusyError, KeyStoreError
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key, forked_error
 from calliope.runtime.forks import fork_count
 from calliope.stores.sqlite.connection import leave_log_alone
+from calliope.stores.sqlite.errors import disk_advice
 from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.open_file import OpenFile
 
@@ -314,7 +315,7 @@ class KeyFile:
         except apsw.BusyError as error:
             raise JournalBusyError(f"another process used {self._shown} for too long") from error
         except apsw.Error as error:
-            raise KeyStoreError(f"the keys in {self._shown} cannot be used: {error}") from error
+            raise KeyStoreError(f"the keys in {self._shown} cannot be used: {error}{disk_advice(error)}") from error
 
 
 def _make_private(path: Path) -> None:

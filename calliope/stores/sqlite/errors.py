@@ -14,6 +14,11 @@ from calliope.errors import (
 )
 
 
+def disk_advice(error: Exception) -> str:
+    """Return the end of a message if a full disk can cause an error. SQLite reports some of those as I/O errors."""
+    return "; if the disk is full, free room and repeat" if isinstance(error, apsw.FullError | apsw.IOError) else ""
+
+
 def translated(error: Exception, path: str, *, is_opening: bool = False) -> Exception:
     """Return the error to raise to a caller. Each caller gets a new object, so that they do not share a traceback.
 
@@ -27,7 +32,7 @@ def translated(error: Exception, path: str, *, is_opening: bool = False) -> Exce
     described = f"{path}: {type(error).__name__}: {error}"
     match error:
         case apsw.FullError():
-            return StorageFullError(f"the storage is full; nothing was written ({described})")
+            return StorageFullError(f"the storage is full; nothing was written ({described}); free room, and repeat")
         case apsw.BusyError():
             return JournalBusyError(f"another process holds the write lock; nothing was written ({described})")
         case apsw.CorruptError():
@@ -40,7 +45,7 @@ def translated(error: Exception, path: str, *, is_opening: bool = False) -> Exce
         case apsw.NotADBError():
             return JournalFormatError(f"this file cannot be used as a journal ({described})")
         case apsw.Error() | OSError() if is_opening:
-            return StorageError(f"the journal cannot be opened ({described}); no event was written")
+            return StorageError(f"the journal cannot be opened ({described}); no event was written{disk_advice(error)}")
         case apsw.Error() | OSError():
             return StorageError(
                 f"the storage failed ({described}); it is unknown whether the request was written;"

@@ -12,7 +12,7 @@ from typing import TypeVar
 import apsw
 from anyio import to_thread
 
-from calliope.errors import CorruptJournalError, JournalBusyError
+from calliope.errors import CorruptJournalError, JournalBusyError, StorageFullError
 from calliope.stores.sqlite.connection import close_quietly
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
@@ -52,6 +52,8 @@ class FrozenFile:
             try:
                 while not await self._run(lambda: backup.step(STEP_PAGES)):
                     pass
+            except StorageFullError as error:  # it names the journal, which is only read
+                raise StorageFullError(f"the disk is full at {path}; free room there, and repeat") from error
             finally:
                 backup.close(force=True)
         self._check_current()

@@ -1,5 +1,6 @@
 """`calliope hub`: serves many spaces on one port, and manages their devices."""
 
+import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable
@@ -11,13 +12,17 @@ import anyio
 import click
 import msgspec
 
+from calliope.runtime.background_tasks import single_error
 from replication.commands.journals import checked_arguments
 from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_option
 from replication.commands.output import Listing, counted, echo, format_option, log_to_terminal, note, progress
 from replication.commands.signals import received
 from replication.core.settings import Settings
+from replication.errors import SpaceError
 from replication.spaces import back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups.manifest import read_manifest
+from replication.spaces.folder import Folder, checked_path
+from replication.spaces.fullness import has_reached
 from replication.spaces.hub import IDLE_SECONDS, SPACE_BYTES_MAX, Hub
 from replication.spaces.open_spaces import OPEN_MAX
 from replication.spaces.registry import Registry, checked_name
@@ -134,7 +139,7 @@ def add_space(data: str, space: str) -> None:
     with checked_arguments():
         checked_name("space", space)  # before the folder is created
     _call(data, lambda registry: registry.add_space(space), create=True)
-    note(f"space {space} added")
+    note(f"space {space} added to the hub in {data}")
 
 
 @hub.command("add-device")
@@ -251,7 +256,7 @@ def restore(
     """
     if everything == (space is not None):
         raise click.UsageError("Give either SPACE or --all.")
-    read_manifest(Path(backup))  # before the folder is created
+    _check_placing(backup, data)
     if space is None:
         whole = partial(restore_hub, backup=backup, keys=keys, without_keys=without_keys)
         note(f"{counted(len(_call(data, whole, create=True, doing='restoring the spaces')), 'space')} restored")
@@ -277,9 +282,24 @@ def move_space_out(data: str, space: str, folder: str, **flags: bool) -> None:
 @click.argument("folder")
 def move_space_in(data: str, folder: str) -> None:
     """Serve the space that move-out wrote into FOLDER. Its devices keep their secrets."""
-    read_manifest(Path(folder))  # before the folder is created
+    _check_placing(folder, data)
     space = _call(data, partial(move_in, folder=folder), create=True, doing="copying the space")
     note(f"space {space} is here. Erasures do not reach {folder} or the earlier hub, so delete both copies")
+
+
+def _check_placing(source: str, data: str) -> None:
+    """Check a restore or a move before it creates the folder of the hub."""
+    read_manifest(Path(source))
+    with checked_arguments():
+        folder = Folder(checked_path("folder", data))
+    if not folder.registry.exists():
+        if not folder.has_lost_registry():  # opening refuses that
+            echo(f"{folder.path} had no hub, so a new one begins there; if you meant another, correct --data", err=True)
+    elif hasattr(os, "geteuid") and os.geteuid() != folder.registry.stat().st_uid:
+        raise SpaceError(
+            "the hub could not read the files of this user, so nothing was changed;"
+            f" run the command as the owner of {folder.registry}"
+        )
 
 
 @hub.command("list")
@@ -290,16 +310,20 @@ def show(data: str, space: str | None, form: str) -> None:
     """List the spaces, or the devices of SPACE."""
     if space is None:
         headers = ("space", "devices", "size", "journal")
-        Listing("space", headers, _space_cells, _as_json, form).show(_call(data, Registry.spaces))
+        cells = partial(_space_cells, Folder(Path(data).absolute()))
+        Listing("space", headers, cells, _as_json, form).show(_call(data, Registry.spaces))
     else:
         devices = _call(data, lambda registry: registry.devices(space))
         Listing("device", ("device", "role", "state", "seen"), _device_cells, _as_json, form).show(devices)
 
 
-def _space_cells(space: SpaceSummary) -> list[str]:
-    size = f"{space.size_bytes:,}" + ("" if space.bytes_max is None else f" of {space.bytes_max:,}")
+def _space_cells(folder: Folder, space: SpaceSummary) -> list[str]:
+    size = f"{space.size_bytes:,} bytes"
+    if space.bytes_max is not None:  # the files can be larger than the limit, and have free room
+        is_full = has_reached(folder, space.journal.parent.name, space.name, space.bytes_max)
+        size += f", limit {space.bytes_max:,} ({'full' if is_full else 'not full'})"
     devices = f"devices: {space.device_count}" + ("" if space.state == "served" else f" ({space.state})")
-    return [space.name, devices, f"{size} bytes", str(space.journal)]
+    return [space.name, devices, size, str(space.journal)]
 
 
 def _device_cells(device: Device) -> list[str]:
@@ -327,9 +351,18 @@ def delete_space(data: str, space: str) -> None:
 def _call(
     folder: str, call: Callable[[Registry], Awaitable[T]], *, create: bool = False, doing: str = "waiting for the hub"
 ) -> T:
-    async def run() -> T:
+    results: list[T] = []
+
+    async def work() -> None:
         async with Registry.open(folder, create=create) as registry:
-            return await call(registry)
+            results.append(await call(registry))
+
+    async def run() -> T:
+        # Ctrl-C cancels the main task even while its thread writes files. A task of a group waits for that thread.
+        with single_error():
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(work)
+        return results[0]
 
     progress.show(doing)
     with checked_arguments():

@@ -25,7 +25,7 @@ from replication.http_api.cluster.metrics import CONTENT_TYPE, family
 from replication.spaces.fullness import DISK_IS_FULL, has_reached, is_disk_full
 from replication.spaces.open_spaces import OpenSpaces
 from replication.spaces.registry import Registry
-from replication.spaces.tables import SPACES, SpaceRow
+from replication.spaces.tables import MOVED, SPACES, SpaceRow
 
 T = TypeVar("T")
 
@@ -62,6 +62,7 @@ class Health:
         self._fault, self._sizes = _Reused(self._find_fault), _Reused(self._measure)
         self._logged = ""
         self._served: dict[str, SpaceRow] = {}  # by id, as of the last check
+        self._paused_count = 0
         self._full: set[str] = set()
 
     async def serve(self, path: str) -> web.Response:
@@ -81,7 +82,11 @@ class Health:
         if any(map(is_disk_full, self._folders())):
             return DISK_IS_FULL
         # A few damaged spaces must not make a proxy turn all other customers away.
-        return "most spaces have failed; see the log of the hub" if 2 * self._failed_count() > len(self._served) else ""
+        if 2 * (self._failed_count() + self._paused_count) <= len(self._served) + self._paused_count:
+            return ""
+        if self._paused_count:
+            return "most spaces have failed, or wait for the end of a restore or move; see `calliope hub list`"
+        return "most spaces have failed; see the log of the hub"
 
     def _failed_count(self) -> int:
         return len(self._spaces.failed & self._served.keys())
@@ -100,6 +105,7 @@ class Health:
                     raise StorageError(f"the registry {self._folder.registry} is damaged: {finding}")
                 rows = [SpaceRow(*values) for values in await self._tables.rows(f"{SPACES} WHERE NOT is_deleted")]
                 self._served = {row.id: row for row in rows if not row.pause}
+                self._paused_count = sum(row.pause not in ("", MOVED) for row in rows)
                 fault = "the hub cannot write to its disk, which may be full; see its log"
                 await anyio.to_thread.run_sync(self._try_writing, abandon_on_cancel=True)
         except (CalliopeError, OSError) as error:
@@ -133,6 +139,7 @@ class Health:
                 _gauge("spaces", "Spaces, except those that are moved or being restored.", len(self._served))
             )
             families.append(_gauge("failed_spaces", "Spaces that have failed or lost a file.", self._failed_count()))
+            families.append(_gauge("paused_spaces", "Spaces in an unfinished restore or move-in.", self._paused_count))
             with suppress(CalliopeError, OSError):
                 families += await self._sizes.get()
         return "".join(families)

@@ -96,6 +96,8 @@ class Routes:
             return _refused(503, "the registry of the hub cannot be read; see its log")
         if row is None or _token_of(inner, row) is None:
             return await self._locked(inner)
+        if rest.startswith("documents/"):
+            return _refused(404, "a hub serves no documents: it takes every WebSocket for a device")
         try:
             async with self._spaces.used(row) as space:
                 with logging_for(row.name):

@@ -95,6 +95,7 @@ class Journal:
         self.erasures: forgetting.Erasures | None = None
         self.shared_keys: SharedKeys | None = None
         self.gate = WriteGate()
+        self._node_id = ""  # of the node that is about to open this journal
         self._open_store = open_store
         self._clock = clock
         self._entered = False
@@ -167,7 +168,7 @@ class Journal:
                 await self._reader.archive.check(await ledger_of(self._opened))
             if self.keyring is not None:
                 self.erasures, self.shared_keys = await open_keys(
-                    self.keyring, self._opened, self._codecs, self._clock, self.event_stream
+                    self.keyring, self._opened, self._codecs, self._clock, self.event_stream, self._node_id
                 )
         except BaseException:
             await self.__aexit__(None, None, None)

@@ -22,6 +22,7 @@ async def open_keys(
     codecs: Codecs,
     clock: MicrosecondClock,
     event_stream: Callable[[str, type[KeysDestroyed]], EventStream[KeysDestroyed]],
+    node_id: str,
 ) -> tuple[Erasures, SharedKeys | None]:
     """Open the keyring and complete interrupted erasures. There are shared keys if the store can be a replica."""
     await to_thread.run_sync(keyring.open)
@@ -32,6 +33,6 @@ async def open_keys(
         shared = keyring.arrivals = SharedKeys(erasures, KeyStream(store, clock))
         codecs.sharing = WritingKeys(shared)
         await shared.catch_up()
-        await shared.enrol()
+        await shared.enrol(node_id)
     await to_thread.run_sync(keyring.begin)
     return erasures, shared

@@ -76,11 +76,15 @@ class SharedKeys:
         own = replica_id_of(store)
         return [NoticesDone(own, ())] if is_node_log(store.log_id) and own not in self.ledger.undone else []
 
-    async def enrol(self) -> None:
-        """Write that event, or leave it to the first node. A journal that cannot be written gets no personal data."""
+    async def enrol(self, node_id: str) -> None:
+        """Write that event, or leave it to the first node. A journal that cannot be written gets no personal data.
+
+        `node_id` is that of the node that opens the journal, if any. Under a new id, it announces itself. Erasures
+        would wait for ever for the earlier id, which has never had keys.
+        """
         if not is_node_log(self.stream.store.log_id) and not self.keyring.read_only:
             await self.stream.note_keys()
-        if events := self.enrolment():
+        if node_id in ("", replica_id_of(self.stream.store)) and (events := self.enrolment()):
             with suppress(ReadOnlyJournalError):
                 await self.stream.write(events, replica_id_of(self.stream.store))
 

@@ -317,6 +317,12 @@ class PeerRefusedError(PeerError):
         self.is_ourselves = is_ourselves
         super().__init__(f"the peer at {address or 'an unknown address'} was refused: {reason}")
 
+    @property
+    def is_passing(self) -> bool:
+        """Whether a hub refuses only during a restart, a restore or a move, so that it is worth trying again soon."""
+        passing = "the hub stops", "' has closed", "' is being restored", "' is moving to", "' has moved to"
+        return any(words in self.reason for words in passing)  # a refusal carries only its text
+
 
 class MalformedMessageError(PeerError):
     """A peer sent an invalid message, which was ignored as a whole.

@@ -328,7 +328,8 @@ class Links:
                     self._failures.pop(address, None)
                     await self._use(address, connection)
                 except PeerRefusedError as error:
-                    backoff = PROBING if error.is_ourselves else self._refused
+                    if not error.is_passing:
+                        backoff = PROBING if error.is_ourselves else self._refused
                     if error.is_ourselves:
                         self._note_replica(address, self._replica_id)
                         if address == self._transport.address:

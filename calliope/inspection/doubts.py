@@ -15,8 +15,8 @@ from calliope.personal.view_list import ViewList
 from calliope.stores.restoring import last_restore
 
 NOT_CHECKED = (
-    "not checked: backups of views, views and copies on which no worker reports, views restored without their offset"
-    " or a moment ago, and the doubts of other replicas (ask each of them)"
+    "not checked: backups of keys and views, views and copies on which no worker reports, views restored without their"
+    " offset or a moment ago, and the doubts of other replicas (ask each of them)"
 )
 """What no answer can rule out, because it leaves no trace in this journal."""
 

@@ -2,6 +2,7 @@
 
 registry.db               spaces, devices, secrets and tokens
 hub.lock                  locked while a hub runs
+details.lock              the same, unless that hub is of release 0.3.0, which ignores some changes
 last-change               the number of the last revocation, token or deletion, which an older registry lacks
 spaces/ID/journal.db      the journal of a space; the application can keep its views next to it
 keys/ID/keys.db           its keys of personal data, apart from the journal so that a backup can leave them out
@@ -13,8 +14,9 @@ replaced/ID/TIME/         the files that it has replaced, until the operator del
 import logging
 import os
 import shutil
+import socket
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -38,6 +40,16 @@ class Folder:
     def registry(self) -> Path:
         """The file of the registry."""
         return self.path / "registry.db"
+
+    @property
+    def name(self) -> str:
+        """The name of the hub as the goal of a move, "HOST:FOLDER"."""
+        return f"{socket.gethostname()}:{self.path}"
+
+    def is_named(self, name: str) -> bool:
+        """Return whether "HOST:FOLDER" means this hub."""
+        host, _, path = name.partition(":")
+        return host.lower() == socket.gethostname().lower() and Path(path).resolve() == self.path.resolve()
 
     def journal(self, space_id: str) -> Path:
         """Return the file of a space's journal."""
@@ -133,8 +145,15 @@ class Folder:
         except (FileNotFoundError, ValueError):
             return 0
 
+    def last_change_written(self) -> int:
+        """Return when that number was written, in nanoseconds; 0 if there is none. No copy keeps this time."""
+        try:
+            return (self.path / "last-change").stat().st_ctime_ns
+        except FileNotFoundError:
+            return 0
+
     def note_change(self, number: int) -> None:
-        """Write the number of a change that the registry has committed. A full disk must not fail that change."""
+        """Write the number of a change before the registry commits it. A full disk must not fail that change."""
         path = self.path / "last-change"
         try:
             with open(open_beside(path, self.registry), "wb") as file:
@@ -150,9 +169,19 @@ class Folder:
         with self.locked() as is_ours:
             return not is_ours
 
+    def has_old_hub(self) -> bool:
+        """Return whether a hub of release 0.3.0 runs."""
+        with self._locked("details.lock") as is_ours, ExitStack() as stack:
+            return is_ours and not stack.enter_context(self._locked("hub.lock"))
+
     @contextmanager
-    def locked(self, name: str = "hub.lock") -> Iterator[bool]:
-        """Try to take a lock for a block, which receives whether that succeeded."""
+    def locked(self) -> Iterator[bool]:
+        """Try to take the hub's locks for a block, which receives whether that succeeded."""
+        with self._locked("details.lock") as is_ours, ExitStack() as stack:
+            yield is_ours and stack.enter_context(self._locked("hub.lock"))
+
+    @contextmanager
+    def _locked(self, name: str) -> Iterator[bool]:
         descriptor = open_beside(self.path / name, self.registry)
         try:
             yield try_lock(descriptor)
@@ -162,7 +191,7 @@ class Folder:
     @contextmanager
     def copying(self) -> Iterator[None]:
         """Run a block as the only backup, restore or move of this hub, or raise `SpaceError`."""
-        with self.locked("copying.lock") as is_ours:
+        with self._locked("copying.lock") as is_ours:
             if not is_ours:
                 raise SpaceError(f"another backup, restore or move runs on {self.path}; try again when it has ended")
             yield

@@ -15,7 +15,14 @@ import anyio.to_thread
 from replication.errors import SpaceError
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.nodes import HUB_ID
-from replication.spaces.restores import REGISTRY_REMEDY, note_folder, settle_if_new, unsettle_all, unsettle_if_lost
+from replication.spaces.restores import (
+    REGISTRY_REMEDY,
+    note_change,
+    note_folder,
+    settle_if_new,
+    unsettle_all,
+    unsettle_if_lost,
+)
 from replication.spaces.sightings import Sightings, devices_of
 from replication.spaces.tables import (
     ARRIVING,
@@ -77,7 +84,8 @@ class Registry:
         await self.tables.open()
         try:
             if await self.tables.transaction(lambda connection: note_folder(connection, self.folder)):
-                _log.warning("%s looks restored or copied: %s", self.folder.registry, REGISTRY_REMEDY)
+                what = "looks restored or copied, unless a command has just failed"
+                _log.warning("%s %s: %s", self.folder.registry, what, REGISTRY_REMEDY)
         except BaseException:
             await self.tables.aclose()
             raise
@@ -181,6 +189,7 @@ class Registry:
             if not connection.execute(query, (secret, space_id, device)).rowcount:
                 raise SpaceError(f"the space {space!r} has no admitted device {device!r}")
 
+        await self._refuse_old_hub()
         await self._change(space, replace)
         return secret
 
@@ -204,6 +213,8 @@ class Registry:
             if keep_earlier:
                 set_detail(connection, space_id, "earlier_tokens", " ".join(earlier))
 
+        if keep_earlier:
+            await self._refuse_old_hub()
         await self._change(space, replace)
         return token
 
@@ -225,6 +236,7 @@ class Registry:
             raise TypeError(f"bytes_max must be an int or None, not {bytes_max!r:.100}")
         if bytes_max is not None and not 0 < bytes_max < 2**63:
             raise ValueError(f"bytes_max must be more than 0 and less than 2**63, not {bytes_max}")
+        await self._refuse_old_hub()
         await self._change(space, lambda connection, space_id: set_detail(connection, space_id, "bytes_max", bytes_max))
 
     async def delete_space(self, space: str) -> None:
@@ -267,6 +279,10 @@ class Registry:
             lambda connection: devices_of(connection, row_of(connection, space).id, has_hub=has_hub)
         )
 
+    async def _refuse_old_hub(self) -> None:
+        if await anyio.to_thread.run_sync(self.folder.has_old_hub):
+            raise SpaceError("nothing was changed: the running hub is too old to apply this change; restart it first")
+
     async def _change(self, space: str, change: Callable[[sqlite3.Connection, str], object]) -> None:
         def store(connection: sqlite3.Connection) -> str:
             change(connection, space_id := _id_of(connection, space))
@@ -279,13 +295,14 @@ class Registry:
     ) -> None:
         """Store a change that returns the id of its space, and wait until a running hub has applied it. Internal."""
 
-        def store(connection: sqlite3.Connection) -> tuple[str, int | None]:
+        def store(connection: sqlite3.Connection) -> tuple[str, int]:
             space_id = change(connection)
-            return space_id, connection.execute("INSERT INTO changes (space) VALUES (?)", (space_id,)).lastrowid
+            number = connection.execute("INSERT INTO changes (space) VALUES (?)", (space_id,)).lastrowid or 0
+            note_change(connection, self.folder, number)
+            return space_id, number
 
         space_id, number = await self.tables.transaction(store)
         self.on_change()
-        await anyio.to_thread.run_sync(self.folder.note_change, number or 0)
         with anyio.move_on_after(CONFIRMING_SECONDS):
             while await self.tables.rows("SELECT 1 FROM changes WHERE number = ?", number):
                 if not self.folder.has_hub():  # the row stays for the next hub, in case this process is killed now

@@ -60,13 +60,25 @@ def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
         for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
             unsettle_members(connection, space_id)
     [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
-    if number < (last := folder.last_change()):
+    last, written = folder.last_change(), connection.execute("SELECT written FROM last_change").fetchone()
+    is_same_file = written == (folder.last_change_written(),)
+    if number < last or (written and not is_same_file):
         connection.execute("UPDATE folder SET noted_at = ?, must_warn = 1", (time.time(),))
+    if number < last:
         connection.execute("DELETE FROM sqlite_sequence WHERE name = 'changes'")
         connection.execute("INSERT INTO sqlite_sequence VALUES ('changes', ?)", (last,))
-    elif number > last:  # a command could not write the file, or was killed
-        folder.note_change(number)
+    if number > last or not is_same_file:  # release 0.3.0 does not write the file
+        note_change(connection, folder, number)
     return bool(connection.execute("SELECT must_warn FROM folder").fetchone()[0])
+
+
+def note_change(connection: sqlite3.Connection, folder: Folder, number: int) -> None:
+    """Write `last-change`, so that no earlier registry fits it or a copy of it.
+
+    The commit comes second. A kill in between then causes a needless warning, where the other order would miss one.
+    """
+    folder.note_change(number)
+    connection.execute("REPLACE INTO last_change (rowid, written) VALUES (1, ?)", (folder.last_change_written(),))
 
 
 def unsettle_if_lost(connection: sqlite3.Connection, space_id: str) -> None:

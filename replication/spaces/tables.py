@@ -60,13 +60,18 @@ _ADDED = (
         earlier_tokens TEXT NOT NULL DEFAULT '',  -- still valid; separated by blanks
         bytes_max INTEGER,
         pause TEXT NOT NULL DEFAULT '',           -- why it must not open
-        move_count INTEGER NOT NULL DEFAULT 0
+        move_count INTEGER NOT NULL DEFAULT 0     -- grows with each move, at least to the time in milliseconds
     ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS sightings (
         space TEXT, name TEXT, seen_at REAL NOT NULL, is_connected INTEGER NOT NULL DEFAULT 0,
         held TEXT,                                -- its version vector, in JSON
         PRIMARY KEY (space, name)
     ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS last_change (written INTEGER NOT NULL)",
+    """CREATE TABLE IF NOT EXISTS copies (
+        space TEXT, path BLOB, noted_at REAL NOT NULL, PRIMARY KEY (space, path)
+    ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS told_erasures (space TEXT PRIMARY KEY, erasure TEXT NOT NULL) WITHOUT ROWID",
     # A hub opens a space only after it has made it due.
     """CREATE TRIGGER IF NOT EXISTS keep_paused BEFORE UPDATE OF due ON spaces
         WHEN NOT new.is_deleted AND EXISTS (SELECT 1 FROM details WHERE space = new.id AND pause != '')

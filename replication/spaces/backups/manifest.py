@@ -58,11 +58,15 @@ class SavedSpace(msgspec.Struct, frozen=True):
 
 
 class Manifest(msgspec.Struct, frozen=True):
-    """What a folder contains. `name` finds the keys of a backup that was renamed, and is empty for a move."""
+    """What a folder contains. `name` finds the keys of a backup that was renamed, and is empty for a move.
+
+    `to` names the hub that may take a move; empty: any hub.
+    """
 
     name: str
     spaces: list[SavedSpace]
     format: int = FORMAT
+    to: str = ""
 
 
 class _Format(msgspec.Struct, frozen=True):

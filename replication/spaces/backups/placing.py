@@ -25,6 +25,7 @@ from calliope.copying.manifest import JOURNAL, sync_folder
 from calliope.errors import CalliopeError
 from replication.errors import SpaceError
 from replication.spaces.backups import rows
+from replication.spaces.backups.copies import ALL_SPACES, note_copy
 from replication.spaces.backups.manifest import FILES, KEYS, SavedSpace, backups_in, check, read_manifest, sync_folders
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.registry import Registry, checked_name
@@ -123,24 +124,30 @@ async def restore_hub(
     return restored
 
 
-async def move_in(registry: Registry, folder: str | os.PathLike[str]) -> str:
-    """Serve the space that `move_out` wrote into a folder, and return its name. Give that folder to one hub only.
+async def move_in(registry: Registry, folder: str | os.PathLike[str], *, anyway: bool = False) -> str:
+    """Serve the space that `move_out` wrote into a folder, and return its name.
 
-    The space keeps its secrets, tokens, keys and size limit. The folder is only read. On the hub that wrote it, this
-    undoes the move. After a kill or a cancellation, call again.
+    The space keeps its secrets, tokens, keys and size limit. The folder is only read. After a kill or a cancellation,
+    call again. With `anyway`, you declare that no other hub has taken or will take the folder or a copy of it. This hub
+    then takes it even if it names another or looks outdated. On the hub that wrote it, that undoes the move.
 
     Raises:
-        SpaceError: the folder is damaged or outdated, this hub has a space with that name, or another backup, restore
-            or move runs. Nothing was changed.
+        SpaceError: the folder is damaged, outdated or for another hub, this hub has a space with that name, or another
+            backup, restore or move runs. Nothing was changed.
     """
     path = checked_path("folder", folder)
     manifest = await to_thread.run_sync(read_manifest, path)
     if manifest.name:
         raise SpaceError(f"{folder} is a backup, so it lacks later writes; restore it, or run `calliope hub move-out`")
     [space] = manifest.spaces
+    if manifest.to and not anyway and not registry.folder.is_named(manifest.to):
+        raise SpaceError(
+            f"{folder} is for the hub {manifest.to}, but this is {registry.folder.name}; nothing was changed. If no"
+            " other hub has taken or will take it, pass anyway (on the command line: --anyway)"
+        )
 
     def arrive(connection: sqlite3.Connection) -> str:
-        rows.check_may_arrive(connection, space)
+        rows.check_may_arrive(connection, space, anyway=anyway)
         rows.write(connection, space, ARRIVING)
         return space.id
 
@@ -150,8 +157,25 @@ async def move_in(registry: Registry, folder: str | os.PathLike[str]) -> str:
         part if content.has_journal else None, (keys or part) if content.has_files else None, keys, is_move=True
     )
     with registry.folder.copying():
-        await registry.tables.transaction(lambda connection: rows.check_may_arrive(connection, space))
+        undoes = await registry.tables.transaction(
+            lambda connection: rows.check_may_arrive(connection, space, anyway=anyway)
+        )
+        await note_copy(registry, space.id, path.resolve())
         await _place(registry, space, source, arrive, has_moved=False)
+    if undoes:
+        _log.warning(
+            "this has undone the move of %s. If another hub has served it, this one lacks its writes, revocations and"
+            " erasures: run `calliope hub move-out` here, then there, and move that last folder in",
+            space.name,
+        )
+    elif not manifest.to and not anyway:
+        _log.warning(
+            "%s names no hub, so a second hub can serve %s too, and miss its writes and revocations. Check that none"
+            " does, and name the hub in later moves: `calliope hub move-out --to %s`",
+            folder,
+            space.name,
+            registry.folder.name,
+        )
     return space.name
 
 
@@ -164,7 +188,10 @@ class _Backup:
         self._hub, self._folder, self._without_keys = hub, checked_path("backup", folder), without_keys
         self.manifest = read_manifest(self._folder)
         home = None if keys is None else checked_path("keys", keys)
+        if home is not None and not home.is_dir():
+            raise SpaceError(f"there is no folder {home} with backups of keys; nothing was changed")
         self._keys = [self._folder] if home is None else backups_in(home) or [home]
+        self.keys_home = None if home is None else self._keys[0].resolve().parent
 
     def source(self, space: SavedSpace) -> _Source:
         content, part = space.content, self._folder / "spaces" / space.id
@@ -196,6 +223,8 @@ async def _restore(registry: Registry, backup: _Backup, space: SavedSpace, *, ha
         return space.id
 
     source = await to_thread.run_sync(backup.source, space)
+    if backup.keys_home is not None:  # a new registry does not know it
+        await note_copy(registry, ALL_SPACES, backup.keys_home)
     kept = await _place(registry, space, source, pause, has_moved=has_moved)
     if source.keys is not None:
         _log.warning("the keys of %s come from %s: forget again each person forgotten since", space.name, source.keys)

@@ -8,6 +8,8 @@ from replication.spaces.backups.manifest import Content, SavedSpace
 from replication.spaces.restores import unsettle_members
 from replication.spaces.tables import ARRIVING, MOVED, PLACED, SPACES, DeviceRow, SpaceRow, set_detail
 
+_REPLACING = ". To replace it, move it out into a spare folder, then move this one in with anyway (--anyway)"
+
 
 def known(connection: sqlite3.Connection, space_id: str) -> SpaceRow:
     """Return a space that the registry has or had."""
@@ -65,15 +67,19 @@ def counterpart(connection: sqlite3.Connection, saved: SavedSpace) -> SpaceRow |
     return SpaceRow(*found) if found else None
 
 
-def check_may_arrive(connection: sqlite3.Connection, saved: SavedSpace) -> None:
-    """Raise `SpaceError` if a move would replace a space that is in use, or bring back an outdated or deleted one."""
+def check_may_arrive(connection: sqlite3.Connection, saved: SavedSpace, *, anyway: bool) -> bool:
+    """Raise `SpaceError` if a move would replace a space that is in use, or bring back an outdated or deleted one.
+
+    Return whether it undoes a move out of this hub. With `anyway`, the caller means to undo the last one.
+    """
     if (row := counterpart(connection, saved)) is None:
-        return
+        return False
     if row.pause not in (MOVED, ARRIVING):
         why = "was deleted on this hub" if row.is_deleted else "is on this hub already"
-        raise SpaceError(f"the space {saved.name!r} {why}; nothing was changed")
-    if row.move_count > saved.move_count:
+        raise SpaceError(f"the space {saved.name!r} {why}; nothing was changed{'' if row.is_deleted else _REPLACING}")
+    if row.move_count > saved.move_count and not anyway:
         raise SpaceError(f"the space {saved.name!r} has moved again since; use the folder of its last move")
+    return row.move_count > saved.move_count if anyway else (row.pause, row.move_count) == (MOVED, saved.move_count)
 
 
 def pause(connection: sqlite3.Connection, space_id: str, reason: str) -> None:

@@ -2,7 +2,9 @@
 
 import hashlib
 import json
+import logging
 import os
+import re
 import shutil
 import sqlite3
 import sys
@@ -20,6 +22,7 @@ from calliope.copying.manifest import JOURNAL, partial_folder, sync_folder
 from calliope.errors import CalliopeError
 from replication.errors import SpaceError
 from replication.spaces.backups import live_files, rows
+from replication.spaces.backups.copies import ALL_SPACES, note_copy, warn_of_moved
 from replication.spaces.backups.manifest import (
     FILES,
     KEYS,
@@ -38,6 +41,10 @@ from replication.spaces.tables import MOVED, PAUSES, SPACES, SpaceRow, set_detai
 
 RECENT_SECONDS = 2.0
 """A file that was written this recently can change again without getting another time."""
+
+_HUB_NAME = re.compile(r"[^:/\s]+:(/|[A-Za-z]:).*")
+
+_log = logging.getLogger("calliope.hub")
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +101,9 @@ async def back_up_hub(
         )
     with hub.copying(), ExitStack() as stack:
         name, earlier = await to_thread.run_sync(_next_backup, homes)
+        await warn_of_moved(registry)
+        if keys is not None:
+            await note_copy(registry, ALL_SPACES, homes["keys"])
         partials = {kind: stack.enter_context(partial_folder(home / name)) for kind, home in homes.items()}
         saver = _Saver(registry, partials, earlier, ignore_missing_archives=ignore_missing_archives)
         contents = {row.id: await saver.attempt(row.id) for row in spaces}
@@ -112,10 +122,16 @@ async def back_up_hub(
 
 
 async def move_out(
-    registry: Registry, space: str, folder: str | os.PathLike[str], *, ignore_missing_archives: bool = False
+    registry: Registry,
+    space: str,
+    folder: str | os.PathLike[str],
+    *,
+    to: str | None = None,
+    ignore_missing_archives: bool = False,
 ) -> None:
     """Stop serving a space, and write it into a new folder for `move_in`, with its secrets and keys.
 
+    `to` names the only hub that takes the folder: "HOST:FOLDER", with the host name and an absolute path.
     This hub keeps its files until `Registry.delete_space`. After an error or a cancellation it serves the space as
     before. After a kill, call again. `ignore_missing_archives` is as for `back_up_hub`.
 
@@ -124,10 +140,13 @@ async def move_out(
     """
     hub, tables = registry.folder, registry.tables
     goal = _outside(hub, "folder", folder)
+    if to is not None and not (isinstance(to, str) and _HUB_NAME.fullmatch(to)):
+        raise ValueError(f"to must be HOST:FOLDER, such as 'two:/var/lib/hub', not {to!r:.100}")
 
     def leave(connection: sqlite3.Connection) -> str:
         rows.pause(connection, row.id, MOVED)
-        set_detail(connection, row.id, "move_count", row.move_count + (row.pause != MOVED))
+        if row.pause != MOVED:  # after a restore, the count alone would make this move look older than lost ones
+            set_detail(connection, row.id, "move_count", max(row.move_count + 1, time.time_ns() // 10**6))
         return row.id
 
     with hub.copying():
@@ -135,6 +154,9 @@ async def move_out(
         if goal.exists():
             raise SpaceError(f"{goal} exists, and a move replaces nothing: name a new folder")
         await to_thread.run_sync(_content, hub, row)  # an open space may hold the only copy of a missing file
+        if row.pause == MOVED:
+            _log.warning("the space %s was moved out before. If a hub has taken it, delete %s unused", space, goal)
+        await note_copy(registry, row.id, goal)
         with partial_folder(goal) as partial:
             saver = _Saver(
                 registry, {"spaces": partial, "keys": partial}, {}, ignore_missing_archives=ignore_missing_archives
@@ -144,7 +166,7 @@ async def move_out(
                 with hub.unused(row.id):
                     content = await saver.save(row.id)
                 saved = await tables.transaction(lambda connection: rows.read(connection, row.id, content))
-                await to_thread.run_sync(write_json, partial / MANIFEST, Manifest("", [saved]))
+                await to_thread.run_sync(write_json, partial / MANIFEST, Manifest("", [saved], to=to or ""))
                 await to_thread.run_sync(_publish, partial, goal)
             finally:
                 if partial.exists() and row.pause != MOVED:  # no other hub can have the space
@@ -220,6 +242,8 @@ def _outside(hub: Folder, what: str, given: str | os.PathLike[str]) -> Path:
         raise ValueError(f"{what} must be outside the folder of the hub, not {path}")
     if not path.parent.is_dir():
         raise SpaceError(f"{path} cannot be created: there is no folder {path.parent}")
+    if any(each in backups_in(each.parent) for each in (path, path.parent)):
+        raise SpaceError(f"{path} belongs to one backup, and would be deleted with it; name a folder outside it")
     return path
 
 

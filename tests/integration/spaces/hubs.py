@@ -56,5 +56,5 @@ def files_in(hub: Hub) -> set[str]:
     return {
         file.name
         for file in hub.registry.folder.path.rglob("*")
-        if not file.name.startswith(("registry.db", "last-change"))
+        if not file.name.startswith(("registry.db", "last-change", "details.lock"))
     }

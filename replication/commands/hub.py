@@ -265,20 +265,24 @@ def restore(
 @_folder_option
 @click.argument("space")
 @click.argument("folder")
+@click.option("--to", metavar="HOST:FOLDER", help="The host name and the folder of the only hub that may take it.")
 @_archives_option
-def move_space_out(data: str, space: str, folder: str, **flags: bool) -> None:
+def move_space_out(data: str, space: str, folder: str, to: str | None, **flags: bool) -> None:
     """Stop serving SPACE, and write it into the new FOLDER, with its secrets and keys."""
-    _call(data, lambda registry: move_out(registry, space, folder, **flags), doing="saving the space")
+    _call(data, lambda registry: move_out(registry, space, folder, to=to, **flags), doing="saving the space")
     note(f"run move-in on the other hub. This hub keeps the files of {space} until delete-space")
 
 
 @hub.command("move-in")
 @_folder_option
 @click.argument("folder")
-def move_space_in(data: str, folder: str) -> None:
+@click.option(
+    "--anyway", is_flag=True, help="Take a folder for another hub, or an outdated one. No other hub may take it."
+)
+def move_space_in(data: str, folder: str, *, anyway: bool) -> None:
     """Serve the space that move-out wrote into FOLDER. Its devices keep their secrets."""
     read_manifest(Path(folder))  # before the folder is created
-    space = _call(data, partial(move_in, folder=folder), create=True, doing="copying the space")
+    space = _call(data, partial(move_in, folder=folder, anyway=anyway), create=True, doing="copying the space")
     note(f"space {space} is here. Erasures do not reach {folder} or the earlier hub, so delete both copies")
 
 

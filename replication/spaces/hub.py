@@ -28,6 +28,7 @@ from replication.addresses import parsed
 from replication.core.settings import Settings
 from replication.errors import SpaceError
 from replication.http_api.page.settings import PageSettings
+from replication.spaces.backups.copies import warn_of_moved
 from replication.spaces.open_spaces import OpenSpaces
 from replication.spaces.registry import Registry, checked_name
 from replication.spaces.routes import Routes
@@ -139,6 +140,7 @@ class Hub:
             await stack.enter_async_context(self.registry)
             stack.enter_context(await self._lock())
             await self.registry.tables.rows("UPDATE folder SET must_warn = 0 WHERE must_warn")
+            await warn_of_moved(self.registry)
             if self._rules.marks is not None:
                 self._rules.marks.mkdir(0o700, parents=True, exist_ok=True)
             tasks = await stack.enter_async_context(OwnedTasks())

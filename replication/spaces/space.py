@@ -24,6 +24,7 @@ from crdts import VersionVector
 from replication.core.holdings import fingerprint
 from replication.core.settings import Settings
 from replication.node import Node
+from replication.spaces.backups.copies import Copies
 from replication.spaces.due import next_expiry, next_work
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
@@ -149,6 +150,7 @@ class OpenSpace:
         self._own_bytes_max: int | None = None
         self.secrets: dict[Connection, str] = {}  # with which each connection was admitted
         self.sightings = registry.sightings
+        self._copies = Copies(registry, row)
 
     async def run(self) -> None:
         """Open the space, and close it when it is idle or asked to. An error is logged, and ends only this space."""
@@ -275,6 +277,7 @@ class OpenSpace:
             finally:
                 self._begin_closing()  # also after an error, so that nothing uses the node while it closes
             await self.follow_registry()
+            await self._copies.warn_after(self.node.journal.erasures)
             self._has_left_work = self._rules.running is None and await next_work(self.node.journal) < inf
             # The application may not have reacted to the last events yet, and that reaction could set a timer.
             # A sleeping device may wait for the hub's reaction to an erasure.
@@ -341,6 +344,7 @@ class OpenSpace:
                 head = await self.node.journal.head()
                 has_had_time = head == self._head and anyio.current_time() - self.used_at >= idle_seconds
                 return (has_had_time or head == first_head) and not activity.running
+            await self._copies.warn_after(self.node.journal.erasures)
             if len(self.node.fences) != self._fence_count:  # a device has left, or was removed on this node
                 await self.follow_registry()
             if self.is_needed():

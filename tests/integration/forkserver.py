@@ -18,5 +18,6 @@ FORKING.set_forkserver_preload(
         "tests.integration.nats.replica_scribe",
         "tests.integration.nodes.journal_clerks",
         "tests.integration.nodes.node_process",
+        "tests.integration.spaces.machine.processes",
     ]
 )

@@ -1,0 +1,24 @@
+"""Hubs lose no write and lock out no good device, whatever their operator goes through.
+
+`CALLIOPE_TEST_HUB_SEEDS=100:200` runs those seeds. A failure prints its steps.
+"""
+
+import os
+
+import pytest
+
+from calliope.flow.operators.retrying import Backoff
+from replication.connections.links import Links
+from tests.integration.spaces.machine.story import Story
+from tests.scale import scaled
+
+pytestmark = [pytest.mark.anyio, pytest.mark.soak]
+
+SEEDS = range(*map(int, os.environ.get("CALLIOPE_TEST_HUB_SEEDS", str(scaled(40))).split(":")))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_good_devices_end_connected_and_equal_with_all_writes(tmp_path, monkeypatch, seed):
+    for pauses in ("dialling", "refused"):
+        monkeypatch.setitem(Links.__init__.__kwdefaults__, pauses, Backoff(first_seconds=0.05, longest_seconds=0.3))
+    await Story(tmp_path, seed).run()

@@ -24,7 +24,7 @@ from replication.transports.websocket_connection import Patience
 STRANGERS_MAX = 1024
 """How many connections may wait to send their first request. After a restart, all devices connect at once."""
 
-LOOKUPS_MAX = 32
+LOOKUPS_MAX = 128
 """While more calls wait for the registry, no connection is accepted. Otherwise all handshakes would time out."""
 
 _log = logging.getLogger("calliope.hub")

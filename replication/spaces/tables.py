@@ -18,6 +18,7 @@ import anyio.to_thread
 from calliope.errors import JournalFormatError, StorageError
 from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 from crdts import VersionVector
+from replication.spaces.lookups import Lookups
 
 T = TypeVar("T")
 
@@ -199,11 +200,12 @@ class Tables:
         self._progress = (0, 0, 0)
         self._counted_at = (0, 0)
         self._turn = anyio.CapacityLimiter(1)
+        self._lookups = Lookups(lambda read: self._run(lambda: self._checked(read)))
 
     @property
     def waiting_count(self) -> int:
         """How many calls wait for their turn."""
-        return self._turn.statistics().tasks_waiting
+        return self._turn.statistics().tasks_waiting + self._lookups.waiting_count
 
     async def open(self) -> None:
         """Open the file, and create the tables if it is empty.
@@ -220,6 +222,8 @@ class Tables:
 
     async def rows(self, query: str, *values: object) -> list[Any]:
         """Run one statement, and return its rows. A change is durable then."""
+        if query.startswith("SELECT"):
+            return await self._lookups.rows(lambda: self._connection.execute(query, values).fetchall())
         return await self._run(lambda: self._checked(lambda: self._connection.execute(query, values).fetchall()))
 
     async def transaction(self, change: Callable[[sqlite3.Connection], T]) -> T:

@@ -30,7 +30,7 @@ _LISTING = "/dev/fd"
 _LOCK = struct.Struct("hhqqi4x")  # `struct flock` on Linux
 
 _last: Recent[str, int] = Recent(DESCRIPTORS_MAX)
-_likely: deque[int] = deque(maxlen=512)
+_likely: deque[int] = deque(maxlen=4096)  # most numbers repeat, and each is tried once
 
 
 class Borrowed:

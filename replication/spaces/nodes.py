@@ -109,6 +109,10 @@ class SpaceNode(Node):
         count = self._core.member_count
         return count / 2 < 1 + sum(map(self._core.peer_reports.is_member, self.peers)) < count
 
+    def hears(self, device: str) -> bool:
+        """Return whether a writing device is connected, and counts as alive."""
+        return device in self._engine.connected and self._core.is_alive(device)
+
     def is_level_with(self, device: str) -> bool:
         """Return whether the hub and a connected device have nothing left to exchange."""
         return self._engine.is_level_with(device)

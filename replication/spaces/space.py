@@ -214,6 +214,11 @@ class OpenSpace:
         return 0 < self.users == self.device_count and all(visit.can_sleep for visit in self.visits)
 
     @property
+    def is_working(self) -> bool:
+        """Whether its application works now, or has work that is due."""
+        return self.has_work or bool(self._activity.running)
+
+    @property
     def active_at(self) -> float:
         """When it was last used, or exchanged a message with a device."""
         return max([self.used_at, *(visit.active_at for visit in self.visits)])
@@ -225,7 +230,10 @@ class OpenSpace:
         settings = self.node.settings
         # Gossip takes this long to tell each device that another one is gone.
         told_at = self.left_at + settings.suspect_after_seconds / 3 + 2 * settings.gossip_interval_seconds
-        since = (now := anyio.current_time()) - min(self._rules.idle_seconds, CROWDED_SECONDS)
+        # Only a silent turn of gossip shows that each device knows what the others hold. Tidying waits for that.
+        turn = settings.suspect_after_seconds / 3 if len(self.visits) > settings.fanout else 0.0
+        silence = max(min(self._rules.idle_seconds, CROWDED_SECONDS), turn + 2 * settings.gossip_interval_seconds)
+        since = (now := anyio.current_time()) - silence
         if self.users != len(self.visits) or now < told_at or any(visit.active_at > since for visit in self.visits):
             return False
         are_level = all(

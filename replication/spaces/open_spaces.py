@@ -3,6 +3,7 @@
 Each space opens, runs and closes in a task of its own. So a slow or damaged space delays only its own users.
 """
 
+import json
 import logging
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -135,6 +136,8 @@ class OpenSpaces:
         space.device_count += is_device
         try:
             await space.ready.wait()
+            if not is_device:
+                await self.lobby(row.id).until_back(lambda name: not space.is_up or space.node.hears(name))
             if not space.is_up:
                 why = "has failed; see the log of the hub" if space.failure else "has closed"
                 raise SpaceUnavailableError(f"the space {row.name!r} {why}") from space.failure
@@ -143,6 +146,12 @@ class OpenSpaces:
             space.users -= 1
             space.device_count -= is_device
             space.used_at = anyio.current_time()
+
+    def thin_out(self) -> None:
+        """Let idle devices sleep early, while a queue of others waits. Their open spaces would slow that queue down."""
+        for space in self._open.values():
+            if not space.closing.is_set() and space.is_resting() and not space.is_working and not space.is_needed():
+                space.give_way()
 
     async def run(self) -> None:
         """Apply changes of the registry, and open the spaces that are due, until cancelled."""
@@ -224,7 +233,7 @@ class OpenSpaces:
 
     def _start(self, row: SpaceRow) -> OpenSpace:
         lobby, self._full_since = self.lobby(row.id), inf
-        lobby.wake()
+        lobby.let_in()
         space = self._open[row.id] = OpenSpace(
             row, self._registry, self._rules, lobby, lambda: self._is_crowded, self._are_many_open
         )
@@ -249,14 +258,16 @@ class OpenSpaces:
 
     async def _look(self) -> None:
         changes = "SELECT number, s.* FROM changes JOIN spaces s ON s.id = space"
-        due = "SELECT * FROM (SELECT NULL, * FROM spaces WHERE due <= ? ORDER BY due LIMIT ?)"
-        was_open, waking = set(self._open), []
+        # All open spaces are due. The query leaves them out, because its thread waits for the GIL after each row.
+        is_closed = "id NOT IN (SELECT value FROM json_each(?))"
+        due = f"SELECT * FROM (SELECT NULL, * FROM spaces WHERE due <= ? AND {is_closed} ORDER BY due LIMIT ?)"
+        waking = []
         for number, *values in await self._tables.rows(
-            f"{changes} UNION ALL {due}", time.time(), len(was_open) + WAKING_MAX
+            f"{changes} UNION ALL {due}", time.time(), json.dumps(list(self._open)), WAKING_MAX
         ):
             row = SpaceRow(*values)
             if number is None:
-                if row.id not in was_open and row.id not in self._open and not self._has_just_failed(row):
+                if row.id not in self._open and not self._has_just_failed(row):
                     waking.append(row)
             elif number not in self._applying:
                 self._applying.add(number)

@@ -12,7 +12,9 @@ Invariant: a device sleeps only while its space is closed, and holds what the sp
 
 import asyncio
 import time
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from math import inf
 
 import anyio
 from msgspec.structs import replace
@@ -20,11 +22,22 @@ from msgspec.structs import replace
 from calliope.runtime.background_tasks import single_error
 from replication import wire
 from replication.core.messages import Heartbeat
-from replication.engine.greeting import AGAIN, ASLEEP_BYTES_MAX, OUR_GREETING, SLEEPS, greeting_in, is_greeting
-from replication.errors import ConnectionLostError, MalformedMessageError
+from replication.engine.greeting import (
+    AGAIN,
+    ASLEEP_BYTES_MAX,
+    OUR_GREETING,
+    SLEEPS,
+    Greeting,
+    greeting_in,
+    is_greeting,
+)
+from replication.errors import ConnectionLostError, MalformedMessageError, PeerRefusedError
 from replication.transports.room import Room
 from replication.transports.websocket import PARTS_BYTES_MAX
 from replication.transports.websocket_connection import WebSocketConnection
+
+RETURNING_SECONDS = 2.0
+"""How long a request that opens a space waits for its sleeping devices."""
 
 
 class Lobby:
@@ -34,12 +47,40 @@ class Lobby:
         room: the memory for incomplete messages. Each space has its own, so that none waits for another.
         alarm: wakes the devices that have fallen asleep since the last `wake`.
         files: describes the files of the journal while devices sleep; otherwise None.
+        writers: the connections of the devices that may write.
     """
 
     def __init__(self) -> None:
         self.room = Room(PARTS_BYTES_MAX)
         self.alarm = asyncio.Event()
         self.files: object = None
+        self.writers: set[WebSocketConnection] = set()
+        self._opened_at = -inf
+        self._queueing: set[anyio.CancelScope] = set()
+
+    @asynccontextmanager
+    async def turn(self, queue: asyncio.Semaphore) -> AsyncIterator[None]:
+        """Wait for a turn to open the space, or until it opens anyway. Otherwise it would open once for each device."""
+        async with AsyncExitStack() as stack:
+            with anyio.CancelScope() as waiting:
+                self._queueing.add(waiting)
+                stack.callback(self._queueing.discard, waiting)
+                await stack.enter_async_context(queue)
+            yield
+
+    def let_in(self) -> None:
+        """Tell all sleeping and queueing devices that the space opens."""
+        self.wake()
+        self._opened_at = anyio.current_time()
+        for waiting in self._queueing:
+            waiting.cancel()
+
+    async def until_back(self, is_back: Callable[[str], bool]) -> None:
+        """Give the writers time to return to a space that has just opened. Until then, its node takes them for gone."""
+        while anyio.current_time() < self._opened_at + RETURNING_SECONDS:
+            if all(is_back(each.replica_id) for each in self.writers):
+                return
+            await anyio.sleep(0.005)
 
     def wake(self) -> None:
         """Make the sleeping devices return to the space. The hub first checks their rights again."""
@@ -77,9 +118,21 @@ class Visit:
         """Whether the visit has ended without its connection."""
         return self._alarm is not None
 
-    async def read_greeting(self) -> None:
-        """Read the greeting before a long wait. The time in it would otherwise make the device's clock look slow."""
+    @asynccontextmanager
+    async def queueing(self) -> AsyncIterator[None]:
+        """Keep the line of a new device quiet during a block. Signs of life from a long queue would occupy the hub.
+
+        The greeting is read first. After a long wait, the time in it would make the device's clock look slow.
+        """
         self._early = await self.connection.receive(), self._time()
+        with single_error():
+            async with anyio.create_task_group() as tasks:
+                if _greeting(self._early[0]).allows_sleep:
+                    self.line.is_quiet = True
+                    await self.connection.send(SLEEPS)
+                    tasks.start_soon(self._hear_signs)
+                yield
+                tasks.cancel_scope.cancel()
 
     async def begin(self) -> None:
         """Tell a device that has slept to begin again."""
@@ -103,12 +156,10 @@ class Visit:
             self._has_dropped = True
             raise ConnectionLostError("the space closes")
         if self._allows_sleep is None:
-            self._allows_sleep = False
-            with suppress(MalformedMessageError):  # the engine refuses the device
-                greeting = greeting_in(data) or OUR_GREETING
-                self._allows_sleep = greeting.allows_sleep
-                if early is not None and greeting.time is not None:
-                    return replace(greeting, time=greeting.time + self.active_at - early[1]).encoded()
+            greeting = _greeting(data)
+            self._allows_sleep = greeting.allows_sleep
+            if early is not None and greeting.time is not None:
+                return replace(greeting, time=greeting.time + self.active_at - early[1]).encoded()
         return data
 
     async def aclose(self, reason: str = "") -> None:
@@ -135,6 +186,10 @@ class Visit:
                     await self._alarm.wait()
                     tasks.cancel_scope.cancel()
 
+    async def _hear_signs(self) -> None:
+        await self.connection.receive()
+        raise PeerRefusedError("", "this device has sent a message before the greeting of the hub")
+
     async def _listen(self, sleep: anyio.CancelScope) -> None:
         """Answer the hourly greeting and ignore the hourly heartbeat. Any other message ends the sleep."""
         while self._is_routine(data := await self.connection.receive()):
@@ -148,3 +203,10 @@ class Visit:
             return is_small and (is_greeting(data) or wire.decode(data) == Heartbeat(self._fingerprint))
         except MalformedMessageError:
             return False
+
+
+def _greeting(data: bytes) -> Greeting:
+    try:
+        return greeting_in(data) or OUR_GREETING
+    except MalformedMessageError:  # the engine refuses the device
+        return OUR_GREETING

@@ -40,8 +40,11 @@ from replication.engine.conversations import Conversations
 from replication.spaces import Hub, Registry
 from replication.spaces.descriptors import raise_limit
 from replication.transports.websocket import WebSocketTransport
+from replication.transports.websocket_connection import WebSocketConnection
 
 PATIENCE_SECONDS = 120.0
+HANDSHAKES_MAX = 100
+PROGRESS_SECONDS = 60.0
 IDLE_SECONDS = 2
 """After how long the hub closes an unused space."""
 
@@ -163,6 +166,16 @@ async def measure(folder: Path, spaces: int, active: int, woken: int, seconds: f
     return missing
 
 
+class TakingTurns(WebSocketTransport):
+    """Limits the handshakes of this process. Thousands in one event loop would all time out, whatever the hub does."""
+
+    turns: anyio.Semaphore
+
+    async def connect(self, address: str) -> WebSocketConnection:
+        async with self.turns:
+            return await super().connect(address)
+
+
 class LightDevice:
     """The transport, dialling and protocol core of a node, without its journal and its gossip rounds.
 
@@ -170,7 +183,7 @@ class LightDevice:
         is_served: set when the hub's node in the space has said what it holds.
     """
 
-    def __init__(self, space: str, secret: str, address: str) -> None:
+    def __init__(self, space: str, secret: str, address: str, turns: anyio.Semaphore) -> None:
         log_id, empty, clock = new_node_log_id("device"), VersionVector(), time.monotonic
         core = ReplicaCore(
             "device",
@@ -189,7 +202,8 @@ class LightDevice:
         self._talks = talks = Conversations(core, clock, self._do, lambda _: None, Recent(1))
         talks.on_report = lambda peer, _: self.is_served.set() if peer in talks.outboxes else None
         clocks = Clocks(lambda: time.time_ns() // 1000, clock)
-        transport = WebSocketTransport("device", cluster=space, secret=secret)
+        transport = TakingTurns("device", cluster=space, secret=secret)
+        transport.turns = turns
         self.links = Links(transport, "device", lambda each: talks.serve(each, clocks), addresses=[address])
 
     def _do(self, effects: Effects) -> None:
@@ -198,26 +212,31 @@ class LightDevice:
 
 
 async def report_arrival(title: str, devices: list[LightDevice], process_id: int, began: float) -> None:
+    process = Path("/proc", str(process_id))
     with anyio.fail_after(PATIENCE_SECONDS + len(devices)):
-        for each in devices:
-            await each.is_served.wait()
-    seconds, used = time.monotonic() - began, cpu_seconds(Path("/proc", str(process_id)))
-    refusals = sum(each.links.refusals for each in devices)
-    print(f"{title}: all are served after {seconds:.0f} s; {used:.0f} s of CPU, {refusals} refusals", flush=True)
+        while waiting := [each for each in devices if not each.is_served.is_set()]:
+            print(f"  {len(waiting):,} wait after {time.monotonic() - began:.0f} s", file=sys.stderr)
+            with anyio.move_on_after(PROGRESS_SECONDS):
+                for each in waiting:
+                    await each.is_served.wait()
+    seconds, refusals = time.monotonic() - began, sum(each.links.refusals for each in devices)
+    peak = int((process / "status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+    costs = f"{cpu_seconds(process):.0f} s of CPU, at most {peak:.0f} MiB, {refusals} refusals"
+    print(f"{title}: all are served after {seconds:.0f} s; {costs}", flush=True)
 
 
 async def measure_connected(folder: Path, space_count: int, seconds: float) -> None:
-    secrets = {}
+    secrets, turns = {}, anyio.Semaphore(HANDSHAKES_MAX)
     async with Registry.open(folder / "hub") as registry:
         for name in map("space-{}".format, range(space_count)):
             await registry.add_space(name)
             secrets[name] = await registry.add_device(name, "device")
     async with anyio.create_task_group() as tasks:
         with hub_process(folder) as (process, address):
-            devices = [LightDevice(name, secret, address) for name, secret in secrets.items()]
+            devices = [LightDevice(name, secret, address, turns) for name, secret in secrets.items()]
             began = time.monotonic()
             for each in devices:
-                await tasks.start(each.links.run)
+                tasks.start_soon(each.links.run)
             await report_arrival(f"{space_count:,} light devices in new spaces", devices, process.pid, began)
             await report("while they are idle", process.pid, seconds)
             print(f"{sum(len(each.links.connections) for each in devices):,} are connected")

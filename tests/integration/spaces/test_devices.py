@@ -248,6 +248,29 @@ async def test_other_messages_by_which_a_reader_could_change_the_space_close_its
         assert await members_of(hub, "prices") == {"hub": "alive"}
 
 
+async def test_a_reader_may_send_back_what_the_hub_has_not_reported_yet(tmp_path):
+    async with hub_in(tmp_path) as hub:
+        await hub.registry.add_space("prices")
+        secret = await hub.registry.add_device("prices", "till", reader=True)
+        async with hub.space("prices") as prices:
+            await add(prices.node, "milk")
+            page = await prices.node.journal.store.read_log(have=VersionVector(), after=0, bytes_max=1)
+        transport = WebSocketTransport("till", cluster="prices", secret=secret)
+        connection = await transport.connect(hub.address)
+        last = digest(fences=(messages.Fence("ghost", VersionVector()),))  # its refusal shows how far the hub has read
+        await connection.send(OUR_GREETING.encoded())
+        for message in digest(), messages.Entries(tuple(page.entries), 0), last:
+            await connection.send(wire.encode(message))
+
+        async def read_all() -> None:
+            while True:
+                await connection.receive()
+
+        with anyio.fail_after(PATIENCE), pytest.raises(ConnectionLostError, match="has removed 'ghost'"):
+            await read_all()
+        await transport.aclose()
+
+
 async def test_a_reader_cannot_have_keys(tmp_path):
     with pytest.raises(ValueError, match="a reader cannot have keys"):
         async with Reader.open("memory://", replica_id="till", keys=tmp_path / "keys.db"):

@@ -12,6 +12,7 @@ from replication.core.identity.own_log import OwnLog
 from replication.core.members.recalled import Held, decode_held
 from replication.core.stability import HELD
 from replication.keys.log_stretches import STRETCHES, LogStretches
+from replication.restarts import restores
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "replica-facts-1.json"
 FACTS = {name: bytes.fromhex(fact) for name, fact in json.loads(SAMPLE.read_text()).items()}
@@ -23,6 +24,12 @@ def test_the_sizes_of_the_log():
     stretches.recall(FACTS[STRETCHES])
     assert stretches.forgettable(everything, 9, kept_bytes=300_000) == 4
     assert stretches.forgettable(everything, 9, kept_bytes=300_001) == 0
+
+
+def test_an_attempt_to_change_the_lock_file(monkeypatch):
+    fact = SAMPLE.with_name("lock-attempt-1.txt").read_bytes().strip()
+    monkeypatch.setattr(restores, "_changed", lambda seconds: b"%d000000000" % (1798363800 + seconds))
+    assert [restores.fits_lock(fact, seconds) for seconds in (0, 30, 61, 90)] == [True, False, True, False]
 
 
 def test_what_the_members_hold():

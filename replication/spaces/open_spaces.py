@@ -3,10 +3,11 @@
 Each space opens, runs and closes in a task of its own. So a slow or damaged space delays only its own users.
 """
 
+import json
 import logging
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import copy_context
 from math import inf
 from weakref import WeakValueDictionary
@@ -22,7 +23,7 @@ from replication.spaces.descriptors import Descriptors, raise_limit
 from replication.spaces.logs import logging_for
 from replication.spaces.registry import Registry
 from replication.spaces.sleep import Lobby
-from replication.spaces.space import OpenSpace, Rules, files_of
+from replication.spaces.space import RETRY_SECONDS, OpenSpace, Rules, files_of
 from replication.spaces.tables import PAUSES, SPACES, SpaceRow
 
 OPEN_MAX = 256
@@ -135,6 +136,8 @@ class OpenSpaces:
         space.device_count += is_device
         try:
             await space.ready.wait()
+            if not is_device:
+                await self.lobby(row.id).until_back(lambda name: not space.is_up or space.node.hears(name))
             if not space.is_up:
                 why = "has failed; see the log of the hub" if space.failure else "has closed"
                 raise SpaceUnavailableError(f"the space {row.name!r} {why}") from space.failure
@@ -143,6 +146,12 @@ class OpenSpaces:
             space.users -= 1
             space.device_count -= is_device
             space.used_at = anyio.current_time()
+
+    def thin_out(self) -> None:
+        """Let idle devices sleep early, while a queue of others waits. Their open spaces would slow that queue down."""
+        for space in self._open.values():
+            if not space.closing.is_set() and space.is_resting() and not space.is_working and not space.is_needed():
+                space.give_way()
 
     async def run(self) -> None:
         """Apply changes of the registry, and open the spaces that are due, until cancelled."""
@@ -169,6 +178,7 @@ class OpenSpaces:
 
         while True:
             await anyio.sleep(FILES_SECONDS)
+            await self._keep_failed_due()
             if known := {id_: lobby.files for id_, lobby in self._lobbies.items() if lobby.files is not None}:
                 for space_id in await anyio.to_thread.run_sync(changed, known):
                     self.lobby(space_id).wake()
@@ -224,7 +234,7 @@ class OpenSpaces:
 
     def _start(self, row: SpaceRow) -> OpenSpace:
         lobby, self._full_since = self.lobby(row.id), inf
-        lobby.wake()
+        lobby.let_in()
         space = self._open[row.id] = OpenSpace(
             row, self._registry, self._rules, lobby, lambda: self._is_crowded, self._are_many_open
         )
@@ -249,14 +259,16 @@ class OpenSpaces:
 
     async def _look(self) -> None:
         changes = "SELECT number, s.* FROM changes JOIN spaces s ON s.id = space"
-        due = "SELECT * FROM (SELECT NULL, * FROM spaces WHERE due <= ? ORDER BY due LIMIT ?)"
-        was_open, waking = set(self._open), []
+        # All open spaces are due. The query leaves them out, because its thread waits for the GIL after each row.
+        is_closed = "id NOT IN (SELECT value FROM json_each(?))"
+        due = f"SELECT * FROM (SELECT NULL, * FROM spaces WHERE due <= ? AND {is_closed} ORDER BY due LIMIT ?)"
+        waking = []
         for number, *values in await self._tables.rows(
-            f"{changes} UNION ALL {due}", time.time(), len(was_open) + WAKING_MAX
+            f"{changes} UNION ALL {due}", time.time(), json.dumps(list(self._open)), WAKING_MAX
         ):
             row = SpaceRow(*values)
             if number is None:
-                if row.id not in was_open and row.id not in self._open and not self._has_just_failed(row):
+                if row.id not in self._open and not self._has_just_failed(row):
                     waking.append(row)
             elif number not in self._applying:
                 self._applying.add(number)
@@ -286,6 +298,13 @@ class OpenSpaces:
             await anyio.sleep(FAILED_SECONDS)
         finally:
             self._applying.discard(number)
+
+    async def _keep_failed_due(self) -> None:
+        """Make the failed spaces due whose next attempt the registry could not store, as on a full disk."""
+        query = "UPDATE spaces SET due = 0 WHERE id = ? AND NOT is_deleted AND (due IS NULL OR due > ?)"
+        if failed := [(id_, time.time() + RETRY_SECONDS) for id_ in self._failed]:
+            with suppress(CalliopeError):  # each space has logged it
+                await self._tables.transaction(lambda connection: connection.executemany(query, failed).rowcount)
 
     def _erase(self, space_id: str) -> None:
         self._registry.folder.erase(space_id)

@@ -24,6 +24,7 @@ from crdts import VersionVector
 from replication.core.holdings import fingerprint
 from replication.core.settings import Settings
 from replication.node import Node
+from replication.spaces.backups.copies import Copies
 from replication.spaces.due import next_expiry, next_work
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
@@ -149,6 +150,7 @@ class OpenSpace:
         self._own_bytes_max: int | None = None
         self.secrets: dict[Connection, str] = {}  # with which each connection was admitted
         self.sightings = registry.sightings
+        self._copies = Copies(registry, row)
 
     async def run(self) -> None:
         """Open the space, and close it when it is idle or asked to. An error is logged, and ends only this space."""
@@ -214,6 +216,11 @@ class OpenSpace:
         return 0 < self.users == self.device_count and all(visit.can_sleep for visit in self.visits)
 
     @property
+    def is_working(self) -> bool:
+        """Whether its application works now, or has work that is due."""
+        return self.has_work or bool(self._activity.running)
+
+    @property
     def active_at(self) -> float:
         """When it was last used, or exchanged a message with a device."""
         return max([self.used_at, *(visit.active_at for visit in self.visits)])
@@ -225,7 +232,10 @@ class OpenSpace:
         settings = self.node.settings
         # Gossip takes this long to tell each device that another one is gone.
         told_at = self.left_at + settings.suspect_after_seconds / 3 + 2 * settings.gossip_interval_seconds
-        since = (now := anyio.current_time()) - min(self._rules.idle_seconds, CROWDED_SECONDS)
+        # Only a silent turn of gossip shows that each device knows what the others hold. Tidying waits for that.
+        turn = settings.suspect_after_seconds / 3 if len(self.visits) > settings.fanout else 0.0
+        silence = max(min(self._rules.idle_seconds, CROWDED_SECONDS), turn + 2 * settings.gossip_interval_seconds)
+        since = (now := anyio.current_time()) - silence
         if self.users != len(self.visits) or now < told_at or any(visit.active_at > since for visit in self.visits):
             return False
         are_level = all(
@@ -275,6 +285,7 @@ class OpenSpace:
             finally:
                 self._begin_closing()  # also after an error, so that nothing uses the node while it closes
             await self.follow_registry()
+            await self._copies.warn_after(self.node.journal.erasures)
             self._has_left_work = self._rules.running is None and await next_work(self.node.journal) < inf
             # The application may not have reacted to the last events yet, and that reaction could set a timer.
             # A sleeping device may wait for the hub's reaction to an erasure.
@@ -341,6 +352,7 @@ class OpenSpace:
                 head = await self.node.journal.head()
                 has_had_time = head == self._head and anyio.current_time() - self.used_at >= idle_seconds
                 return (has_had_time or head == first_head) and not activity.running
+            await self._copies.warn_after(self.node.journal.erasures)
             if len(self.node.fences) != self._fence_count:  # a device has left, or was removed on this node
                 await self.follow_registry()
             if self.is_needed():

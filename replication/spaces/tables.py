@@ -18,6 +18,7 @@ import anyio.to_thread
 from calliope.errors import JournalFormatError, StorageError
 from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 from crdts import VersionVector
+from replication.spaces.lookups import Lookups
 
 T = TypeVar("T")
 
@@ -60,13 +61,18 @@ _ADDED = (
         earlier_tokens TEXT NOT NULL DEFAULT '',  -- still valid; separated by blanks
         bytes_max INTEGER,
         pause TEXT NOT NULL DEFAULT '',           -- why it must not open
-        move_count INTEGER NOT NULL DEFAULT 0
+        move_count INTEGER NOT NULL DEFAULT 0     -- grows with each move, at least to the time in milliseconds
     ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS sightings (
         space TEXT, name TEXT, seen_at REAL NOT NULL, is_connected INTEGER NOT NULL DEFAULT 0,
         held TEXT,                                -- its version vector, in JSON
         PRIMARY KEY (space, name)
     ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS last_change (written INTEGER NOT NULL)",
+    """CREATE TABLE IF NOT EXISTS copies (
+        space TEXT, path BLOB, noted_at REAL NOT NULL, PRIMARY KEY (space, path)
+    ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS told_erasures (space TEXT PRIMARY KEY, erasure TEXT NOT NULL) WITHOUT ROWID",
     # A hub opens a space only after it has made it due.
     """CREATE TRIGGER IF NOT EXISTS keep_paused BEFORE UPDATE OF due ON spaces
         WHEN NOT new.is_deleted AND EXISTS (SELECT 1 FROM details WHERE space = new.id AND pause != '')
@@ -199,11 +205,12 @@ class Tables:
         self._progress = (0, 0, 0)
         self._counted_at = (0, 0)
         self._turn = anyio.CapacityLimiter(1)
+        self._lookups = Lookups(lambda read: self._run(lambda: self._checked(read)))
 
     @property
     def waiting_count(self) -> int:
         """How many calls wait for their turn."""
-        return self._turn.statistics().tasks_waiting
+        return self._turn.statistics().tasks_waiting + self._lookups.waiting_count
 
     async def open(self) -> None:
         """Open the file, and create the tables if it is empty.
@@ -220,6 +227,8 @@ class Tables:
 
     async def rows(self, query: str, *values: object) -> list[Any]:
         """Run one statement, and return its rows. A change is durable then."""
+        if query.startswith("SELECT"):
+            return await self._lookups.rows(lambda: self._connection.execute(query, values).fetchall())
         return await self._run(lambda: self._checked(lambda: self._connection.execute(query, values).fetchall()))
 
     async def transaction(self, change: Callable[[sqlite3.Connection], T]) -> T:

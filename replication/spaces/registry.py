@@ -150,7 +150,9 @@ class Registry:
         def revoke(connection: sqlite3.Connection, space_id: str) -> None:
             query = "UPDATE devices SET is_revoked = 1 WHERE space = ? AND name = ?"
             if not connection.execute(query, (space_id, device)).rowcount:
-                raise SpaceError(f"the space {space!r} has no device {device!r}")
+                is_restored = connection.execute("SELECT 1 FROM restores WHERE space = ?", (space_id,)).fetchone()
+                remedy = ". If a restore has lost it, other devices may still wait for it: add it, then revoke it"
+                raise SpaceError(f"the space {space!r} has no device {device!r}{remedy if is_restored else ''}")
             connection.execute("UPDATE spaces SET due = 0 WHERE id = ?", (space_id,))  # to remove the member
 
         await self._change(space, revoke)

@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 from calliope.copying import back_up, restore
-from crdts import LWWMap
-from replication.spaces import Hub, Reader, Registry, SpaceError, restores
+from crdts import LWWMap, VersionVector
+from replication import wire
+from replication.core.messages import Entries
+from replication.spaces import Hub, Reader, Registry, SpaceError, back_up_hub, restore_space, restores
 from tests.integration.spaces.hubs import PATIENCE, add, device, hub_in, items, items_at, told, until
 
 pytestmark = pytest.mark.anyio
@@ -381,3 +383,39 @@ def test_a_journal_that_got_no_stamp_at_its_end_is_no_copy(tmp_path, stamp, jour
     file.write_text(journal)
     file.with_name("journal.db-wal").write_text(wal)
     assert folder.is_untouched("id", stamp) == is_untouched
+
+
+async def test_a_reader_stops_telling_a_restored_hub_of_its_lost_starts(site):
+    """It did so in each gossip round, so its link was never idle and its space never closed."""
+    async with site.hub() as hub:
+        await site.admit(hub, "screen")
+        backup = await back_up_hub(hub.registry, site.folder / "backups")
+        await items_at(hub, "acme")
+    async with site.hub() as hub, site.device(hub, "screen") as screen:
+        await screen.sync(PATIENCE)
+        known = screen._core._parts.members.incarnation("hub")
+        await restore_space(hub.registry, backup.folder, "acme")
+        async with hub.space("acme") as acme:
+            await until(lambda: acme.node._core._parts.incarnation.number > known)
+
+
+async def test_a_reader_may_offer_lost_writes_that_a_writer_has_just_brought_back(site):
+    async with site.hub() as hub:
+        await site.admit(hub, "till", "screen")
+        await site.visit(hub, "till", "monday")
+        await hub.registry.note_restore()
+        async with site.device(hub, "screen") as screen:
+            await screen.sync(PATIENCE)
+            connections = screen._links.connections
+            page = await screen.journal.store.read_log(have=VersionVector(), after=0, bytes_max=1000)
+            await connections["hub"].send(wire.encode(Entries(tuple(page.entries), 0)))
+            await screen.sync(PATIENCE)
+            assert screen._links.connections == connections
+
+
+async def test_revoking_a_device_that_a_restore_has_lost_says_what_to_do(tmp_path):
+    async with Registry.open(tmp_path) as registry:
+        await registry.add_space("acme")
+        await registry.note_restore()
+        with pytest.raises(SpaceError, match="add it, then revoke it"):
+            await registry.revoke("acme", "tablet")

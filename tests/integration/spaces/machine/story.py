@@ -231,8 +231,9 @@ class Story:
             known = {each.name for each in await registry.devices(customer.name)}
             for device in self.random.sample(customer.devices, len(customer.devices)):
                 if device.state != "admitted":
-                    if device.name in known:
-                        await registry.revoke(customer.name, device.name)
+                    if device.name not in known:
+                        await registry.add_device(customer.name, device.name, reader=device.is_reader)
+                    await registry.revoke(customer.name, device.name)
                     continue
                 if device.name not in known:
                     device.secret = await registry.add_device(customer.name, device.name, reader=device.is_reader)

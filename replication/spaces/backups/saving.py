@@ -140,7 +140,7 @@ async def move_out(
     """
     hub, tables = registry.folder, registry.tables
     goal = _outside(hub, "folder", folder)
-    if to is not None and not (isinstance(to, str) and _HUB_NAME.fullmatch(to)):
+    if to is not None and not _HUB_NAME.fullmatch(to):
         raise ValueError(f"to must be HOST:FOLDER, such as 'two:/var/lib/hub', not {to!r:.100}")
 
     def leave(connection: sqlite3.Connection) -> str:

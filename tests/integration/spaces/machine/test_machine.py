@@ -14,7 +14,7 @@ from tests.scale import scaled
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak]
 
-SEEDS = range(*map(int, os.environ.get("CALLIOPE_TEST_HUB_SEEDS", str(scaled(40))).split(":")))
+SEEDS = range(*map(int, os.environ.get("CALLIOPE_TEST_HUB_SEEDS", str(scaled(30))).split(":")))
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -216,7 +216,8 @@ class OpenSpaces:
             idle.sort(key=lambda space: (space.has_work, space.users > 0, space.active_at))
             if (unused := next((space for space in idle if not space.is_needed()), None)) is None:
                 self._full_since = min(self._full_since, now := anyio.current_time())
-                if now - self._full_since < ROOM_SECONDS and any(space.may_rest for space in spaces):
+                may_get_room = closing_count > 0 or any(space.may_rest for space in spaces)
+                if may_get_room and now - self._full_since < ROOM_SECONDS:
                     await anyio.sleep(LOOK_SECONDS)
                     return
                 reason = f"the hub has reached its limit of {self.open_max} open spaces; try again later"

@@ -132,18 +132,22 @@ async def test_the_hourly_heartbeat_gets_the_time_and_opens_no_space(hub, monkey
 async def test_more_devices_than_open_spaces_connect_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr(space_module, "CROWDED_SECONDS", 0.15)
     monkeypatch.setattr(reception, "OPENING_MAX", 1)
-    counts = []
+    counts, opened, closed = [], set(), set()
 
     @asynccontextmanager
     async def running(space):
         counts.append(len(hub.open_spaces))
+        opened.add(space.name)
         yield
+        closed.add(space.name)
         if "closed" not in await items(space.node):
             await add(space.node, "closed")
 
     async with AsyncExitStack() as stack, hub_in(tmp_path, open_max=1, running=running) as hub:
         secrets = {name: await admitted(hub, name, "ana") for name in "abc"}
         nodes = [await stack.enter_async_context(device(hub, name, "ana", *secrets[name])) for name in secrets]
+        await until(lambda: len(opened) == 3)
+        await until(lambda: hub._spaces.thin_out() or closed == opened)  # no other may need the room of the last one
         for node in nodes:
             await shows(node, "closed")
         assert max(counts) == 1

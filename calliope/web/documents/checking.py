@@ -15,11 +15,11 @@ from calliope.web.documents.errors import DamagedError
 CLOCK_MAX = 2**31 - 1
 """The highest clock of a client. pycrdt computes differences of clocks in 32 bits."""
 
-_COLLECTED, _DELETED, _JSON, _BINARY, _STRING, _EMBED, _FORMAT, _TYPE, _ANY, _DOCUMENT, _SKIPPED = range(11)
-_HAS_LEFT, _HAS_RIGHT, _HAS_KEY = 0x80, 0x40, 0x20
+COLLECTED, _DELETED, _JSON, _BINARY, STRING, EMBED, _FORMAT, TYPE, ANY, _DOCUMENT, SKIPPED = range(11)
+HAS_LEFT, HAS_RIGHT, _HAS_KEY = 0x80, 0x40, 0x20
 _ELEMENT, _HOOK, _TYPE_MAX = 3, 5, 6
 _UNDEFINED, _MINUS_ZERO = 127, b"\x7d\x40"
-_INTEGER, _BIG_INTEGER, _TEXT, _OBJECT, _ARRAY, _BYTES = 125, 122, 119, 118, 117, 116
+_INTEGER, _BIG_INTEGER, _TEXT, OBJECT, ARRAY, _BYTES = 125, 122, 119, 118, 117, 116
 _FIXED_BYTES = {127: 0, 126: 0, 124: 4, 123: 8, 121: 0, 120: 0}
 
 Span = tuple[int, int, int]
@@ -93,7 +93,7 @@ def deletions_in(update: bytes, outline: Outline) -> Iterator[Span]:
 def end_of_value(update: bytes, index: int) -> int:
     """Return where the plain value ends that begins at an index."""
     reader = Reader(update, index)
-    _value(reader, NESTING_MAX)
+    read_value(reader, NESTING_MAX)
     return reader.index
 
 
@@ -117,21 +117,21 @@ def _section(reader: Reader, outline: Outline, cuts: set[tuple[int, int]]) -> No
         starts.append(clock)
         info = reader.byte()
         kind = info & 0x1F
-        if info in (_COLLECTED, _SKIPPED):
+        if info in (COLLECTED, SKIPPED):
             length = reader.number()
         else:
-            if parent := _place(reader, info, client, clock, cuts):
+            if parent := read_place(reader, info, client, clock, cuts):
                 outline.parents.add(parent)
-            if kind == _STRING:
+            if kind == STRING:
                 start, text = reader.index, reader.text()
                 if (length := len(text) if text.isascii() else len(text.encode("utf-16-le")) // 2) > len(text):
                     outline.wide_texts.append((client, clock, slice(start, reader.index)))
             else:
-                length = _content(reader, kind, outline.values)
+                length = read_content(reader, kind, outline.values)
                 outline.has_subdocuments |= kind == _DOCUMENT
-        if kind in (_TYPE, _DELETED, _COLLECTED):
+        if kind in (TYPE, _DELETED, COLLECTED):
             outline.containers.append((client, clock, clock + length))
-        elif kind == _SKIPPED:
+        elif kind == SKIPPED:
             edges += [clock, clock + length]
         clock = _end_of(clock, length)
     edges.append(clock)
@@ -153,15 +153,17 @@ def _end_of(clock: int, length: int) -> int:
     return clock + length
 
 
-def _place(reader: Reader, info: int, client: int, clock: int, cuts: set[tuple[int, int]]) -> tuple[int, int] | None:
+def read_place(
+    reader: Reader, info: int, client: int, clock: int, cuts: set[tuple[int, int]]
+) -> tuple[int, int] | None:
     """Read the neighbours or the parent of an item; return the parent if it is another item."""
-    references = bool(info & _HAS_LEFT) + bool(info & _HAS_RIGHT)
+    references = bool(info & HAS_LEFT) + bool(info & HAS_RIGHT)
     names_parent = not references and not reader.number(1)
     for index in range(references + names_parent):
         other, other_clock = reader.number(), reader.number(CLOCK_MAX)
         if other == client and other_clock >= clock:
             raise DamagedError("an item refers to a later item of its own client")
-        cuts.add((other, other_clock + 1 if index == 0 and info & _HAS_LEFT else other_clock))
+        cuts.add((other, other_clock + 1 if index == 0 and info & HAS_LEFT else other_clock))
     if not references:
         if not names_parent:
             reader.text()
@@ -170,33 +172,33 @@ def _place(reader: Reader, info: int, client: int, clock: int, cuts: set[tuple[i
     return (other, other_clock) if names_parent else None
 
 
-def _content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] | None = None) -> int:
+def read_content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] | None = None) -> int:
     """Read the content of an item that is no text, and add to `Outline.values`; return how many clocks it takes."""
     length, start, values = 1, reader.index, [] if values is None else values
     if kind == _DELETED:
         length = reader.number()
-    elif kind == _ANY:
+    elif kind == ANY:
         for _ in range(length := reader.number()):
             start = reader.index
-            tag = _value(reader, NESTING_MAX)
-            if tag in (_OBJECT, _ARRAY) or (tag == _INTEGER and reader.since(start) == _MINUS_ZERO):
+            tag = read_value(reader, NESTING_MAX)
+            if tag in (OBJECT, ARRAY) or (tag == _INTEGER and reader.since(start) == _MINUS_ZERO):
                 values.append(("plain", start, reader.index))
     elif kind == _BINARY:
         reader.block()
-    elif kind in (_EMBED, _FORMAT):
+    elif kind in (EMBED, _FORMAT):
         if kind == _FORMAT:
             reader.text()
         start = reader.index
         if reader.json() not in (b"null", b"true", b"{}"):  # pycrdt must see the null that ends a format
             values.append(("json", start, reader.index))
-    elif kind == _TYPE:
+    elif kind == TYPE:
         if (shared_type := reader.number(_TYPE_MAX)) == _HOOK:
             raise DamagedError("pycrdt cannot read a Y.XmlHook; use a Y.XmlElement with attributes")
         if shared_type == _ELEMENT:
             reader.text()
     elif kind == _DOCUMENT:
         reader.text()
-        if _value(reader, NESTING_MAX) != _OBJECT:
+        if read_value(reader, NESTING_MAX) != OBJECT:
             raise DamagedError("the options of a subdocument are not an object")
         values.append(("subdocument", start, reader.index))
     else:  # also `_JSON`, which Yjs 13 does not write
@@ -204,7 +206,7 @@ def _content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] | No
     return length
 
 
-def _value(reader: Reader, levels: int) -> int:
+def read_value(reader: Reader, levels: int) -> int:
     """Read a plain value; return its tag."""
     tag = reader.byte()
     if tag in _FIXED_BYTES:
@@ -220,13 +222,13 @@ def _value(reader: Reader, levels: int) -> int:
         reader.text()
     elif tag == _BYTES:
         reader.block()
-    elif tag not in (_OBJECT, _ARRAY):
+    elif tag not in (OBJECT, ARRAY):
         raise DamagedError(f"a value has the unknown tag {tag}")
     elif not levels:
         raise DamagedError(f"a value is nested more than {NESTING_MAX} levels deep")
     else:
         for _ in range(reader.number()):
-            if tag == _OBJECT:
+            if tag == OBJECT:
                 reader.text()
-            _value(reader, levels - 1)
+            read_value(reader, levels - 1)
     return tag

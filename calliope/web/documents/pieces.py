@@ -9,16 +9,16 @@ from itertools import groupby
 from typing import NamedTuple
 
 from calliope.web.documents.checking import (
-    _ANY,
-    _COLLECTED,
-    _HAS_LEFT,
-    _HAS_RIGHT,
-    _SKIPPED,
-    _STRING,
-    _TYPE,
-    _content,
-    _place,
-    _value,
+    ANY,
+    COLLECTED,
+    HAS_LEFT,
+    HAS_RIGHT,
+    SKIPPED,
+    STRING,
+    TYPE,
+    read_content,
+    read_place,
+    read_value,
 )
 from calliope.web.documents.encoding import NESTING_MAX, Reader, block, number
 
@@ -46,7 +46,7 @@ def pieces_for_yjs(update: bytes) -> list[bytes]:
     ahead, last, last_bytes = list[_Item](), list[_Item](), 0
     for item in _items(reader):
         is_first = item.client not in held_clients and len(item.data) <= _SMALL_BYTES
-        if is_first or (item.data[0] & 0x1F == _TYPE and last_bytes < PIECE_BYTES):
+        if is_first or (item.data[0] & 0x1F == TYPE and last_bytes < PIECE_BYTES):
             held_clients.add(item.client)
             last.append(item)
             last_bytes += len(item.data)
@@ -92,9 +92,9 @@ def _in_causal_order(items: Iterable[_Item]) -> Iterator[_Item]:
 def _references(item: _Item) -> list[tuple[int, int]]:
     """Return the client and the clock of an item's neighbours, or of its parent."""
     reader = Reader(item.data)
-    if (info := reader.byte()) == _COLLECTED:
+    if (info := reader.byte()) == COLLECTED:
         return []
-    count = bool(info & _HAS_LEFT) + bool(info & _HAS_RIGHT) or not reader.number()
+    count = bool(info & HAS_LEFT) + bool(info & HAS_RIGHT) or not reader.number()
     return [(reader.number(), reader.number()) for _ in range(count)]
 
 
@@ -103,16 +103,16 @@ def _items(reader: Reader) -> Iterator[_Item]:
         count, client, clock = reader.number(), reader.number(), reader.number()
         for _ in range(count):
             start, info = reader.index, reader.byte()
-            if info in (_COLLECTED, _SKIPPED):
+            if info in (COLLECTED, SKIPPED):
                 content, length = reader.index, reader.number()
             else:
-                _place(reader, info, client, clock, set())
+                read_place(reader, info, client, clock, set())
                 content = reader.index
-                length = _length(reader.text()) if info & 0x1F == _STRING else _content(reader, info & 0x1F)
+                length = _length(reader.text()) if info & 0x1F == STRING else read_content(reader, info & 0x1F)
             item = _Item(client, clock, length, reader.since(start))
-            if info & 0x1F in (_STRING, _ANY) and len(item.data) > PIECE_BYTES:
+            if info & 0x1F in (STRING, ANY) and len(item.data) > PIECE_BYTES:
                 yield from _divided(item, content - start)
-            elif info != _SKIPPED:
+            elif info != SKIPPED:
                 yield item
             clock += length
 
@@ -121,14 +121,14 @@ def _divided(item: _Item, content_index: int) -> Iterator[_Item]:
     """Divide a long text or a run of values as Yjs does: each part follows the one before it."""
     info, head, reader = item.data[0], item.data[:content_index], Reader(item.data)
     reader.byte()
-    if info & _HAS_LEFT:
+    if info & HAS_LEFT:
         reader.number()
         reader.number()
-    right, clock = head[reader.index :] if info & _HAS_RIGHT else b"", item.clock
-    for length, content in (_texts if info & 0x1F == _STRING else _values)(item.data[content_index:]):
+    right, clock = head[reader.index :] if info & HAS_RIGHT else b"", item.clock
+    for length, content in (_texts if info & 0x1F == STRING else _values)(item.data[content_index:]):
         yield _Item(item.client, clock, length, head + content)
         clock += length
-        head = bytes([info | _HAS_LEFT]) + number(item.client) + number(clock - 1) + right
+        head = bytes([info | HAS_LEFT]) + number(item.client) + number(clock - 1) + right
 
 
 def _texts(content: bytes) -> Iterator[tuple[int, bytes]]:
@@ -141,7 +141,7 @@ def _values(content: bytes) -> Iterator[tuple[int, bytes]]:
     reader = Reader(content)
     total, start, count = reader.number(), reader.index, 0
     for index in range(total):
-        _value(reader, NESTING_MAX)
+        read_value(reader, NESTING_MAX)
         count += 1
         if index in (0, total - 1) or reader.index - start >= PIECE_BYTES // 8:
             yield count, number(count) + content[start : reader.index]
@@ -160,7 +160,7 @@ def _encoded(items: list[_Item]) -> bytes:
         clock = own[0].clock
         for item in own:
             if item.clock > clock:
-                parts.append(bytes([_SKIPPED]) + number(item.clock - clock))
+                parts.append(bytes([SKIPPED]) + number(item.clock - clock))
             parts.append(item.data)
             clock = item.clock + item.length
         clients.append(number(len(parts)) + number(client) + number(own[0].clock) + b"".join(parts))

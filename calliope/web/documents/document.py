@@ -11,14 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache, partial
-from zlib import crc32
 
 from calliope.limits import RESERVED, checked_number, checked_text
-from calliope.web.documents.encoding import Reader
 from calliope.web.documents.errors import DocumentDeletedError, DocumentError, TooLargeError
 from calliope.web.documents.inventory import Inventory
 from calliope.web.documents.outlines import outlined
-from calliope.web.documents.restoring import way_back
+from calliope.web.documents.restoring import label_of_restore, label_of_state, last_restores, way_back
 from calliope.web.documents.shelf import CHANGE, DELETED, STATE, Entry, OvertakenError, Shelf
 from calliope.web.documents.updates import EMPTY, compacted, computed
 
@@ -97,6 +95,7 @@ class Document:
         self._version_lists = {origin: f"{PREFIX}-{origin}:{name}" for origin in ("auto", "saved")}
         self._versioning = versioning
         self._next_version_at = 0
+        self._measured: list[str] = []
 
     async def entries(self, known: Sequence[Entry] = ()) -> list[Entry]:
         """Return the entries of the content. `known` is an earlier result."""
@@ -104,20 +103,19 @@ class Document:
         if any(entry.kind == DELETED for entry in entries):
             await self._purge()  # completes an interrupted deletion, and removes what concurrent writers added
             raise DocumentDeletedError(f"the document {self.name!r} was deleted, and its name cannot be used again")
-        restores: dict[str, Entry] = {}
-        for entry in entries:
-            if entry.label and _client_of(restores.setdefault(entry.label, entry)) != _client_of(entry):
-                _warn_of_two_restores(self.name, entry.id)
+        if len(restores := last_restores(entries)) > 1:
+            _warn_of_two_restores(self.name, *restores)
+        await self._warn_if_overfull(entries)
         return entries
 
-    async def change(self, update: bytes, known: Sequence[Entry], *, is_restore: bool = False) -> None:
-        """Store an update durably. `known` is a recent result of `entries`.
+    async def change(self, update: bytes, known: Sequence[Entry], *, label: str = "") -> None:
+        """Store an update durably. `known` is a recent result of `entries`. Only a restore has a label.
 
         Raises:
             DocumentError: the document has no room for it.
             OvertakenError: it is a restore, and there may have been another one since `known`.
         """
-        before, label = known, _restore_label(known) if is_restore else ""
+        before, is_restore = known, bool(label)
         for attempt in range(_ATTEMPTS_MAX):
             await check_room(stored := updates_in(known), update)
             if not known:
@@ -143,8 +141,10 @@ class Document:
         for _ in range(_ATTEMPTS_MAX):
             stored = updates_in(entries := await self.entries())
             with suppress(OvertakenError):
-                if update := await computed([*stored, content], partial(way_back, stored, content)):
-                    await self.change(update, entries, is_restore=True)
+                update = await computed([*stored, content], partial(way_back, stored, content)) or EMPTY
+                if update != EMPTY or len(last_restores(entries)) > 1:  # an empty change ends the warning
+                    label = await computed([content, update], partial(label_of_restore, entries, content, update))
+                    await self.change(update, entries, label=label)
                     await self.compact_if_due(await self.entries(entries))
                 return
         raise self._busy_error()
@@ -156,7 +156,8 @@ class Document:
         """
         count = min(CHANGES_MAX, 50 + sum(map(len, updates_in(known))) // 1024) if early else CHANGES_MAX
         if _is_due(known, count) and _is_due(entries := await self.entries(known), count):
-            await self.shelf.add(self.list_id, STATE, await _state_of(entries), replacing=entries)
+            state = await _state_of(entries)
+            await self.shelf.add(self.list_id, STATE, state, label=label_of_state(entries), replacing=entries)
             await self.entries(entries)  # the state must not outlive a concurrent deletion
 
     async def save_version(self, label: str) -> Version:
@@ -202,6 +203,13 @@ class Document:
 
     def _busy_error(self) -> DocumentError:
         return DocumentError(f"other writers kept changing the document {self.name!r}; nothing was changed, try again")
+
+    async def _warn_if_overfull(self, entries: Sequence[Entry]) -> None:
+        """Each of two separated nodes can fill a document, and neither may drop what it has acknowledged."""
+        if sum(map(len, updates_in(entries))) > DOCUMENT_BYTES_MAX:
+            measured, self._measured = self._measured, [each.id for each in entries]
+            if measured != self._measured and len(await _state_of(entries)) > DOCUMENT_BYTES_MAX:
+                _warn_of_size(self.name)
 
     async def _keep_version(self, entries: Sequence[Entry], *, only_if_due: bool) -> None:
         """Save entries as an automatic version unless the last one has them, and remove the oldest versions."""
@@ -256,18 +264,17 @@ async def _state_of(entries: Sequence[Entry]) -> bytes:
     return await computed(updates := updates_in(entries), partial(compacted, *updates))
 
 
-def _restore_label(known: Sequence[Entry]) -> str:
-    """Restores get the same label if they follow the same restores, which means that neither has seen the other."""
-    return f"restore-{crc32(repr(sorted(each.id for each in known if each.label)).encode()):x}"
+@lru_cache(1024)  # once for each document
+def _warn_of_size(name: str) -> None:
+    _log.warning(
+        "concurrent changes have made %r larger than %d bytes, so it takes no more; delete content from it",
+        name,
+        DOCUMENT_BYTES_MAX,
+    )
 
 
-def _client_of(restore: Entry) -> int | None:
-    reader = Reader(restore.data)
-    return reader.number() if reader.number() and reader.number() else None  # after the counts of clients and items
-
-
-@lru_cache(1024)  # once for each entry
-def _warn_of_two_restores(name: str, entry_id: str) -> None:
+@lru_cache(1024)  # once for each conflict
+def _warn_of_two_restores(name: str, *marks: str) -> None:
     _log.warning("two nodes restored %r at the same time, so passages may appear twice; restore it again", name)
 
 

@@ -5,7 +5,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from datetime import timedelta
-from typing import Literal
+from typing import Any, Literal
 from urllib.parse import unquote
 
 import anyio
@@ -92,8 +92,13 @@ class Documents(StoredDocuments):
         """Serve during a block. Its end disconnects the editors, and stores the changes that have arrived.
 
         Args:
-            application: ignored; it lets this method be the `lifespan` of a framework.
+            application: lets this method be the `lifespan` of a framework. A mount of Starlette or FastAPI lacks its
+                bare prefix, where Hocuspocus connects, so the application gets a last route that refuses it by name.
         """
+        router: Any = getattr(application, "router", None)
+        for route in list(router.routes) if hasattr(router, "add_websocket_route") else ():
+            if getattr(route, "app", None) is self and getattr(route, "path", ""):
+                router.add_websocket_route(route.path, _refuse_without_name)
         return supervised(self._run())
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -206,6 +211,13 @@ class Documents(StoredDocuments):
             _log.exception("the access function failed, so a client of %r is disconnected", name)
             raise _UndecidedError from error
         return right
+
+
+async def _refuse_without_name(socket: Any) -> None:
+    """Serve a `WebSocket` of Starlette."""
+    await socket.accept()
+    if closing := await _refusal(socket.receive, Code.DAMAGED, "the path lacks the name of a document"):
+        await socket.close(int(closing[0]), closing[1])
 
 
 async def _refusal(receive: Receive, code: Code, reason: str) -> tuple[int, str] | None:

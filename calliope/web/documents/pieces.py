@@ -28,7 +28,9 @@ PIECE_BYTES = 512 * 1024
 _SMALL_BYTES = 256
 
 
-class _Item(NamedTuple):
+class Item(NamedTuple):
+    """An encoded item, with its first clock and the number of its clocks."""
+
     client: int
     clock: int
     length: int
@@ -43,8 +45,8 @@ def pieces_for_yjs(update: bytes) -> list[bytes]:
     comes last. So do items that create elements, because a browser may get the first items from its own storage.
     """
     reader, held_clients = Reader(update), set[int]()
-    ahead, last, last_bytes = list[_Item](), list[_Item](), 0
-    for item in _items(reader):
+    ahead, last, last_bytes = list[Item](), list[Item](), 0
+    for item in read_items(reader):
         is_first = item.client not in held_clients and len(item.data) <= _SMALL_BYTES
         if is_first or (item.data[0] & 0x1F == TYPE and last_bytes < PIECE_BYTES):
             held_clients.add(item.client)
@@ -52,29 +54,29 @@ def pieces_for_yjs(update: bytes) -> list[bytes]:
             last_bytes += len(item.data)
         else:
             ahead.append(item)
-    return [*_packed(ahead), _encoded(last) + update[reader.index :]]
+    return [*_packed(ahead), encoded_items(last) + update[reader.index :]]
 
 
 def pieces_in_order(update: bytes) -> list[bytes]:
     """Return pieces of which none needs a later one. pycrdt loses letters if items arrive in another order."""
     reader = Reader(update)
-    pieces = list(_packed(_in_causal_order(_items(reader))))
-    return [*pieces, _encoded([]) + update[reader.index :]]
+    pieces = list(_packed(_in_causal_order(read_items(reader))))
+    return [*pieces, encoded_items([]) + update[reader.index :]]
 
 
-def _packed(items: Iterable[_Item]) -> Iterator[bytes]:
-    piece, size = list[_Item](), 0
+def _packed(items: Iterable[Item]) -> Iterator[bytes]:
+    piece, size = list[Item](), 0
     for item in items:
         if piece and size + len(item.data) > PIECE_BYTES:
-            yield _encoded(piece) + b"\0"
+            yield encoded_items(piece) + b"\0"
             piece, size = [], 0
         piece.append(item)
         size += len(item.data)
-    yield _encoded(piece) + b"\0"
+    yield encoded_items(piece) + b"\0"
 
 
-def _in_causal_order(items: Iterable[_Item]) -> Iterator[_Item]:
-    unsent = defaultdict[int, deque[_Item]](deque)
+def _in_causal_order(items: Iterable[Item]) -> Iterator[Item]:
+    unsent = defaultdict[int, deque[Item]](deque)
     for item in items:
         unsent[item.client].append(item)
     for client in list(unsent):
@@ -89,7 +91,7 @@ def _in_causal_order(items: Iterable[_Item]) -> Iterator[_Item]:
                     yield unsent[path.popitem()[0]].popleft()
 
 
-def _references(item: _Item) -> list[tuple[int, int]]:
+def _references(item: Item) -> list[tuple[int, int]]:
     """Return the client and the clock of an item's neighbours, or of its parent."""
     reader = Reader(item.data)
     if (info := reader.byte()) == COLLECTED:
@@ -98,7 +100,8 @@ def _references(item: _Item) -> list[tuple[int, int]]:
     return [(reader.number(), reader.number()) for _ in range(count)]
 
 
-def _items(reader: Reader) -> Iterator[_Item]:
+def read_items(reader: Reader) -> Iterator[Item]:
+    """Yield the items of an update, long ones in parts. The reader stops at the deletions."""
     for _ in range(reader.number()):
         count, client, clock = reader.number(), reader.number(), reader.number()
         for _ in range(count):
@@ -109,7 +112,7 @@ def _items(reader: Reader) -> Iterator[_Item]:
                 read_place(reader, info, client, clock, set())
                 content = reader.index
                 length = _length(reader.text()) if info & 0x1F == STRING else read_content(reader, info & 0x1F)
-            item = _Item(client, clock, length, reader.since(start))
+            item = Item(client, clock, length, reader.since(start))
             if info & 0x1F in (STRING, ANY) and len(item.data) > PIECE_BYTES:
                 yield from _divided(item, content - start)
             elif info != SKIPPED:
@@ -117,7 +120,7 @@ def _items(reader: Reader) -> Iterator[_Item]:
             clock += length
 
 
-def _divided(item: _Item, content_index: int) -> Iterator[_Item]:
+def _divided(item: Item, content_index: int) -> Iterator[Item]:
     """Divide a long text or a run of values as Yjs does: each part follows the one before it."""
     info, head, reader = item.data[0], item.data[:content_index], Reader(item.data)
     reader.byte()
@@ -126,7 +129,7 @@ def _divided(item: _Item, content_index: int) -> Iterator[_Item]:
         reader.number()
     right, clock = head[reader.index :] if info & HAS_RIGHT else b"", item.clock
     for length, content in (_texts if info & 0x1F == STRING else _values)(item.data[content_index:]):
-        yield _Item(item.client, clock, length, head + content)
+        yield Item(item.client, clock, length, head + content)
         clock += length
         head = bytes([info | HAS_LEFT]) + number(item.client) + number(clock - 1) + right
 
@@ -152,7 +155,7 @@ def _length(text: str) -> int:
     return len(text.encode("utf-16-le")) // 2
 
 
-def _encoded(items: list[_Item]) -> bytes:
+def encoded_items(items: list[Item]) -> bytes:
     """Return the part of an update before its deletions."""
     clients = []
     for client, group in groupby(sorted(items, key=lambda item: -item.client), lambda item: item.client):

@@ -26,7 +26,7 @@ class Entry(NamedTuple):
         id: unique in its list.
         kind: `CHANGE`; `STATE`: a whole document; `DELETED`: the document was deleted.
         data: a Yjs update.
-        label: describes a saved version, or marks the change of a restore.
+        label: describes a saved version, or names the restores that the entry contains.
         timestamp: when it was added, in microseconds since 1970 UTC.
     """
 

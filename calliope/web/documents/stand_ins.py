@@ -4,6 +4,7 @@ pycrdt decodes and encodes each value. That shuffles the keys of objects, rounds
 of subdocuments. It keeps texts, so a short text takes the place of each such value. No stand-in is stored or sent.
 """
 
+import re
 import secrets
 
 from calliope.web.documents.checking import Form, end_of_value
@@ -44,6 +45,10 @@ class StandIns:
             pieces += [update[copied:start], value]
             copied = stop
         return b"".join([*pieces, update[copied:]])
+
+    def blanked(self, text: str) -> str:
+        """Return a text with one space for each stand-in. pycrdt shows a hidden embed like letters."""
+        return re.sub(re.escape(self._mark.decode()) + "." * _DIGITS, " ", text)
 
     def _add(self, value: tuple[Form, bytes]) -> bytes:
         text = b"%b%0*x" % (self._mark, _DIGITS, len(self._values))

@@ -22,6 +22,18 @@ def add_documents(app: web.Application) -> None:
     app[_EDITORS] = []
     app.router.add_get("/documents/{document:.+}", edit_document, allow_head=False)
     app.on_shutdown.append(_end)
+    has_warned = False
+
+    async def explain_refusal(request: web.Request, _: web.StreamResponse) -> None:
+        nonlocal has_warned
+        if "Upgrade" in request.headers and request.path.rstrip("/") == "/documents" and not has_warned:
+            has_warned = True
+            _log.warning(
+                "a WebSocket names no document. @hocuspocus/provider does that, and speaks another protocol; connect "
+                "with the WebsocketProvider of y-websocket"
+            )
+
+    app.on_response_prepare.append(explain_refusal)
 
 
 @needs(READ_NAME)

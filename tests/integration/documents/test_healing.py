@@ -5,9 +5,11 @@ from random import Random
 import anyio
 import pytest
 from pycrdt import Array, Doc, Text
+from starlette.applications import Starlette
 
+from calliope import Journal
 from calliope.runtime.background_tasks import owned
-from calliope.web.documents import connection, document, messages, outbox, pieces
+from calliope.web.documents import Documents, connection, document, messages, outbox, pieces
 from tests.integration.documents.editors import PATIENCE_SECONDS, append, editor, framed
 from tests.integration.documents.test_endpoint import running
 
@@ -123,6 +125,15 @@ async def test_the_refusal_of_hocuspocus_names_the_provider_to_use(options, data
         closing = (await sent_after(documents, {"type": "websocket.receive", "bytes": data}, **options))[-1]
     assert closing["code"] == 4400
     assert closing["reason"].endswith(messages.HOCUSPOCUS)
+
+
+async def test_hocuspocus_gets_its_refusal_at_the_bare_prefix_of_a_mount():
+    documents = Documents(lambda: Journal.open("memory://"), access=lambda scope, name: "write")
+    app = Starlette()
+    app.mount("/notes", documents)
+    async with documents.running(app):
+        sent = await sent_after(app, {"type": "websocket.receive", "bytes": b"\4plan\2\0\0"}, "/notes")
+        assert sent[-1]["reason"] == messages.HOCUSPOCUS
 
 
 @pytest.mark.parametrize(("code", "remedy"), [(1009, "--ws-max-size"), (1005, "--ws-ping-timeout")])

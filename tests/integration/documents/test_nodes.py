@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 from pycrdt import Text
 
-from calliope.web.documents import DocumentDeletedError, document
+from calliope.web.documents import DocumentDeletedError, document, restoring
 from replication import Node
 from replication.http_api.keys import editors
 from replication.http_api.keys.documents import KeyShelf, NodeDocuments
@@ -86,6 +86,45 @@ async def test_separated_sites_restore_once_or_warn(caplog, other, length):
         network.heal()
         await eventually(lambda: has_entries(5))
         assert (len(await text_of(there)), "restore it again" in caplog.text) == (length, bool(other))
+
+
+async def test_the_warning_of_two_restores_outlasts_compactions_and_ends_with_its_remedy(caplog, monkeypatch):
+    monkeypatch.setattr(document, "CHANGES_MAX", 2)
+    async with two_sites() as (network, a, b, _, _):
+        here, there, versions = NodeDocuments(a), NodeDocuments(b), []
+        for word in ("one", "two", "three"):
+            await append(here, word)
+            versions.append(await here.save_version("plan", word))
+        await here.restore("plan", versions[0])
+        await eventually(lambda: has_length(there, 3, versions=4))
+        network.cut("a", "b")
+        await here.restore("plan", versions[1])
+        await there.restore("plan", versions[2])
+        assert "restore it again" not in caplog.text
+        network.heal()
+        await eventually(lambda: has_length(there, 14))
+        assert "restore it again" in caplog.text
+        await there.restore("plan", await there.save_version("plan", "fine as it is"))
+        assert len(restoring.last_restores(await KeyShelf(b).read("calliope:document:plan"))) == 1
+
+
+async def has_length(documents, length, versions=0):
+    return len(await documents.versions("plan")) >= versions and len(await text_of(documents)) == length
+
+
+async def test_separated_sites_that_overfill_a_document_keep_all_and_warn(caplog, monkeypatch):
+    monkeypatch.setattr(document, "DOCUMENT_BYTES_MAX", 1_000)
+    document._warn_of_size.cache_clear()
+    async with two_sites() as (network, a, b, _, _):
+        network.cut("a", "b")
+        for node in (a, b):
+            await append(there := NodeDocuments(node), "x" * 700)
+        network.heal()
+        await eventually(lambda: has_length(there, 1_400))
+        assert "delete content" in caplog.text
+        async with there.edit("plan") as doc:
+            del doc.get("text", type=Text)[:700]
+        await append(there, "room again")
 
 
 async def test_a_deletion_wins_against_changes_at_a_separated_site():
@@ -185,6 +224,18 @@ async def test_a_node_without_the_extra_runs_and_names_it_when_an_editor_connect
             await session.ws_connect(f"{url}/documents/plan")
     assert refusal.value.status == 501
     assert "pip install 'calliope-streams[documents]'" in caplog.text
+
+
+async def test_a_client_at_the_bare_prefix_is_logged_as_hocuspocus(caplog):
+    async with (
+        Node.open("memory://", replica_id="a") as node,
+        serving(node, "127.0.0.1:0") as url,
+        aiohttp.ClientSession() as session,
+    ):
+        for _ in range(2):
+            with pytest.raises(aiohttp.WSServerHandshakeError):
+                await session.ws_connect(f"{url}/documents")
+    assert caplog.text.count("@hocuspocus/provider") == 1
 
 
 async def test_the_last_changes_of_an_editor_that_leaves_are_stored():

@@ -139,9 +139,30 @@ def test_a_change_to_half_an_emoji_has_the_result_of_yjs_and_moves_no_other_lett
     assert str(updates.doc_of(updates.merged([state, DELETING_B])).get("text", type=Text)) == text
 
 
-def test_a_version_whose_emoji_was_divided_later_is_not_restored_wrongly():
+@pytest.mark.parametrize("change", [b"\1\1\2\0\xc4\1\3\1\4\1x\0", b"\0\1\1\1\1\3"], ids=["insertion", "deletion"])
+def test_a_version_whose_emoji_was_divided_later_is_restored(change):
+    restores = [way_back([EMOJIS, change], EMOJIS) for _ in range(2)]
+    assert str(updates.doc_of(EMOJIS, change, *restores).get("text", type=Text)) == "😀a😀bc"
+
+
+@pytest.mark.parametrize(
+    ("count", "items"),
+    [
+        pytest.param(2, b"\x27\1\1m\1k\2", id="an attribute of a text"),
+        pytest.param(3, b"\7\1\1x\3\1p\x27\0\1\0\1s\1", id="a map in an attribute"),
+        pytest.param(3, b"\7\1\1x\3\1p\7\0\1\0\1", id="a map in an element"),
+    ],
+)
+def test_a_restore_covers_what_pycrdt_does_not_show(count, items):
+    version = b"\1%c\1\0%b\x28\0\1%c\1a\1\x77\3old\0" % (count, items, count - 2)
+    deletion = b"\0\1\1\1%c\1" % (count - 1)
+    assert b"old" in (restore := way_back([version, deletion], version))
+    assert way_back([version, deletion, restore], version) is None
+
+
+def test_a_restore_whose_result_would_differ_is_refused():
     with pytest.raises(DocumentError, match="would differ"):
-        way_back([EMOJIS, b"\1\1\2\0\xc4\1\3\1\4\1x\0"], EMOJIS)
+        way_back([EMOJIS.replace(b"bc", b"xy")], EMOJIS)
 
 
 def test_content_that_pycrdt_refuses_is_kept_for_the_browsers():

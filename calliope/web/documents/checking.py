@@ -9,7 +9,7 @@ from collections.abc import Iterator, MutableSequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from calliope.web.documents.encoding import NESTING_MAX, Reader
+from calliope.web.documents.encoding import NESTING_MAX, Order, Reader
 from calliope.web.documents.errors import DamagedError
 
 CLOCK_MAX = 2**31 - 1
@@ -44,6 +44,8 @@ class Outline:
         new_cuts: how many of these do not lie between its own items.
         wide_texts: the client, the first clock and the bytes of each text with a character of two clocks.
         values: the form, start and end of each value that pycrdt may change.
+        orders: the keys of the objects in these values, each order once.
+        floats: the floats in its formats and embeds.
         deletions_index: where the deletions begin.
         has_undefined: whether a value contains JavaScript's `undefined`.
         has_subdocuments: whether an item is a subdocument.
@@ -58,6 +60,8 @@ class Outline:
     cuts: dict[int, MutableSequence[int]] = field(default_factory=dict)
     wide_texts: list[tuple[int, int, slice]] = field(default_factory=list)
     values: list[tuple[Form, int, int]] = field(default_factory=list)
+    orders: tuple[Order, ...] = ()
+    floats: frozenset[float] = frozenset()
     new_cuts: int = 0
     deletions_index: int = 0
     has_undefined: bool = False
@@ -74,6 +78,7 @@ def outline_of(update: bytes) -> Outline:
     for _ in range(reader.number()):
         _section(reader, outline, cuts)
     outline.deletions_index, outline.has_undefined = reader.index, reader.has_undefined
+    outline.orders, outline.floats = tuple(reader.orders), frozenset(reader.floats)
     for client, start, stop in _deletions(reader):
         cuts.update([(client, start), (client, stop)])
     reader.end()
@@ -181,7 +186,7 @@ def read_content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] 
         for _ in range(length := reader.number()):
             start = reader.index
             tag = read_value(reader, NESTING_MAX)
-            if tag in (OBJECT, ARRAY) or (tag == _INTEGER and reader.since(start) == _MINUS_ZERO):
+            if tag in (OBJECT, ARRAY, _UNDEFINED) or (tag == _INTEGER and reader.since(start) == _MINUS_ZERO):
                 values.append(("plain", start, reader.index))
     elif kind == _BINARY:
         reader.block()
@@ -227,8 +232,14 @@ def read_value(reader: Reader, levels: int) -> int:
     elif not levels:
         raise DamagedError(f"a value is nested more than {NESTING_MAX} levels deep")
     else:
-        for _ in range(reader.number()):
-            if tag == OBJECT:
-                reader.text()
-            read_value(reader, levels - 1)
+        _members(reader, tag, levels - 1)
     return tag
+
+
+def _members(reader: Reader, tag: int, levels: int) -> None:
+    keys = []
+    for _ in range(reader.number()):
+        if tag == OBJECT:
+            keys.append(reader.text())
+        read_value(reader, levels)
+    reader.orders[tuple(keys)] = None

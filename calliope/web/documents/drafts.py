@@ -2,23 +2,24 @@
 
 import logging
 import os
+import weakref
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import lru_cache
 from typing import Any
 
 from calliope.web.documents.checking import CLOCK_MAX
+from calliope.web.documents.copies import CheckedCopy
 from calliope.web.documents.encoding import clocks_in, encoded_vector
 from calliope.web.documents.errors import DamagedError, DocumentError
 from calliope.web.documents.inventory import Inventory, items_in
 from calliope.web.documents.outlines import outlined
 from calliope.web.documents.surrogates import divided_in, with_halves_replaced
-from calliope.web.documents.updates import admitted, check_fit, is_panic, load, merged, missing
+from calliope.web.documents.updates import admitted, check_fit, is_panic, merged, missing
 
 # isort: split
-from pycrdt import Array, Doc, Map, TransactionEvent  # `updates` names the extra
-
-from calliope.web.documents.text_checks import CheckedDoc
+from pycrdt import Array, Doc, Map  # `updates` names the extra
 
 _IDLE_CLIENTS_MAX = 10_000
 
@@ -32,22 +33,42 @@ only while no draft has it and all its items are stored, and a draft takes it on
 _log = logging.getLogger("calliope.web.documents")
 
 
-class Draft(CheckedDoc):
+class Draft(CheckedCopy):
     """A `Doc` with the content of some updates. It keeps imported updates as they came, also those that must wait."""
 
-    def __init__(self, stored: Sequence[bytes]) -> None:
-        self._stored = stored
-        self._stored_vector = items_in(stored).state_vector()
-        self._imported: list[bytes] = []
+    def __init__(self, name: str, stored: Sequence[bytes]) -> None:
+        items = items_in(stored)
+        self._name = name
+        self._stored_vector = items.state_vector()
         self._made: list[bytes] = []
         self._last_clock: int | None = None
-        super().__init__(client_id=_take_client(self._stored_vector))
-        load(self, stored)
+        self._has_warned = False
+        self._given: list[tuple[Any, Any]] = []  # each dict or list that the block has read, and how it was then
+        self._assigned: list[Any] = []
+        super().__init__(stored, _take_client(self._stored_vector))
+        if _own_clock(self) != items.next_clock(self.client_id):  # items of this client wait for a missing update
+            super().__init__(stored)
+
+    def original_of(self, value: Any) -> Any:
+        """See `Copy`."""
+        original = super().original_of(value)
+        if isinstance(value, dict | list) and self._last_clock is None:
+            self._given.append((original, value))
+        return original
+
+    def note_written(self, value: Any) -> None:
+        """See `Copy`."""
+        super().note_written(value)
+        if isinstance(value, dict | list):
+            self._assigned.append(value)
 
     def apply_update(self, update: bytes) -> None:
         """Import an update. Raise `DocumentError` if it is damaged."""
         update, count = admitted(update), len(self._made)
+        if self._last_clock is not None:
+            self._record(update)
         self._imported.append(update)
+        self.originals.add(update)
         super().apply_update(with_halves_replaced([update])[0])
         del self._made[count:]
 
@@ -60,19 +81,20 @@ class Draft(CheckedDoc):
     @contextmanager
     def recording(self) -> Iterator[None]:
         """Record the changes during a block, and turn a panic of pycrdt into a `DocumentError`."""
-
-        def record(event: TransactionEvent) -> None:
-            self._made.append(event.update)
-
-        subscription = self.observe(record)
+        draft = weakref.proxy(self)  # the collector cannot free a cycle through pycrdt's Rust code
+        Doc.observe(draft, lambda event: draft._record(event.update))  # noqa: SLF001 - `draft` is `self`
         try:
             yield
+            # An unfinished iterator of a `Map` keeps a transaction open, and pycrdt reports changes only at its end.
+            if self.transaction() is self.transaction():
+                self._made = [Doc.get_update(self, self._stored_vector)]
+                if Inventory(*self._stored).has(self._made[0]):
+                    self._made = []
         except BaseException as error:
             if is_panic(error):
                 raise DocumentError(f"pycrdt cannot make this change, so nothing was stored: {error!s:.200}") from None
             raise
         finally:
-            self.unobserve(subscription)
             self._last_clock = _own_clock(self)
 
     def recorded(self) -> list[bytes]:
@@ -104,8 +126,17 @@ class Draft(CheckedDoc):
         if len(_idle_clients) > _IDLE_CLIENTS_MAX:
             _idle_clients.popitem(last=False)
 
-    def warn_of_subdocuments(self, name: str, update: bytes | None) -> None:
-        """Warn if a block has written into a subdocument, whose content is no part of the document."""
+    def warn_of_losses(self, update: bytes | None) -> None:
+        """Warn of a changed dict or list that was not assigned, a guessed order of keys, and a filled subdocument."""
+        assigned = set(map(id, self._assigned))
+        if any(now != then and id(now) not in assigned and now not in self._assigned for now, then in self._given):
+            _log.warning(
+                "a dict or list from %r was changed in place, which stores nothing; assign it again, or copy it before "
+                "you change it",
+                self._name,
+            )
+        if self.originals.doubtful:
+            _warn_of_orders(self._name, self.originals.doubtful)
         updates = [*self._stored, *([update] if update else ())]
         if any(outlined(each).has_subdocuments for each in updates) and any(
             map(_has_filled_subdocument, self.values())
@@ -113,7 +144,18 @@ class Draft(CheckedDoc):
             _log.warning(
                 "the content of a subdocument is not stored with %r; insert an empty Doc(guid=…), and `edit` "
                 "a document of that name",
-                name,
+                self._name,
+            )
+
+    def _record(self, update: bytes) -> None:
+        if self._last_clock is None:
+            self._made.append(update)
+        elif not self._has_warned and not Inventory(*self._stored, *self.recorded()).has(update):
+            self._has_warned = True
+            _log.warning(
+                "a change to %r after its `edit` block is not stored; move it into the block, or change a copy from "
+                "`read` if it need not be stored",
+                self._name,
             )
 
     def _own_update(self) -> bytes:
@@ -126,7 +168,17 @@ class Draft(CheckedDoc):
                 "a dict, list or attribute has a value that pycrdt would drop, such as a date or a set; "
                 "nothing was stored. Use None, bool, int, float, str, bytes, list and dict"
             )
-        return update
+        return self.originals.put_back(update)
+
+
+@lru_cache(1024)  # once for each kind of object
+def _warn_of_orders(name: str, keys: tuple[str, ...]) -> None:
+    _log.warning(
+        "%r has objects with the same keys in several orders, so this edit may have reordered the keys %.200r; give "
+        "such objects one order, and keep an order that varies in a list",
+        name,
+        keys,
+    )
 
 
 def _has_filled_subdocument(value: Any) -> bool:

@@ -10,6 +10,9 @@ NUMBER_MAX = 2**53 - 1
 NESTING_MAX = 100
 """The deepest nesting of a value. pycrdt decodes values recursively, and a stack overflow would end the process."""
 
+Order = tuple[str, ...]
+"""The keys of an object."""
+
 
 class Reader:
     """Reads values one after the other. Each method raises `DamagedError` if its value is invalid or cut off.
@@ -17,12 +20,16 @@ class Reader:
     Attributes:
         index: where the next value begins.
         has_undefined: whether the caller has found JavaScript's `undefined` so far.
+        orders: the keys of the objects so far, each order once.
+        floats: the floats in the JSON so far.
     """
 
     def __init__(self, data: bytes, index: int = 0) -> None:
         self._data = data
         self.index = index
         self.has_undefined = False
+        self.orders: dict[Order, None] = {}
+        self.floats: set[float] = set()
 
     def byte(self) -> int:
         """Return one byte."""
@@ -76,10 +83,16 @@ class Reader:
         except (ValueError, RecursionError):
             raise DamagedError("a value is not JSON") from None
         for _ in range(NESTING_MAX):
-            nested = [
-                each.values() if isinstance(each, dict) else each for each in values if type(each) in (dict, list)
-            ]
-            if not (values := [value for each in nested for value in each]):
+            members = list[object]()
+            for each in values:
+                if isinstance(each, dict):
+                    self.orders[tuple(each)] = None
+                    members += each.values()
+                elif isinstance(each, list):
+                    members += each
+                elif isinstance(each, float):
+                    self.floats.add(each)
+            if not (values := members):
                 return data
         raise DamagedError(f"a value is nested more than {NESTING_MAX} levels deep")
 

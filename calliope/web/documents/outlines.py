@@ -23,6 +23,7 @@ class _Outlines:
                 return found[0]
         outline = outline_of(update)
         parts = len(outline.values) + len(outline.containers) + len(outline.parents) + len(outline.wide_texts)
+        parts += len(outline.floats) + sum(map(len, outline.orders))
         size = min(2 * len(update) + 150 * parts + 1000 * (1 + len(outline.clocks)), KEPT_BYTES_MAX * 3 // 4)
         with self._lock:
             if update not in self._kept:

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from calliope.limits import checked_text
+from calliope.web.documents.copies import Copy
 from calliope.web.documents.document import (
     CONTENT,
     DOCUMENT_BYTES_MAX,
@@ -17,7 +18,7 @@ from calliope.web.documents.document import (
 from calliope.web.documents.drafts import Draft
 from calliope.web.documents.errors import TooLargeError
 from calliope.web.documents.shelf import Shelf
-from calliope.web.documents.updates import computed, doc_of
+from calliope.web.documents.updates import computed
 
 # isort: split
 from pycrdt import Doc  # `updates` names the extra
@@ -42,7 +43,7 @@ class StoredDocuments:
         """
         document = self._document(name)
         stored = updates_in(await document.entries()) if version is None else [await document.content_at(version)]
-        return await computed(stored, lambda: doc_of(*stored))
+        return await computed(stored, lambda: Copy(stored))
 
     @asynccontextmanager
     async def edit(self, name: str) -> AsyncIterator[Doc[Any]]:
@@ -56,14 +57,14 @@ class StoredDocuments:
         """
         document = self._document(name)
         stored = updates_in(entries := await document.entries())
-        draft = await computed(stored, lambda: Draft(stored))
+        draft = await computed(stored, lambda: Draft(name, stored))
         with draft.recording():
             yield draft
         # What a change deletes may make it smaller, but reading it would take long.
         if (size := sum(map(len, draft.recorded()))) > 4 * DOCUMENT_BYTES_MAX:
             raise TooLargeError(f"a document may have at most {DOCUMENT_BYTES_MAX} bytes; this change has {size}")
         update = await computed([*stored, *draft.recorded()], draft.change)
-        draft.warn_of_subdocuments(name, update)
+        draft.warn_of_losses(update)
         if update:
             await document.change(update, entries := await document.entries(entries))
             await document.compact_if_due(await document.entries(entries), early=True)

@@ -1,0 +1,146 @@
+"""The copies of `read` and `edit`: they lose nothing, and other documents of pycrdt stay as they are."""
+
+import weakref
+
+import pytest
+from pycrdt import Array, Doc, Map, Text, XmlElement, XmlFragment
+
+from calliope import Journal
+from calliope.web.documents import DocumentError, Documents
+from tests.integration.documents.editors import append, text_of
+from tests.integration.documents.test_edits import embed, take
+
+pytestmark = pytest.mark.anyio
+
+JSON = b'{"q":1,"w":2,"e":3,"r":4,"t":5,"x":919.2818277163375}'
+SUBDOCUMENT = b"\4page\x76\1\4meta\x77\5title"
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+@pytest.fixture
+async def notes():
+    async with Journal.open("memory://") as journal:
+        yield Documents(journal)
+
+
+def encoded_keys(keys: str) -> bytes:
+    return b"".join(b"\1%c\x7e" % key for key in keys.encode())
+
+
+async def last_change(notes) -> bytes:
+    return (await notes._document("plan").entries())[-1].data
+
+
+async def test_a_block_is_stored_although_an_iterator_keeps_its_transaction_open(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["tasks"] = Map({"a": 1, "b": 2})
+        tasks = doc["tasks"].values()
+        next(tasks)
+        doc["text"] = Text("found")
+    tasks.close()
+    assert (await text_of(notes), caplog.text) == ("found", "")
+
+
+async def test_a_change_after_the_block_gets_one_warning_and_the_copy_is_freed(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["text"] = Text("abc")
+    assert (str(doc["text"]), caplog.text) == ("abc", "")
+    del doc["text"][0]
+    del doc["text"][0]
+    assert caplog.text.count("after its `edit` block") == 1
+    reference = weakref.ref(doc)
+    del doc
+    assert reference() is None
+
+
+async def test_a_list_that_is_changed_in_place_gets_a_warning_unless_it_is_assigned(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["card"] = card = Map({"tags": [], "size": [float("nan")]})
+        card["tags"] += card["size"]
+    assert not caplog.text
+    async with notes.edit("plan") as doc:
+        doc.get("card", type=Map)["tags"].append("lost")
+    assert "in place" in caplog.text
+
+
+async def test_a_shared_type_is_not_replaced_by_an_empty_one(notes):
+    async with notes.edit("plan") as doc:
+        doc["card"] = Map({"title": Text("milk"), **dict.fromkeys("ab", Array())})
+    with pytest.raises(DocumentError, match="already in a document"):
+        async with notes.edit("plan") as doc:
+            doc.get("card", type=Map)["title"] += "!"
+    assert (await notes.read("plan")).get("card", type=Map).to_py() == {"title": "milk", "a": [], "b": []}
+
+
+async def test_an_edit_does_not_reuse_the_ids_of_an_import_that_waits(notes):
+    first = Doc({"text": Text("a")}).get_update()
+    async with notes.edit("source") as doc:
+        doc.apply_update(first)
+        before = doc.get_state()
+        doc.get("text", type=Text).insert(1, "b")
+    await take(notes, doc.get_update(before))
+    await append(notes, "c")
+    await take(notes, first)
+    assert sorted(await text_of(notes)) == list("abc")
+
+
+async def test_python_reads_and_writes_keys_in_their_order(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["forms"] = Array([{"fields": [dict.fromkeys("qwertyui")]}])
+        doc["page"] = XmlFragment([XmlElement("p", {"style": dict.fromkeys("asdfghjk")})])
+    async with notes.edit("plan") as doc:
+        style = doc.get("page", type=XmlFragment).children[0].attributes["style"]
+        doc["form"] = Map({"fields": doc.get("forms", type=Array)[0]["fields"][0] | style})
+    assert encoded_keys("qwertyuiasdfghjk") in await last_change(notes)
+    assert "".join((await notes.read("plan")).get("form", type=Map).to_py()["fields"]) == "qwertyuiasdfghjk"
+    assert not caplog.text
+
+
+async def test_two_orders_of_the_same_keys_are_written_exactly_and_rewritten_with_a_warning(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["forms"] = Array([dict.fromkeys("qwerty"), dict.fromkeys("ytrewq")])
+    assert encoded_keys("qwerty") + b"\x76\6" + encoded_keys("ytrewq") in await last_change(notes)
+    assert not caplog.text
+    async with notes.edit("plan") as doc:
+        doc.get("forms", type=Array).append(doc["forms"][0] | {"new": 1})
+    assert "in several orders" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("update", "rewrite", "value"),
+    [
+        (embed(JSON), lambda text, _: text.insert_embed(0, text.diff()[0][0]), JSON),
+        (
+            b"\1\2\7\0\6\1\4text\1l%c%b\x84\7\0\2ab\0" % (len(JSON), JSON),
+            lambda text, _: text.insert(1, "plain", {}),
+            JSON,
+        ),
+        (b"\1\1\7\0\x29\1\1m\1k%b\0" % SUBDOCUMENT, lambda _, pages: pages.update({"n": pages.pop("k")}), SUBDOCUMENT),
+    ],
+    ids=["embed", "divided format", "moved subdocument"],
+)
+async def test_a_value_that_python_exports_or_writes_again_stays_as_it_was(notes, update, rewrite, value):
+    await take(notes, update)
+    assert (await notes.read("plan")).get_update() == update
+    async with notes.edit("plan") as doc:
+        rewrite(doc.get("text", type=Text), doc.get("m", type=Map))
+    assert value in await last_change(notes)
+
+
+async def test_an_embed_that_hides_the_positions_of_letters_gets_a_warning(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["text"] = text = Text("üü")
+        text.insert_embed(0, "image")
+        text.insert(3, "x")
+    assert "embed a dict" in caplog.text
+
+
+def test_a_document_of_the_program_is_not_checked():
+    doc = Doc({"text": Text("üü"), "card": Map({"title": Text("milk")})})
+    doc["text"].insert_embed(index=0, value=float("nan"))
+    doc["text"].insert(2, "x")
+    doc["card"]["title"] += "!"

@@ -15,7 +15,7 @@ from calliope.web.documents.errors import DamagedError
 CLOCK_MAX = 2**31 - 1
 """The highest clock of a client. pycrdt computes differences of clocks in 32 bits."""
 
-COLLECTED, _DELETED, _JSON, _BINARY, STRING, EMBED, _FORMAT, TYPE, ANY, _DOCUMENT, SKIPPED = range(11)
+COLLECTED, DELETED, _JSON, _BINARY, STRING, EMBED, _FORMAT, TYPE, ANY, _DOCUMENT, SKIPPED = range(11)
 HAS_LEFT, HAS_RIGHT, _HAS_KEY = 0x80, 0x40, 0x20
 _ELEMENT, _HOOK, _TYPE_MAX = 3, 5, 6
 _UNDEFINED, _MINUS_ZERO = 127, b"\x7d\x40"
@@ -134,7 +134,7 @@ def _section(reader: Reader, outline: Outline, cuts: set[tuple[int, int]]) -> No
             else:
                 length = read_content(reader, kind, outline.values)
                 outline.has_subdocuments |= kind == _DOCUMENT
-        if kind in (TYPE, _DELETED, COLLECTED):
+        if kind in (TYPE, DELETED, COLLECTED):
             outline.containers.append((client, clock, clock + length))
         elif kind == SKIPPED:
             edges += [clock, clock + length]
@@ -180,7 +180,7 @@ def read_place(
 def read_content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] | None = None) -> int:
     """Read the content of an item that is no text, and add to `Outline.values`; return how many clocks it takes."""
     length, start, values = 1, reader.index, [] if values is None else values
-    if kind == _DELETED:
+    if kind == DELETED:
         length = reader.number()
     elif kind == ANY:
         for _ in range(length := reader.number()):

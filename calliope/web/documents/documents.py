@@ -97,7 +97,7 @@ class Documents(StoredDocuments):
         """
         router: Any = getattr(application, "router", None)
         for route in list(router.routes) if hasattr(router, "add_websocket_route") else ():
-            if getattr(route, "app", None) is self and getattr(route, "path", ""):
+            if getattr(route, "app", None) is self and getattr(route, "path", None):
                 router.add_websocket_route(route.path, _refuse_without_name)
         return supervised(self._run())
 

@@ -139,6 +139,16 @@ async def test_an_embed_that_hides_the_positions_of_letters_gets_a_warning(notes
     assert "embed a dict" in caplog.text
 
 
+@pytest.mark.parametrize("other", [("a😀x", 1), ("a😀b", 2)], ids=["text", "value"])
+async def test_only_another_template_with_the_same_id_gets_a_warning(notes, caplog, other):
+    for text, value in [("a😀b", 1), ("a😀b", 1), other]:
+        assert not caplog.text
+        template = Doc({"text": Text(text), "list": Array([0, dict.fromkeys("qwerty", value)])}, client_id=1)
+        await take(notes, template.get_update())
+        await take(notes, b"\0\1\1\1\0\2")
+    assert "its own client id" in caplog.text
+
+
 def test_a_document_of_the_program_is_not_checked():
     doc = Doc({"text": Text("üü"), "card": Map({"title": Text("milk")})})
     doc["text"].insert_embed(index=0, value=float("nan"))

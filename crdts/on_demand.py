@@ -2,6 +2,10 @@
 
 The package repeats its imports under `TYPE_CHECKING`, for editors and type checkers; a test compares the two lists.
 This module is in `crdts` because each of the three packages may import that one.
+
+Each package that a first use can reach must offer its names this way too. Python locks a module before it imports the
+module's package. If that package imported its own modules, two threads would wait for each other, and Python would
+give one of them half a module. A lock of our own would not help, since plain imports do not take it.
 """
 
 import sys
@@ -37,4 +41,4 @@ def offer(package: str, modules: dict[str, str]) -> None:
             return import_module(spec.name)  # programs use `calliope.flow` after a mere `import calliope`
         raise AttributeError(f"module {package!r} has no attribute {name!r}", name=name, obj=sys.modules[package])
 
-    own.update(__getattr__=look_up, __dir__=lambda: sorted({*own, *own["__all__"]}))
+    own.update(__getattr__=look_up, __dir__=lambda: sorted({*own, *own.get("__all__", ())}))

@@ -1,5 +1,12 @@
 """The memory store: a journal that ends with its process. Start reading at `store.py`."""
 
-from calliope.stores.memory.store import MemoryStore
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from calliope.stores.memory.store import MemoryStore
+
+_offer(__name__, {".store": "MemoryStore"})
 
 __all__ = ["MemoryStore"]

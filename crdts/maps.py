@@ -13,6 +13,7 @@ from crdts.causality.encoded_value import EncodedValue, has_encoded
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Decoder, Dots, Encoder, Join, Seen, Stable, as_dots, unseen, with_dot
 from crdts.causality.wire import MAPS_DEEP_MAX, expect
+from crdts.counters import embedded as embedded  # registers the form of counters in maps
 from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType, crdt_type
 from crdts.elements import check_element, distinct, in_order, restored_item

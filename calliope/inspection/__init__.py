@@ -4,9 +4,23 @@ The web page and the commands use it. Start with `newest.py`, which reads events
 Programs use it to ask what remains of a person: `remains.py`.
 """
 
-from calliope.inspection.erasures import UnfinishedView, give_up_view, unfinished_views
-from calliope.inspection.lost_keys import give_up_keys, lost_keys
-from calliope.inspection.remains import ErasureTimeoutError, Remains, remains_of, wait_until_forgotten
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from calliope.inspection.erasures import UnfinishedView, give_up_view, unfinished_views
+    from calliope.inspection.key_losses import give_up_keys, lost_keys
+    from calliope.inspection.remains import ErasureTimeoutError, Remains, remains_of, wait_until_forgotten
+
+_offer(
+    __name__,
+    {
+        ".erasures": "UnfinishedView give_up_view unfinished_views",
+        ".key_losses": "give_up_keys lost_keys",
+        ".remains": "ErasureTimeoutError Remains remains_of wait_until_forgotten",
+    },
+)
 
 __all__ = [
     "ErasureTimeoutError",

@@ -15,7 +15,7 @@ from calliope.domain.projections.erasures.reports import adopt_views
 from calliope.errors import CalliopeError, JournalBusyError
 from calliope.inspection.doubts import NOT_CHECKED, doubts_of, places_left_behind
 from calliope.inspection.erasures import UnfinishedView, checked_erasures, personal_views, views_behind
-from calliope.inspection.lost_keys import lost_keys
+from calliope.inspection.key_losses import lost_keys
 from calliope.journal import Journal
 from calliope.personal.forgetting import Erasures, checked_subjects
 from calliope.personal.snapshots import ANYBODY, keys_of_snapshot

@@ -4,8 +4,15 @@
 at hand, and `key_store.py` what a store of keys must do.
 """
 
-from calliope.personal.key_file import KeyFile
-from calliope.personal.key_store import Key, KeyStore
-from calliope.personal.marks import Personal, personal
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from calliope.personal.key_file import KeyFile
+    from calliope.personal.key_store import Key, KeyStore
+    from calliope.personal.marks import Personal, personal
+
+_offer(__name__, {".key_file": "KeyFile", ".key_store": "Key KeyStore", ".marks": "Personal personal"})
 
 __all__ = ["Key", "KeyFile", "KeyStore", "Personal", "personal"]

@@ -13,6 +13,13 @@
 `calliope.domain.Retention` applies rules in the background.
 """
 
-from calliope.retention.remover import Removed
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from calliope.retention.remover import Removed
+
+_offer(__name__, {".remover": "Removed"})
 
 __all__ = ["Removed"]

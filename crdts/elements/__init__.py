@@ -7,23 +7,39 @@ behave like those of Python. `copies.py`, `results.py` and `reworked.py` find ch
 `thawed.py` makes that cheap for whole maps.
 """
 
-from crdts.elements.atoms import INT_MAX, INT_MIN
-from crdts.elements.forms import (
-    check_element,
-    check_elements,
-    check_hashable,
-    check_value,
-    distinct,
-    freeze,
-    hashable,
-    identify,
-    in_order,
-    listed,
-    looked_up,
-    restored_item,
-    restored_items,
-    thaw,
-    written,
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from crdts.elements.atoms import INT_MAX, INT_MIN
+    from crdts.elements.forms import (
+        check_element,
+        check_elements,
+        check_hashable,
+        check_value,
+        distinct,
+        freeze,
+        hashable,
+        identify,
+        in_order,
+        listed,
+        looked_up,
+        restored_item,
+        restored_items,
+        thaw,
+        written,
+    )
+
+_offer(
+    __name__,
+    {
+        ".atoms": "INT_MAX INT_MIN",
+        ".forms": (
+            "check_element check_elements check_hashable check_value distinct freeze hashable identify"
+            " in_order listed looked_up restored_item restored_items thaw written"
+        ),
+    },
 )
 
 __all__ = [

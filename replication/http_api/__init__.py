@@ -40,3 +40,23 @@ Positions and sequence numbers are those of the node that answers; other nodes s
 A feed is JSON lines (an empty line shows that the node is alive), or server-sent events for a client that accepts
 `text/event-stream`. A feed that fails ends with an event of the name `failure`.
 """
+
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from replication.http_api.server import (
+        Access,
+        AccessRequest,
+        PageSettings,
+        Rights,
+        Token,
+        Tokens,
+        application,
+        serving,
+    )
+
+_offer(__name__, {".server": "Access AccessRequest PageSettings Rights Token Tokens application serving"})
+
+__all__ = ["Access", "AccessRequest", "PageSettings", "Rights", "Token", "Tokens", "application", "serving"]

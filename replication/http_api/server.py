@@ -46,6 +46,7 @@ __all__ = [
     "AccessRequest",
     "IsBeyondLimit",
     "OnAsked",
+    "PageSettings",
     "RefusedRequestError",
     "Rights",
     "Token",

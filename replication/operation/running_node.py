@@ -5,8 +5,8 @@ from dataclasses import replace
 from typing import Any, cast
 from uuid import UUID
 
-from calliope import Journal
 from calliope.inspection import Remains
+from calliope.journal import Journal
 from calliope.retention.replicated.whole_log import WholeLog
 from calliope.shared_keys.stream import STREAM_ID
 from calliope.stores.replica_store import ReplicaStore

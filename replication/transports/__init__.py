@@ -3,6 +3,13 @@
 `protocol.py` says what every transport promises.
 """
 
-from replication.transports.protocol import Accept, Connection, Transport
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from replication.transports.protocol import Accept, Connection, Transport
+
+_offer(__name__, {".protocol": "Accept Connection Transport"})
 
 __all__ = ["Accept", "Connection", "Transport"]

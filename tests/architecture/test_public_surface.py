@@ -16,7 +16,11 @@ THIRD_PARTY = {
     "nats", "opentelemetry", "psycopg", "pytest", "rich", "sqlalchemy", "trio", "typing_extensions", "zeroconf",
     "yarl", "aiosqlite", "pycrdt",
 }  # fmt: skip
-ON_DEMAND = ["calliope", "calliope.domain", "crdts", "replication"]
+ON_DEMAND = [
+    "calliope", "calliope.domain", "calliope.flow", "calliope.inspection", "calliope.personal", "calliope.retention",
+    "calliope.stores.memory", "calliope.stores.sqlite", "crdts", "crdts.counters", "crdts.elements", "replication",
+    "replication.http_api", "replication.transports",
+]  # fmt: skip
 VAGUE = {"base", "common", "helper", "helpers", "impl", "misc", "shared", "types", "util", "utils"}
 
 

@@ -55,6 +55,33 @@ def test_a_package_has_its_modules_without_an_import():
     assert printed_by(program) == ["Source", "event", "False"]
 
 
+def test_the_stores_have_their_modules_without_an_import():
+    assert printed_by("import calliope; print(calliope.stores.sqlite.SqliteStore.__name__)") == ["SqliteStore"]
+
+
+def test_threads_can_use_names_for_the_first_time_together():
+    """No package on the way imports its own modules; `crdts.on_demand` says why that would break threads."""
+    own_events = "from calliope.event import decorated_classes as of; of('calliope.x')"
+    roots = {*PACKAGES, "calliope.domain"}  # a program has imported these before it uses their names
+    names = "; ".join(f"from {root} import *" for root in roots)
+    loaded = set(printed_by(f"import sys; {names}; {own_events}; print(*sys.modules)")) & MODULES.keys()
+    assert {name for name in loaded if f"\nfrom {name}." in MODULES[name].read_text()} <= roots
+
+
+def test_a_patch_ends_although_another_name_was_first_used_during_it():
+    program = (
+        "import calliope, replication; from unittest.mock import patch\n"
+        "with patch('calliope.Journal'), patch('replication.Node'): pass\n"
+        "print(replication.node.Journal is calliope.Journal)"
+    )
+    assert printed_by(program) == ["True"]
+
+
+def test_a_counter_in_a_map_has_its_form_without_an_import():
+    program = "from crdts import GCounter, ORMap; print(GCounter._in_map() is GCounter)"
+    assert printed_by(program) == ["False"]
+
+
 def test_a_program_reads_the_own_events_of_features_that_it_has_not_imported():
     program = "import sys; from calliope.event import decorated_classes as of; of('calliope.x'); print(*sys.modules)"
     defining = {module for module, file in MODULES.items() if "\n@event(" in file.read_text()}

@@ -1,8 +1,9 @@
 """Read a sheet of an Excel workbook (.xlsx) with openpyxl, as if it were saved as CSV: every cell becomes text."""
 
+import re
 import warnings
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import date, datetime, time
 from importlib import import_module
 from itertools import islice, repeat
@@ -19,6 +20,10 @@ from calliope.event_log.reading.xlsx_archive import BoundedArchive
 
 ROWS_MAX = 1_048_576
 """The number of rows that a sheet of Excel has."""
+
+_MAIN = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
+_ESCAPE = re.compile("_x([0-9A-Fa-f]{4})_")
+_EAST_ASIAN_DATES = {*range(27, 37), *range(50, 59)}  # built-in formats that openpyxl takes for numbers
 
 
 def read_xlsx(
@@ -81,15 +86,50 @@ def _sheets(file: BinaryIO) -> dict[str, Any]:
 
 
 def _read_strings(reader: Any) -> None:
-    """Read the shared texts with their escapes. openpyxl would delete every `x005F_`, which makes new escapes."""
+    """Read the shared texts. openpyxl would delete every `x005F_`, which makes new escapes."""
     names, xml = import_module("openpyxl.xml.constants"), import_module("openpyxl.xml.functions")
-    text_of, tag = import_module("openpyxl.cell.text").Text.from_tree, f"{{{names.SHEET_MAIN_NS}}}si"
     if (part := reader.package.find(names.SHARED_STRINGS)) is not None:
         with reader.archive.open(part.PartName[1:]) as source:
             for _, element in xml.iterparse(source):
-                if element.tag == tag:
-                    reader.shared_strings.append(text_of(element).content)
+                if element.tag == f"{_MAIN}si":
+                    reader.shared_strings.append(_joined(element))
                     element.clear()
+
+
+def _joined(text: Any) -> str:
+    """Return the content of a text element. Each part with a font of its own has its own escapes."""
+    parts = (text, *text.findall(f"{_MAIN}r"))
+    return "".join(_unescaped(part.findtext(f"{_MAIN}t") or "") for part in parts)
+
+
+def _unescaped(text: str) -> str:
+    if "_x" not in text:
+        return text
+    units = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)), text)
+    return units.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")  # an emoji is two escapes
+
+
+def _with_texts_and_dates(parse_cell: Callable[[Any], Any], workbook: Any) -> Callable[[Any], Any]:
+    """Return a parser of cells that also unescapes texts and converts dates."""
+    book, from_excel = vars(workbook), import_module("openpyxl.utils.datetime").from_excel
+    dates = {index for index, style in enumerate(book["_cell_styles"]) if style.numFmtId in _EAST_ASIAN_DATES}
+    dates.update(book["_date_formats"])
+
+    def parse(element: Any) -> Any:
+        cell = parse_cell(element)
+        value, style, kind = cell["value"], cell["style_id"], element.get("t", "n")
+        if value is None:
+            return cell
+        if kind == "inlineStr":
+            cell["value"] = _joined(element.find(f"{_MAIN}is"))
+        elif kind == "str":
+            cell["value"] = _unescaped(value)
+        elif kind == "n" and style in dates:
+            with suppress(OverflowError, ValueError):  # the number stays; openpyxl would replace it with "#VALUE!"
+                cell["value"] = from_excel(value, workbook.epoch, timedelta=style in book["_timedelta_formats"])
+        return cell
+
+    return parse
 
 
 def _rows(sheet: Any) -> Iterator[tuple[Any, ...]]:
@@ -97,16 +137,14 @@ def _rows(sheet: Any) -> Iterator[tuple[Any, ...]]:
 
     `iter_rows` would keep the height of every row, and leave out what is out of order or beyond the stated size.
     """
-    book, line = vars(sheet.parent), 0
+    line = 0
     with sheet._get_source() as source:  # noqa: SLF001
         parser = import_module("openpyxl.worksheet._reader").WorkSheetParser(
             source,
             sheet._shared_strings,  # noqa: SLF001
             data_only=True,
-            epoch=sheet.parent.epoch,
-            date_formats=book["_date_formats"],
-            timedelta_formats=book["_timedelta_formats"],
         )
+        parser.parse_cell = _with_texts_and_dates(parser.parse_cell, sheet.parent)
         for number, cells in parser.parse():
             parser.row_dimensions.clear()
             if number > line:
@@ -129,7 +167,6 @@ def _headers(sheet: Any) -> list[Table]:
 
 
 def _cells(sheet: Any) -> Iterator[tuple[int, list[str]]]:
-    unescape = import_module("openpyxl.utils.escape").unescape
     rows = _rows(sheet)
     for line in range(1, ROWS_MAX + 2):
         with _explained(line):
@@ -139,7 +176,7 @@ def _cells(sheet: Any) -> Iterator[tuple[int, list[str]]]:
             values = [_text(cell) for cell in row]
         if sum(map(len, values)) > LINE_BYTES_MAX:  # many cells can refer to one long text
             raise EventLogError(line, f"is longer than {LINE_BYTES_MAX} bytes")
-        yield line, [unescape(value) if "_x" in value else value for value in values]
+        yield line, values
     raise EventLogError(ROWS_MAX + 1, f"is beyond the {ROWS_MAX} rows that a sheet can have")
 
 

@@ -126,3 +126,31 @@ def test_the_heights_of_rows_take_no_room(monkeypatch):
 def test_a_row_that_is_out_of_order_is_not_left_out():
     content = edited(workbook(Log=[HEADER, ROW, ROW]), SHEET, b'<row r="2"', b'<row r="5"')
     assert "its row 3 follows row 5" in error_of(read(content)).reason
+
+
+def test_the_parts_of_a_formatted_text_make_no_escape_together():
+    parts = b"<r><t>a_x12</t></r><r><t>00_b</t></r><rPh sb='0' eb='1'><t>how to say it</t></rPh>"
+    shared = edited(with_shared_text("?"), "xl/sharedStrings.xml", b"<t>?</t>", parts)
+    inline = edited(workbook(Log=[HEADER, [*ROW, 0]]), SHEET, b't="n"><v>0</v>', b't="inlineStr"><is>%s</is>' % parts)
+    assert [events(read(content))[0][3] for content in (shared, inline)] == [{"value": "a_x1200_b"}] * 2
+
+
+def test_the_result_of_a_formula_is_unescaped():
+    content = edited(workbook(Log=[HEADER, [*ROW, 0]]), SHEET, b't="n"><v>0<', b't="str"><f>A1</f><v>a_x000D_b<')
+    assert events(read(content))[0][3] == {"value": "a\rb"}
+
+
+def test_an_emoji_can_be_two_escapes():
+    assert events(read(with_shared_text("_xD83D__xDE00_")))[0][3] == {"value": "😀"}
+    assert error_of(read(with_shared_text("_xD83D_"))).line == 2
+
+
+@pytest.mark.parametrize(
+    ("format_id", "number", "text"),
+    [(14, 20260302, "20260302"), (31, 46000, "2025-12-09"), (32, 0.5, "12:00:00"), (46, 1.5, "1 day, 12:00:00")],
+    ids=["too large for a date", "a Chinese or Japanese date", "such a time", "a duration"],
+)
+def test_a_number_with_the_format_of_a_date(format_id, number, text):
+    content = edited(workbook(Log=[HEADER, [*ROW, number]]), SHEET, b'r="D2"', b'r="D2" s="2"')
+    content = edited(content, "xl/styles.xml", b"</cellXfs>", b'<xf numFmtId="%d"/></cellXfs>' % format_id)
+    assert events(read(content))[0][3] == {"value": text}

@@ -11,7 +11,7 @@ import anyio
 import click
 import msgspec
 
-from replication.commands.journals import checked_arguments
+from replication.commands.journals import check_is_no_file, checked_arguments
 from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_option
 from replication.commands.output import Listing, counted, echo, format_option, log_to_terminal, note, progress
 from replication.commands.signals import received
@@ -99,6 +99,7 @@ def serve(
     in front of it.
     """
     with checked_arguments():
+        check_is_no_file(listen, "Name the folder of the hub with --data")
         opened = Hub.open(
             data,
             listen=listen,

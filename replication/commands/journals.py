@@ -110,4 +110,4 @@ def check_is_no_file(address: str, advice: str = "Name a journal with --journal"
             with Path(address).open("rb") as file:
                 is_file |= file.read(15) == b"SQLite format 3"
     if is_file:
-        raise ValueError(f"{address!r:.100} is a file, but an address such as host:port is expected. {advice}")
+        raise ValueError(f"{address!r:.100} is a file, but a network address is expected. {advice}")

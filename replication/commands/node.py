@@ -179,11 +179,11 @@ def run_node(
     if offline and leave_on_stop:
         raise click.UsageError("--leave-on-stop needs a connection, so it cannot be used with --offline.")
     with checked_arguments():
+        for address in filter(None, (http, listen, announce, proxy, *peers, *http_origins)):
+            check_is_no_file(address)
         files = CredentialFiles(secret_file, http_token_file, tls_certificate, tls_key, tls_ca, http_rights_file)
         credentials = files.read()
         tokens = access_of(http_token_file, http_rights_file, http_origins, http_access)
-        for address in (http, listen or "", *peers):
-            check_is_no_file(address)
         checked_place(http, tokens)
         kept = data if is_on_server(data) else path_of(data)
         node = Node.open(

@@ -67,8 +67,9 @@ def serve_page(
     Programs can use the journal at the same time. A node serves the same page at /ui, so it needs no second command.
     """
     with checked_arguments():
+        for address in (http, *http_origins):
+            check_is_no_file(address)
         access = access_of(http_token_file, http_rights_file, http_origins, http_access)
-        check_is_no_file(http)
         checked_place(http, access)
         makers = [function_named("--aggregates", function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)

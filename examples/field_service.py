@@ -15,9 +15,7 @@ from pathlib import Path
 import anyio
 
 from calliope import ReadOnlyJournalError, RecordedEvent, UnknownEvent, event
-from calliope.domain import Projection
-from calliope.domain.sql_transaction import SqlTransaction
-from calliope.domain.sql_view import SqlView
+from calliope.domain import Projection, SqlTransaction, SqlView
 from crdts import LWWMap
 from replication import Node, QuorumTimeoutError
 from replication.spaces import Hub, Reader, Space

@@ -4,8 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from calliope import RecordedEvent
-from calliope.domain import ProcessManager, Receptor, Repository, Send
-from calliope.domain.sql_view import SqlView
+from calliope.domain import ProcessManager, Receptor, Repository, Send, SqlView
 from examples.shop.http_interface import CommandEndpoint, ViewEndpoint
 from examples.shop.identities import OrderId, ReservationId, sibling
 from examples.shop.order import ORDER, OrderEvent, PlaceOrder, WithdrawOrder

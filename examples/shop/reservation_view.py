@@ -7,9 +7,7 @@ from typing import Any
 from sqlalchemy import Row
 
 from calliope import Journal, RecordedEvent
-from calliope.domain import Projection
-from calliope.domain.sql_transaction import SqlTransaction
-from calliope.domain.sql_view import SqlView
+from calliope.domain import Projection, SqlTransaction, SqlView
 from examples.shop.money import amount_of, cents_of
 from examples.shop.reservation import (
     ProductReserved,

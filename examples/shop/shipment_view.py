@@ -6,9 +6,7 @@ from typing import Any
 from sqlalchemy import Row
 
 from calliope import Journal, RecordedEvent
-from calliope.domain import Projection
-from calliope.domain.sql_transaction import SqlTransaction
-from calliope.domain.sql_view import SqlView
+from calliope.domain import Projection, SqlTransaction, SqlView
 from examples.shop.shipment import ShipmentCreated, ShipmentDelivered
 
 TABLES = (

@@ -40,9 +40,19 @@ plugins:
           options:
             docstring_style: google
             docstring_section_style: list
-            filters: ["!^_"]
+            # Members that only the library calls. A block that lists its `members` shows exactly those.
+            filters:
+              - "!^_"
+              - "!^(allows_quiet|follows|is_as|last_until|of_reply|overwrite_destroyed|plan|queued|rewrites)$"
+              - "!^(selection|setbacks|stored_metadata|with_data)$"
+            group_by_category: false
+            heading_level: 3
+            line_length: 100
+            members_order: source
+            merge_init_into_class: true
             separate_signature: true
             show_signature_annotations: true
+            show_root_full_path: false
             show_root_heading: false
             show_root_toc_entry: false
             show_source: false

@@ -338,6 +338,8 @@ def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_need
     shutil.rmtree("hub")  # a copied hub warns of a restore
     for line in ("hub add-space acme --data hub", "hub add-device acme ana --data hub"):
         assert run(line).code == 0
+    shutil.rmtree("saved")  # it is the backup of that other hub
+    Path(run(use("hub backup")).out.strip()).rename("saved")
     Path("log.xlsx").write_bytes(b"PK\x03\x04")
     Path("log.csv").write_bytes("stream,type,time\nMüller,t,2026-03-02\n".encode("cp1252"))
     needs = {
@@ -350,8 +352,8 @@ def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_need
         needs |= {
             use(name, f"{extra}://127.0.0.1:0/shop"): extra for name in WITH_JOURNAL.keys() - {"verify", "forget"}
         }
-    working = ["--help", *(use(name) for name in USES if name not in ("archive", "delete-stream", "forget", "skip"))]
-    working += [use("archive"), use("delete-stream")]  # last, because the others need the events
+    last = ("archive", "delete-stream", "hub revoke", "hub move-out", "hub delete-space")  # they take what others need
+    working = ["--help", *(use(name) for name in USES if name not in (*last, "forget", "skip")), *map(use, last)]
     done = subprocess.run(
         [sys.executable, "-c", WITHOUT_EXTRAS, *EXTRAS.split()],
         input=json.dumps([*needs, *working]),

@@ -6,6 +6,7 @@ or copy. A journal that was only moved to another disk, or given another owner o
 doubted (`core/quorums/recovery.py`).
 """
 
+import logging
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -14,7 +15,7 @@ from typing import cast
 import anyio
 
 from calliope.errors import JournalError
-from calliope.stores.protocol import EventStore
+from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
@@ -28,6 +29,12 @@ LOCK_CHANGED = "lock_changed"
 
 STOP_SECONDS = 5.0
 """How long a stop waits to store that time."""
+
+_COPY = (
+    "the journal of replica %s may be a copy of its files. If it went back to a backup, rebuild its views and reload"
+    " its feeds: events that arrive again can hide that from them. If it was only moved, or got another owner or mode,"
+    " all is well. `calliope restore` causes no such doubt"
+)
 
 
 async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
@@ -54,6 +61,8 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
     """
     lock = None if (file := file_of(store)) is None else lock_file_of(file)
     is_copy = lock is not None and LOCK_CHANGED in facts and facts[LOCK_CHANGED] != _changed(lock)
+    if (is_copy or has_missed_mark) and not facts.get(RECOVERING) and await head_of(store):
+        logging.getLogger("calliope.replication").warning(_COPY, replica_id)
     if (is_copy or has_missed_mark) and "members" in facts:
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)

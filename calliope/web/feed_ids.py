@@ -4,6 +4,7 @@ A bare number is valid too, but shows a restore only until the new events reach 
 """
 
 import logging
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
@@ -14,7 +15,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.retention.reader import WholeReader
-from calliope.retention.same_event import bookmark_at, is_same_event, warn_of_uncompared
+from calliope.retention.same_event import bookmark_at, is_same_event, may_follow, warn_of_uncompared
 from calliope.retention.stream_ends import last_removed
 from calliope.stores.record import Selection, StreamKind
 from calliope.streams.event_stream import EventStream
@@ -95,6 +96,11 @@ async def why_stale(events: Numbered, seen: Bookmark) -> str:
     # A stream loses its first events first, so the client misses none that is left. But it may have seen lost ones.
     if (agrees := seen.agrees_with(await id_at(events, seen.number))) is None:
         warn_of_uncompared(_CLIENT, events._reader.journal_id)  # noqa: SLF001
+    elif agrees and isinstance(events, ReplicatedEventStream):
+        reader, selection = events._reader, Selection(events.stream_id, kind="replicated")  # noqa: SLF001
+        with suppress(EventsRemovedError):
+            for record in await stored_source(reader, selection, seen.number - 1, seen.number, UNDECODED).run_collect():
+                await may_follow(reader, record.position, record, _CLIENT)
     return REPLACED if agrees is False else ""
 
 

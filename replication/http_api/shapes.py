@@ -166,7 +166,7 @@ class EventPage(TypedDict):
     """A page of events."""
 
     events: list[RecordedEvent]
-    next: int | None
+    next: int | str | None
 
 
 class AppendedEvent(RecordedEvent):

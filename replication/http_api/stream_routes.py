@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from aiohttp import web
@@ -95,8 +96,7 @@ async def list_events(request: web.Request) -> web.Response:
     """List the events of a stream, one page at a time. `next` is the sequence number to continue after, or null."""
     after, limit = _after_in(request), limit_in(request)
     stream = await _existing(request)
-    if not after.is_bare:
-        await _checked(request, stream, after, "after")
+    await _check_page_start(request, stream, after)
     return await _page_of(request, stream.records(after.number), limit, lambda record: record.sequence_number)
 
 
@@ -167,8 +167,7 @@ async def list_all_events(request: web.Request) -> web.Response:
     """List the events of all streams, one page at a time. `next` is the position to continue after, or null."""
     journal, after, limit = request.app[NODE].journal, _after_in(request), limit_in(request)
     with refusing():
-        if not after.is_bare:
-            await _checked(request, journal, after, "after")
+        await _check_page_start(request, journal, after)
         source: Source[Record] = journal.records(after.number, **_selection(request), event_type=UntypedEvent)
     return await _page_of(request, source, limit, lambda record: record.position)
 
@@ -232,6 +231,13 @@ def _after_in(request: web.Request) -> Bookmark:
     return Bookmark.parse(request.query.get("after", "")) or Bookmark(number_in(request, "after", 0))
 
 
+async def _check_page_start(request: web.Request, events: Journal | Stream, after: Bookmark) -> None:
+    if not after.is_bare:
+        await _checked(request, events, after, "after")
+    elif after.number and after.number > await last_number(events):  # any other number may be the `next` of a page
+        warn_of_bare_id("A page was asked for beyond the end. Poll with checked_ids=true, after the last feed_id")
+
+
 async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmark:
     """Return where a feed begins: after a number or an id, at "now", or where a reconnecting client stopped."""
     is_now = request.query.get("after") == "now"
@@ -278,7 +284,8 @@ async def _page_of(
     request: web.Request, records: Source[Record], limit: int, number_of: Callable[[Record], int]
 ) -> web.Response:
     with_id = partial(_with_id, number_of, is_checked=flag_in(request, "checked_ids"))
-    return answer(await page("events", records, limit, lambda record: with_id(record)[1], number_of))
+    shown = records.map(with_id)
+    return answer(await page("events", shown, limit, itemgetter(1), lambda at: at[1].get("feed_id", at[0].number)))
 
 
 async def _feed_of(

@@ -364,3 +364,17 @@ async def test_a_token_for_a_prefix_neither_gets_nor_confirms_the_checksum_of_an
         assert (foreign[1], len(own[1])) == ("", 8)
         assert await first_id("-".join(foreign)) == await first_id(f"1-00000000-{foreign[2]}") == foreign
         assert {await first_id(after) for after in ("1--00000000", "1-00000000", f"2-00000000-{own[2]}")} == {409}
+
+
+@pytest.mark.parametrize("route", ["/events", "/streams/room/events"])
+async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_logged(route, caplog):
+    warn_of_bare_id.cache_clear()
+    async with api() as berlin:
+        await berlin.node.journal.event_stream("room", UntypedEvent).persist(UntypedEvent("Said", {}))
+        async with berlin.client.get(f"{route}?checked_ids=true&limit=1") as response:
+            page = await response.json()
+        assert page["next"] == page["events"][0]["feed_id"]
+        for after in (1, 2):
+            async with berlin.client.get(f"{route}?after={after}") as response:
+                assert (await response.json())["events"] == []
+            assert ("bare number" in caplog.text) == (after == 2)

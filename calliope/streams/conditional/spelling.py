@@ -1,7 +1,10 @@
 """`Spelling`: reports a condition whose queries ask for the type of its new events, but cannot find them."""
 
 import logging
+import re
 from collections.abc import Iterable, Sequence
+from difflib import get_close_matches
+from functools import lru_cache
 from weakref import WeakKeyDictionary
 
 from calliope.events.recorded_event import RecordedEvent
@@ -40,8 +43,8 @@ class Spelling:
             if not (missing := [query for query in queries if not query.selection.tags <= tags]):
                 continue
             asking = [query for query in queries if name in query.selection.types or not query.selection.types]
-            if matching := [query for query in asking if query not in missing]:
-                asking = [query for query in asking if query.selection.types and not _has_other_role(query, tags)]
+            if matching := [query for query in asking if query not in missing or _finds_any_type(query, records)]:
+                asking = [query for query in asking if _is_meant_for(query, tags) and not _has_other_role(query, tags)]
             proven = self._found | {_shape_of(query, name) for query in matching}
             if blind := [query for query in asking if _shape_of(query, name) not in proven]:
                 reported.add(name)
@@ -54,6 +57,24 @@ def _shape_of(query: Query, name: str) -> _Shape:
 
 def _kinds_of(tags: Iterable[str]) -> frozenset[str]:
     return frozenset([tag.rpartition(":")[0].partition(":")[0] for tag in tags])
+
+
+def _finds_any_type(query: Query, records: Sequence[RecordedEvent[object]]) -> bool:
+    return not query.selection.types and any(query.selection.tags <= record.tags for record in records)
+
+
+def _is_meant_for(query: Query, tags: set[str]) -> bool:
+    """Return whether a query names the type of an event, or asks for kinds of tags that resemble the event's."""
+    return bool(query.selection.types) or _are_alike(_words_of(query.selection.tags), _words_of(tags))
+
+
+def _words_of(tags: Iterable[str]) -> frozenset[str]:
+    return frozenset([re.split(":" if ":" in tag else r"[\W\d_]", tag)[0].lower() for tag in tags])
+
+
+@lru_cache(1_024)
+def _are_alike(wanted: frozenset[str], stored: frozenset[str]) -> bool:
+    return all(word and get_close_matches(word, stored, cutoff=0.8) for word in wanted)
 
 
 def _has_other_role(query: Query, tags: set[str]) -> bool:

@@ -375,6 +375,11 @@ class Moved:
         ("from:1 too:2", Moved, 1),
         ("from:1 to:02", Moved, 1),
         ("form:1", (), 1),
+        ("from:1 too:2", (), 1),
+        ("from:1 to:02", (), 1),
+        ("from:1 To-2", (), 1),
+        ("from:1 to:1", (), 0),
+        ("from:1 from:3", (), 0),
         ("from:1 to:1", Moved, 0),
         ("from:1 from:3", Moved, 0),
         ("from:1 blocked:1", (), 0),
@@ -393,3 +398,9 @@ async def test_a_misspelt_tag_in_a_read_by_hand_is_logged_once(journal, caplog, 
         seen = await journal.read(Query(tags=tag, types=Booked))
         await journal.event_stream("seats", Booked).persist(Booked(7), unless=seen.changed)
     assert caplog.text.count("have never found") == count
+
+
+async def test_a_query_without_types_need_find_only_one_event_of_its_write(journal, caplog):
+    seen = await journal.read(Query(tags="seat:7"))
+    await journal.event_stream("seats", Booked | Moved).persist([Booked(7), Moved(1, 2)], unless=seen.changed)
+    assert not caplog.messages

@@ -90,7 +90,10 @@ class Identifier:
 def _set_attribute(identifier: Identifier, name: str, value: object) -> None:
     """Set a further attribute, which a frozen dataclass allows its subclasses. Warn unless the id is being created."""
     _frozen_setattr(identifier, name, value)
-    if sys._getframe(1).f_code.co_name not in ("__init__", "__post_init__", "__setstate__"):  # noqa: SLF001
+    caller = sys._getframe(1)  # noqa: SLF001
+    is_own = any(caller.f_locals.get(first) is identifier for first in caller.f_code.co_varnames[:1])
+    is_created = is_own and caller.f_code.co_name in ("__init__", "__post_init__", "__setstate__")
+    if not is_created and name != "__orig_class__":  # Python sets that on the objects of a generic class
         _warn_of_attribute(type(identifier).__name__, name)
 
 

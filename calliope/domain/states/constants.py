@@ -92,12 +92,23 @@ def _functions_of(code: tuple[Any, ...], *, in_any_module: bool = False) -> Iter
             continue
         seen.add(id(each))
         if isinstance(each, type):
-            waiting += [value for name, value in vars(each).items() if not name.startswith("__")]
+            skipped = _steps_of_creation(each) if in_any_module else ()
+            waiting += [value for name, value in vars(each).items() if name[:2] != "__" and name not in skipped]
             if in_any_module:
                 waiting += [*each.__bases__, *[value.fget for value in vars(each).values() if type(value) is property]]
             continue
         waiting += [value for _, value in _variables_of(each)]
         yield each
+
+
+def _steps_of_creation(value_class: type) -> set[str]:
+    """Return the private names that only the constructors of a class use."""
+    early, late = set[str](), set[str]()
+    for name, value in vars(value_class).items():
+        if type(function := value.fget if type(value) is property else value) is FunctionType:
+            is_constructor = name in ("__init__", "__post_init__", "__attrs_post_init__")
+            (early if is_constructor else late).update(_names_in(function.__code__))
+    return {name for name in early - late if name.startswith("_")}
 
 
 def _is_of_program(module: str | None) -> bool:

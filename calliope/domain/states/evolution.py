@@ -162,6 +162,12 @@ class Evolution(Generic[State, Event]):
         """
         return self._copy(state, {}) if needs_copy(state) else state
 
+    def lent(self, state: State) -> State:
+        """Note and return an immutable state that a caller gets without a copy."""
+        if self._watch is not None:
+            self._watch.note_lent(state)
+        return state
+
     def fork(self, state: State) -> State:
         """Return a copy for `evolve` to continue with. It keeps the constants, which `evolve` may compare with `is`."""
         self._check_replaced()

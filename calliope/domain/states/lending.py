@@ -82,7 +82,7 @@ class Loan(Generic[State]):
     def copy(self) -> State:
         """Return the copy, or the state itself if it is immutable. Any thread may call this."""
         if not needs_copy(self._state):
-            return self._state
+            return self._trail.evolution.lent(self._state)
         trail = self._trail
         if not is_mutable(self._state):
             return trail.evolution.copy(self._state)

@@ -1,6 +1,7 @@
 """`Watch`: checks every call of `evolve` and `decide`, with the whole state, or says that it does not.
 
 * While all states of a decider are frozen, only the new parts of each state and its own fields are looked at.
+  Force can change a frozen object in ways that no search of the code finds, so the first calls are checked in depth.
 * `decide` must leave every part of its state as it was, and put none into its command.
 * An object that `evolve` puts into a state is new, comes from an event, or is *common*: something else holds it too.
   `evolve` must not change a common object. One that was not known before the call may have changed already.
@@ -40,6 +41,9 @@ Result = TypeVar("Result")
 CHECKED_SIZE_MAX = 1_000
 """The size of the largest mutable state that is checked by default: about 1,000 numbers or 90 objects."""
 
+SAMPLES = 100
+"""How many calls for each class of command, and how many results, are checked for force on a frozen state."""
+
 CHANGED = (
     "a {} that belongs to the initial state, a constant or the defaults of a class was changed in place, so one"
     " aggregate or process may have the data of another. Create a new one for each state, for example with"
@@ -66,6 +70,10 @@ _CACHED = (
 _HANDED_OUT = (
     "after {}, {} holds a {} of the state, through which the caller can change the state. Hand out a copy, or read"
     " the state of the result. If it is never used later"
+)
+_FORCED = (
+    "a caller changed a frozen {} in the state of a result. Frozen states are not copied, so the state in memory no"
+    " longer results from the stored events. Make a new object instead, for example with dataclasses.replace"
 )
 _logger = logging.getLogger(__name__)
 
@@ -119,6 +127,8 @@ class Watch:
         self._are_frozen = is_still_frozen(initial, None)
         self._first_imprints = {key: Imprint([part]) for key, part in constants.items()}
         self._common: Parts = {id(initial): initial}  # those that a state has held
+        self._samples: dict[type, int] = {}  # by the class of the cause; `Watch` stands for results
+        self._lent: list[Imprint] = []
 
     @property
     def searches_states(self) -> bool:
@@ -130,13 +140,25 @@ class Watch:
         if self._are_frozen and not is_still_frozen(state, None):
             self._are_frozen = False
 
+    def note_lent(self, state: Any) -> None:
+        """Note that a caller gets a frozen state itself. The next call checks that it is unchanged."""
+        if self._lent:
+            self._check_lent()
+        self._lent = self._sample(Watch, state)
+
     def read(self, name: str, state: Any, cause: Any, function: Callable[..., Result], *arguments: Any) -> Result:
         """Call a function that must only read a state. Reports give its name and the class of `cause`."""
+        if self._lent:
+            self._check_lent()
         if self._are_frozen and self.trusts_frozen:
+            sample = self._sample(type(cause), state)
             fields = attributes_of(state) if is_record(type(state)) else None
             try:
                 return function(*arguments)
             finally:
+                for imprint in sample:
+                    for part in imprint.changed(surely=True):
+                        self._report_reader(name, cause, part, is_sure=True)
                 if fields is not None and not are_same(fields.values(), (now := attributes_of(state)).values()):
                     is_sure = any(now[key] is not fields.get(key) for key in now if not key.startswith("_"))
                     self._report_reader(name, cause, state, is_sure=is_sure)
@@ -163,6 +185,8 @@ class Watch:
     def evolved(self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State) -> State:
         """Return the state that `apply` computes from events and a state."""
         events = list(events)
+        if self._lent:
+            self._check_lent()
         if self._are_frozen:
             result = [apply(events, state)]  # a variable would be a reference that `held_elsewhere` cannot explain
             if state is self._initial and id(state) in self._first_imprints:  # `object.__setattr__` can change it
@@ -181,6 +205,20 @@ class Watch:
         self._check_caches("evolve", imprints)
         self._check_entered(result, given | common, events)
         return result[0]
+
+    def _sample(self, kind: type, state: Any) -> list[Imprint]:
+        """Return the imprints of a frozen state; none if it is large, or if this kind of call has had its samples."""
+        if (count := self._samples.get(kind, 0)) >= SAMPLES and self._size_max < inf:
+            return []
+        self._samples[kind] = count + 1
+        parts = parts_of([state], (), self._size_max) or {}
+        return imprints_of({key: part for key, part in parts.items() if is_record(type(part))}, with_frozen=True)
+
+    def _check_lent(self) -> None:
+        imprints, self._lent = self._lent, []
+        for imprint in imprints:
+            for part in imprint.changed(surely=True):
+                self._reports.fault(_FORCED.format(type(part).__name__), topic="forced")
 
     def _check_entered(self, result: list[Any], given: Parts, events: list[Any]) -> None:
         """Find the common objects that have entered a state, which is the only element of `result`."""

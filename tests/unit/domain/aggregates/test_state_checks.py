@@ -7,7 +7,7 @@ from io import StringIO
 from ipaddress import ip_network
 from itertools import count
 from random import Random
-from types import MappingProxyType, SimpleNamespace
+from types import GenericAlias, MappingProxyType, SimpleNamespace
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -317,3 +317,53 @@ def test_an_attribute_that_an_id_gets_after_its_creation_is_logged(caplog):
     assert not caplog.messages
     seat.owner = "ada"
     assert "the attribute 'owner' of a SeatId was set" in caplog.text
+
+
+def test_an_attribute_that_another_constructor_sets_on_an_id_is_logged_but_not_that_of_a_generic(caplog):
+    class HallId(Identifier):
+        prefix = "hall"
+
+    class Owner:
+        def __init__(self, hall):
+            hall.owner = self
+
+    hall = GenericAlias(HallId, int)(str(HallId.new()))
+    assert not caplog.messages
+    Owner(hall)
+    assert "the attribute 'owner' of a HallId was set" in caplog.text
+
+
+@pytest.mark.parametrize("force", [object.__setattr__, lambda target, name, new: vars(target).update({name: new})])
+def test_a_forced_change_that_the_code_does_not_show_warns_in_the_first_commands_of_a_class(force):
+    decider = Decider(Frozen(Frozen()), lambda new, state: new and force(state.value, "value", new), nothing)
+    for _ in range(200):
+        decider.events_of(None, decider.new_state())
+    with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
+        decider.events_of(1, decider.new_state())
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("is_inner", [False, True])
+async def test_a_change_that_a_caller_forces_on_the_state_of_a_result_warns(is_inner):
+    async with Journal.open("memory://") as journal:
+        repository = Repository(journal, Decider(Frozen(), lambda *_: Line(), lambda *_: Frozen(Frozen())), Line)
+        state = (await repository.execute("hall", 1)).state
+        object.__setattr__(state.value if is_inner else state, "value", 1)
+        with pytest.warns(SharedStateWarning, match="a caller changed a frozen Frozen"):
+            await repository.execute("hall", 1)
+
+
+def test_a_frozen_class_may_set_its_fields_in_a_private_method_of_its_constructor(caplog):
+    @dataclass(frozen=True)
+    class Price:
+        cents: float
+
+        def __post_init__(self):
+            self._round()
+
+        def _round(self):
+            object.__setattr__(self, "cents", round(self.cents))
+
+    decider = Decider(tuple(map(Price, range(CHECKED_SIZE_MAX))), lambda *_: None, nothing)
+    decider.events_of(None, decider.new_state())
+    assert not caplog.messages

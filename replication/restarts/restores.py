@@ -50,8 +50,8 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
         await _remember(store, facts, KNOWN_RESTORE, name)
 
 
-async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> None:
-    """Doubt this replica if its journal may be an older copy.
+async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> bool:
+    """Doubt this replica if its journal may be an older copy. Return whether its views need a warning.
 
     Args:
         store: the journal's store. This node holds its lock.
@@ -61,13 +61,17 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
     """
     lock = None if (file := file_of(store)) is None else lock_file_of(file)
     is_copy = lock is not None and LOCK_CHANGED in facts and facts[LOCK_CHANGED] != _changed(lock)
-    if (is_copy or has_missed_mark) and not facts.get(RECOVERING) and await head_of(store):
-        logging.getLogger("calliope.replication").warning(_COPY, replica_id)
     if (is_copy or has_missed_mark) and "members" in facts:
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)
         await _remember(store, facts, DOUBTS, doubts.encoded())
     await _outdate_copies(store, facts)
+    return (is_copy or has_missed_mark) and not facts.get(RECOVERING) and await head_of(store) > 0
+
+
+def warn_of_copy(replica_id: str) -> None:
+    """Log that views and feeds may have missed a restore that the journal has not recorded."""
+    logging.getLogger("calliope.replication").warning(_COPY, replica_id)
 
 
 async def note_stop(store: EventStore) -> None:

@@ -3,6 +3,7 @@
 import logging
 import sys
 from contextlib import suppress
+from importlib import import_module
 
 SPACE_DESCRIPTORS = 12
 """About how many descriptors an open space needs."""
@@ -11,25 +12,21 @@ _WANTED = 65_536, 10_240  # macOS can refuse more than the second, whatever its 
 
 _log = logging.getLogger("calliope.hub")
 
-if sys.platform == "win32":
 
-    def raise_limit() -> int:
-        """Return how many descriptors to plan for. Windows has no such limit."""
+def raise_limit() -> int:
+    """Raise the soft limit of this process, if the hard limit allows that. Return the soft limit."""
+    try:
+        resource = import_module("resource")
+    except ImportError:  # Windows has no such limit
         return _WANTED[0]
-
-else:
-    import resource
-
-    def raise_limit() -> int:
-        """Raise the soft limit of this process, if the hard limit allows that. Return the soft limit."""
-        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-        soft, hard = (sys.maxsize if each == resource.RLIM_INFINITY else each for each in limits)
-        for wanted in _WANTED:
-            if soft < (raised := min(wanted, hard)):
-                with suppress(ValueError, OSError):
-                    resource.setrlimit(resource.RLIMIT_NOFILE, (raised, limits[1]))
-                    return raised
-        return soft
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft, hard = (sys.maxsize if each == resource.RLIM_INFINITY else int(each) for each in limits)
+    for wanted in _WANTED:
+        if soft < (raised := min(wanted, hard)):
+            with suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, (raised, limits[1]))
+                return raised
+    return soft
 
 
 class Descriptors:

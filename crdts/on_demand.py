@@ -13,6 +13,8 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
+_PACKAGES = ("calliope.", "crdts.", "replication.")
+
 
 def offer(package: str, modules: dict[str, str]) -> None:
     """Give a package its `__getattr__` and `__dir__`.
@@ -31,7 +33,9 @@ def offer(package: str, modules: dict[str, str]) -> None:
     def look_up(name: str) -> Any:
         if name in places:
             module, original = places[name]
-            return own.setdefault(name, getattr(import_module(module, package), original))
+            value = getattr(import_module(module, package), original)
+            is_ours = str(getattr(value, "__module__", "")).startswith(_PACKAGES) and not hasattr(value, "mock_calls")
+            return own.setdefault(name, value) if is_ours else value  # a test's stand-in must end with its patch
         if (
             name.isidentifier()
             and not name.startswith("_")

@@ -2,6 +2,8 @@
 
 import subprocess
 import sys
+from importlib import import_module
+from unittest.mock import patch
 
 import pytest
 
@@ -101,3 +103,12 @@ def test_a_type_of_the_program_keeps_a_name_that_the_library_uses_too():
         "from crdts.crdt_type import crdt_type; print(crdt_type('Text').__module__)"
     )
     assert printed_by(program) == ["__main__"]
+
+
+def test_a_name_that_is_first_used_during_a_patch_is_real_afterwards(monkeypatch):
+    package = import_module("calliope")
+    real = package.Journal
+    monkeypatch.delattr(package, "Journal")
+    with patch("calliope.journal.Journal") as mock:
+        assert package.Journal is mock
+    assert package.Journal is real

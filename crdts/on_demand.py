@@ -11,6 +11,7 @@ give one of them half a module. A lock of our own would not help, since plain im
 import sys
 from importlib import import_module
 from importlib.util import find_spec
+from types import FunctionType
 from typing import Any
 
 _PACKAGES = ("calliope.", "crdts.", "replication.")
@@ -34,8 +35,7 @@ def offer(package: str, modules: dict[str, str]) -> None:
         if name in places:
             module, original = places[name]
             value = getattr(import_module(module, package), original)
-            is_ours = str(getattr(value, "__module__", "")).startswith(_PACKAGES) and not hasattr(value, "mock_calls")
-            return own.setdefault(name, value) if is_ours else value  # a test's stand-in must end with its patch
+            return value if _stands_in(value) else own.setdefault(name, value)
         if (
             name.isidentifier()
             and not name.startswith("_")
@@ -46,3 +46,9 @@ def offer(package: str, modules: dict[str, str]) -> None:
         raise AttributeError(f"module {package!r} has no attribute {name!r}", name=name, obj=sys.modules[package])
 
     own.update(__getattr__=look_up, __dir__=lambda: sorted({*own, *own.get("__all__", ())}))
+
+
+def _stands_in(value: object) -> bool:
+    """Return whether a test has put a value in place of ours. Such a value must not outlive its patch."""
+    is_foreign = isinstance(value, type | FunctionType) and not value.__module__.startswith(_PACKAGES)
+    return is_foreign or hasattr(value, "mock_calls")

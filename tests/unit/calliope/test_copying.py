@@ -86,6 +86,7 @@ async def test_a_copy_has_the_same_contents_as_its_source(tmp_path: Path) -> Non
         assert await target.snapshots.load_snapshot("a projection", int) is not None
 
 
+@pytest.mark.slow
 async def test_an_event_id_identifies_the_same_event_in_copy_and_source(tmp_path: Path) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
         await fill(source)
@@ -118,6 +119,7 @@ async def test_a_copy_of_a_copy_matches_the_original(tmp_path: Path) -> None:
         assert [record.data.data for record in reply.records] == [{"number": 2}, {"number": -2}]
 
 
+@pytest.mark.slow
 async def test_copying_again_adds_what_is_new_and_nothing_else(tmp_path: Path) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
         assert (await copy_journal(source, target)).events == 0
@@ -163,6 +165,7 @@ async def test_a_copy_with_an_id_of_its_own_is_continued_and_refused_once_it_wou
             await copy_journal(source, target, renumber=True)
 
 
+@pytest.mark.slow
 async def test_a_partial_copy_without_a_note_is_recognised_by_its_contents(tmp_path: Path) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
         await fill(source)
@@ -175,6 +178,7 @@ async def test_a_partial_copy_without_a_note_is_recognised_by_its_contents(tmp_p
         assert said(await told(target)) == said(await told(source))
 
 
+@pytest.mark.slow
 async def test_a_target_with_other_contents_is_rejected_and_not_changed(tmp_path: Path) -> None:
     for number, (ours, theirs, expected) in enumerate(
         (
@@ -238,6 +242,7 @@ async def test_a_target_restored_from_a_backup_is_read_and_brought_up_to_date() 
         assert said(await told(restored)) == said(await told(source))
 
 
+@pytest.mark.slow
 async def test_replicated_streams_are_refused_and_plain_ones_copied_if_they_alone_are_asked_for(
     tmp_path: Path,
 ) -> None:
@@ -257,6 +262,7 @@ async def test_replicated_streams_are_refused_and_plain_ones_copied_if_they_alon
         assert (await copy_journal(source, target, plain_only=True)).added == 0
 
 
+@pytest.mark.slow
 async def test_plain_streams_are_copied_into_the_journal_of_another_replica(tmp_path: Path) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
         carts = target.replicated_event_stream("cart", Happened, replica_id="paris")

@@ -78,6 +78,7 @@ EVENTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", EVENTS)
 async def test_an_event_of_shared_parts_is_refused(make):
     async with Journal.open("memory://") as journal:
@@ -98,6 +99,7 @@ async def test_endless_tags_are_refused():
             await journal.event_stream("s", Loose).persist(Loose(1), tags=map(str, count()))
 
 
+@pytest.mark.slow
 async def test_persist_all_encodes_no_change_after_the_limit():
     async with Journal.open("memory://") as journal:
         stream = journal.event_stream("s", Loose)
@@ -137,6 +139,7 @@ async def test_an_update_is_refused_early_and_leaves_nothing(crdt_type, change, 
         assert (await node.replicator.get("k", GCounter)).value == 1
 
 
+@pytest.mark.slow
 def test_a_crdt_without_a_node_takes_more_than_an_operation_of_a_node_but_not_everything():
     register = LWWRegister("a")
     register.assign([PAGE] * 5)

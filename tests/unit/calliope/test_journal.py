@@ -416,6 +416,7 @@ async def test_streams_are_listed_by_prefix_in_the_order_of_their_ids(journal: J
         journal.streams("\0")
 
 
+@pytest.mark.slow
 async def test_more_streams_than_fit_a_page_are_all_listed(memory_journal: Journal):
     expected = sorted(f"s-{n}" for n in range(2_500))
     for stream_id in expected:

@@ -198,6 +198,7 @@ class TestAnotherUser:
         assert (mark.st_uid, mark.st_mode & 0o777) == (self.OWNER, 0o660)
         as_user(self.OWNER, partial(write, folder / "j.db"))
 
+    @pytest.mark.slow
     def test_is_named_when_its_files_are_in_the_way(self, folder: Path):
         async def refused() -> None:
             with pytest.raises(Exception, match=r"may not write .*j\.db-shm, which belongs to user 2000"):

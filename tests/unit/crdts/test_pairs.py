@@ -45,6 +45,7 @@ def test_pairs_behave_as_a_dictionary():
     assert (pairs["b"], list(pairs), len(pairs), list(pairs.items())) == (20, ["a", "b"], 2, [("a", 10), ("b", 20)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", SIZES)
 def test_sets_of_every_size_come_back(size):
     letters = ORSet("a")

@@ -312,6 +312,7 @@ def test_two_tasks_on_copies_lose_nothing():
     assert cart == remote
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("set_type", SETS)
 def test_merging_large_sets_equals_delivering_their_operations(set_type):
     random = Random(1)

@@ -56,6 +56,7 @@ def inner_deliveries(made, number):
     made.update("milk", BoundedCounter, lambda stock: deliveries(stock, number))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("crdt_type", "change"),
     [

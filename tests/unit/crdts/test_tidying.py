@@ -82,6 +82,7 @@ def inner_queue(made):
         made.update("jobs", RGA, lambda jobs: jobs.delete(0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("crdt_type", "change"),
     [

@@ -57,6 +57,7 @@ async def test_an_entry_tells_where_its_event_was_written(journal):
     assert (entry.record.stream_id, entry.record.sequence_number) == ("s-0", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interval", [1, 2, 3, 7, 100])
 async def test_every_part_reads_as_a_slice_of_the_whole(journal, interval):
     await fill(journal, range(1, 31))
@@ -88,6 +89,7 @@ async def test_resuming_does_not_read_from_the_beginning(memory_journal):
     assert min(asked) == 21
 
 
+@pytest.mark.slow
 async def test_numbers_persist_when_the_journal_is_opened_again(tmp_path, anyio_backend):
     for first in (1, 11, 21):
         async with Journal.open(tmp_path / "journal.db") as journal:

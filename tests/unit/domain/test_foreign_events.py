@@ -43,6 +43,7 @@ async def test_an_unknown_event_of_a_newer_release_is_not_ignored(journal):
         await ParkedEvents(journal).all()
 
 
+@pytest.mark.slow
 async def test_processes_and_receptors_deliver_their_commands(memory_journal):
     journal, delivered = memory_journal, []
 

@@ -99,6 +99,7 @@ async def shop(tmp_path: Path) -> AsyncIterator[Shop]:
         yield shop
 
 
+@pytest.mark.slow
 async def test_timers_fire_and_a_stream_of_the_program_is_not_written_to(shop: Shop) -> None:
     reminders, invoice_timers = shop.timers("reminders"), shop.timers("invoice")
     assert await reminders.due("open") == START + timedelta(days=3)
@@ -142,6 +143,7 @@ async def test_jobs_continue_in_their_former_streams(shop: Shop) -> None:
     assert await shop.versions("office-daily", "calliope:job:office:daily") == [3, 0]
 
 
+@pytest.mark.slow
 async def test_processes_receive_their_deadlines(shop: Shop) -> None:
     payments = shop.payments()
     assert await payments.parked() == {"2": "OSError: no mail server"}
@@ -156,6 +158,7 @@ async def test_processes_receive_their_deadlines(shop: Shop) -> None:
     assert (await payments.status("1")).completed
 
 
+@pytest.mark.slow
 async def test_a_receptor_continues_after_the_last_event_that_it_handled(shop: Shop) -> None:
     billing = shop.billing()
     async with billing.running():

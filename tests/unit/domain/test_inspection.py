@@ -161,6 +161,7 @@ async def test_a_damaged_record_does_not_hide_the_causes_and_effects_of_other_ev
     ] * 2
 
 
+@pytest.mark.slow
 async def test_followers_jobs_and_processes_are_found_without_their_programs():
     def react(state, event):
         if isinstance(event, Ordered):

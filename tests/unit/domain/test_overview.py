@@ -140,6 +140,7 @@ async def test_a_worker_renews_its_note(journal, time, monkeypatch):
             time.seconds += 3_600
 
 
+@pytest.mark.slow
 async def test_a_projection_runs_and_is_inspected_on_a_read_only_journal(tmp_path):
     async with Journal.open(tmp_path / "orders.db") as journal:
         await persist(journal, "order-1", Ordered("1"))

@@ -193,6 +193,7 @@ async def test_old_code_saves_no_snapshot_over_an_unknown_event(two):
     assert await snapshot_count(journal) == 1
 
 
+@pytest.mark.slow
 async def test_old_code_uses_no_snapshot_that_hides_an_unknown_event(two):
     journal = two[0]
     new = Repository(journal, NOTES, NEW, replica_id="new", **WITH_SNAPSHOTS)

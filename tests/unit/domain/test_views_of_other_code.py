@@ -31,6 +31,7 @@ __all__ = ["two"]
 pytestmark = pytest.mark.anyio
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("classes", "shown"), [((UnknownEvent,), LOCKED), ((UnknownEvent, Locked), Locked())])
 async def test_a_view_is_rebuilt_once_after_code_without_unknown_events_has_written_to_it(two, classes, shown):
     journal, target = two[0], InMemory(dict)
@@ -84,6 +85,7 @@ async def test_a_running_worker_takes_back_a_view_that_older_code_has_rebuilt(
     assert "Raise the version of the newer projection" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_snapshot_without_types_hides_no_unknown_event_nor_does_one_that_builds_on_it(two):
     journal, snapshot = two[0], json.loads(SAMPLE.read_text())["snapshot"]
     del snapshot["types"]

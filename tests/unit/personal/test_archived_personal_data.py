@@ -17,6 +17,7 @@ class Subscribed:
     email: Annotated[str, Personal("reader_id")]
 
 
+@pytest.mark.slow
 async def test_a_forgotten_value_is_in_no_file_of_a_journal_or_its_archive(tmp_path):
     async with Journal.open(tmp_path / "news.db", keys=tmp_path / "keys.db", archive=tmp_path / "old.db") as journal:
         readers = journal.event_stream("readers", Subscribed)

@@ -61,6 +61,7 @@ async def test_each_erasure_names_the_people_who_had_a_key(keys):
         assert await journal.forgotten_count() == 2
 
 
+@pytest.mark.slow
 async def test_a_journal_without_its_keys_does_not_say_who_was_forgotten(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(Registered("customer-4711", ADA))
@@ -103,6 +104,7 @@ async def test_a_restored_journal_adopts_the_keys_that_were_destroyed_since_its_
         assert adopted.id != lost.id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sample", "named"), [("personal-1.tar.gz", None), ("personal-2.tar.gz", {"ada"})])
 async def test_stored_erasures_keep_their_numbers(sample, named, tmp_path):
     with tarfile.open(STORED / sample) as archive:

@@ -73,6 +73,7 @@ async def test_a_row_of_an_ordinary_log_cannot_name_a_reserved_stream():
         assert [each.stream_id for each in await journal.streams().run_collect()] == ["a", "b"]
 
 
+@pytest.mark.slow
 async def test_reserved_streams_are_restored_only_into_a_journal_without_other_events(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(Registered("ada", ADA))
@@ -107,6 +108,7 @@ async def test_a_value_with_the_name_of_encrypted_values_gets_a_clear_error(tmp_
     assert key_ids_in(encode_plain(values)) == set()
 
 
+@pytest.mark.slow
 async def test_a_plain_stream_in_the_place_of_the_shared_keys_can_be_deleted(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("calliope:keys", UntypedEvent).persist(UntypedEvent("Note", {}))

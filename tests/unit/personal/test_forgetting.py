@@ -35,6 +35,7 @@ async def all_events(journal: Journal) -> list[Any]:
     return await journal.event_stream("people", Happened).query().run_collect()
 
 
+@pytest.mark.slow
 async def test_no_file_ever_contains_personal_data_and_forgetting_leaves_everything_else(tmp_path, caplog):
     caplog.set_level(logging.DEBUG)
     async with opened(tmp_path) as journal:
@@ -98,6 +99,7 @@ async def test_a_copy_needs_the_same_keys_and_forgets_with_them(tmp_path):
         assert await all_events(copy) == WITHOUT_ADA
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["jsonl", "msgpack"])
 async def test_an_export_without_keys_can_be_imported_and_read_with_them(form, tmp_path):
     async with opened(tmp_path) as journal:
@@ -115,6 +117,7 @@ async def test_an_export_without_keys_can_be_imported_and_read_with_them(form, t
         assert await all_events(journal) == WITHOUT_ADA
 
 
+@pytest.mark.slow
 async def test_without_the_right_keys_personal_data_are_an_error_and_never_empty(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(EVENTS)
@@ -131,6 +134,7 @@ async def test_without_the_right_keys_personal_data_are_an_error_and_never_empty
             await all_events(journal)
 
 
+@pytest.mark.slow
 async def test_replicated_streams_forget_without_a_node(tmp_path):
     async with opened(tmp_path) as journal:
         stream = journal.replicated_event_stream("people", Happened, replica_id="london")
@@ -150,6 +154,7 @@ async def test_a_repeated_persist_is_recognised_though_it_is_encrypted_anew(tmp_
         assert await all_events(journal) == EVENTS[:1]
 
 
+@pytest.mark.slow
 async def test_errors_do_not_show_personal_data(tmp_path):
     async with opened(tmp_path) as journal:
         stream: Any = journal.event_stream("people", Registered)
@@ -193,6 +198,7 @@ def _name_is_full(payload: dict[str, Any]) -> dict[str, Any]:
     return {"who": payload["who"], "full_name": payload["name"], "place": "?"}
 
 
+@pytest.mark.slow
 async def test_upcasters_get_what_readers_get(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("signatures", SignedInTheFirstVersion).persist(
@@ -211,6 +217,7 @@ class Unreadable:
     email: int
 
 
+@pytest.mark.slow
 async def test_an_event_that_does_not_fit_its_class_is_reported_without_its_data(tmp_path):
     @event("registered-later")
     @dataclass

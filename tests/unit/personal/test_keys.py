@@ -56,6 +56,7 @@ def test_a_destroyed_key_leaves_no_byte_in_any_file(tmp_path):
     assert (tmp_path / "keys.db").stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.slow
 def test_keys_that_a_killed_process_destroyed_are_erased_when_the_file_is_opened(tmp_path, monkeypatch):
     with KeyFile(tmp_path / "keys.db") as keys:
         names = [f"customer-{number}" for number in range(2_000)]
@@ -105,6 +106,7 @@ class StopsBeforeDestroying(KeyFile):
         raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_forgetting_is_completed_by_the_next_start(tmp_path):
     with StopsBeforeDestroying(tmp_path / "keys.db") as keys:

@@ -156,6 +156,7 @@ async def test_foreign_and_invalid_events_in_the_stream_of_keys_are_ignored(clus
     assert all(text in caplog.text for text in ("is reserved", "invalid public key", "cannot be read"))
 
 
+@pytest.mark.slow
 async def test_only_a_new_person_adds_to_the_stream_of_keys(cluster):
     async with cluster.journal("a") as journal:
         stream = journal.replicated_event_stream("people", Happened, replica_id="a")

@@ -80,6 +80,7 @@ async def test_commands_and_deadlines_of_a_process_forget(tmp_path, caplog):
     delivered.close()
 
 
+@pytest.mark.slow
 async def test_a_parked_event_is_recorded_without_the_text_of_the_error(tmp_path, caplog):
     async def deliver(stream_id: str, command: Any, /, *, command_id: str) -> None:
         raise AssertionError
@@ -103,6 +104,7 @@ async def test_a_parked_event_is_recorded_without_the_text_of_the_error(tmp_path
     assert ADA not in caplog.text
 
 
+@pytest.mark.slow
 async def test_an_aggregate_in_memory_forgets(tmp_path):
     async with opened(tmp_path) as journal:
         addresses = book(journal)

@@ -147,6 +147,7 @@ async def test_a_view_without_personal_data_shows_the_text(journal):
         await projection.catch_up()
 
 
+@pytest.mark.slow
 async def test_the_state_of_a_process_cannot_be_saved(journal, recwarn):
     with_wrong_type = manager(journal, charge, evolve=lambda state, event: ADA, state_type=Charge, snapshot_every=1)
     async with with_wrong_type.running():

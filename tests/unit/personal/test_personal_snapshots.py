@@ -89,6 +89,7 @@ async def test_a_later_snapshot_knows_the_people_of_the_earlier_ones(tmp_path):
         assert await journal.snapshots.load_snapshot("book", Addresses) is None
 
 
+@pytest.mark.slow
 async def test_a_stream_with_too_many_people_for_one_snapshot_is_protected_as_well(tmp_path, monkeypatch):
     monkeypatch.setattr("calliope.personal.snapshots.KEYS_MAX", 2)
     async with opened(tmp_path) as journal:
@@ -100,6 +101,7 @@ async def test_a_stream_with_too_many_people_for_one_snapshot_is_protected_as_we
         assert await journal.snapshots.load_snapshot("book", Addresses) is None
 
 
+@pytest.mark.slow
 async def test_snapshots_without_personal_data_stay_as_they_are(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("plain", Moved).persist([Moved("ada", "GB"), Moved("ada", "FR")])
@@ -126,6 +128,7 @@ async def test_errors_about_states_do_not_show_them(tmp_path):
         assert ADA not in str(caught.value)
 
 
+@pytest.mark.slow
 async def test_a_snapshot_of_a_stream_whose_old_events_were_deleted_may_contain_anybody(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("book", Happened).persist(Registered("ada", ADA))
@@ -144,6 +147,7 @@ async def test_the_snapshot_of_a_process_is_encrypted_if_its_stream_was_just_del
     assert files_with(ADA, tmp_path) == []
 
 
+@pytest.mark.slow
 async def test_the_progress_of_a_projection_is_reported_after_forget_and_read_without_keys(tmp_path, monkeypatch):
     monkeypatch.setattr("calliope.domain.projections.reports.WAIT_SECONDS_MAX", 600)
     async with opened(tmp_path) as journal:
@@ -185,6 +189,7 @@ async def test_an_aggregate_without_its_first_events_loads_after_forget(deleted_
         assert (await book(journal).load("book")).state == {"ada": "", "grace": ""}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_read", [False, True])
 async def test_an_archived_aggregate_loads_after_forget(is_read, tmp_path):
     async with opened(tmp_path, archive=tmp_path / "old.db" if is_read else None) as journal:

@@ -40,6 +40,7 @@ async def test_a_view_in_memory_is_built_anew(tmp_path):
         assert target.view == ["", GRACE]
 
 
+@pytest.mark.slow
 async def test_a_view_without_personal_data_is_left_alone(tmp_path):
     async with opened(tmp_path) as journal:
         made = []
@@ -146,6 +147,7 @@ async def test_a_target_of_the_program_is_rebuilt_once_also_after_a_restart(tmp_
         assert (rebuilt, await erasure_reports(journal)) == (["", GRACE], {"addresses": ErasureReport(1)})
 
 
+@pytest.mark.slow
 async def test_a_target_of_the_program_can_have_versions_if_it_saves_a_lineage(tmp_path):
     async with opened(tmp_path) as journal:
         index = TracedIndex()
@@ -177,6 +179,7 @@ async def test_a_target_that_cannot_be_rebuilt_reports_a_failure_until_it_has_a_
         assert (seen, await erasure_reports(journal)) == ([ADA, GRACE, "forget ada"], {"addresses": ErasureReport(1)})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_confirmed", [True, False])
 async def test_a_program_can_say_that_its_target_has_no_forgotten_data(tmp_path, is_confirmed):
     async with opened(tmp_path) as journal:

@@ -95,6 +95,7 @@ async def test_the_view_of_a_second_journal_remains_though_forget_was_not_called
             assert view.view == {"ada": "", "grace": GRACE}
 
 
+@pytest.mark.slow
 async def test_a_view_that_never_reported_its_erasures_remains_until_it_is_given_up(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH)
@@ -107,6 +108,7 @@ async def test_a_view_that_never_reported_its_erasures_remains_until_it_is_given
         assert not await remains_of(journal, "ada")
 
 
+@pytest.mark.slow
 async def test_a_key_remains_while_a_reader_keeps_it_in_the_log_of_its_file(tmp_path, monkeypatch):
     monkeypatch.setattr(key_file, "BUSY_SECONDS", 0.01)
     async with opened(tmp_path) as journal:
@@ -217,6 +219,7 @@ async def test_the_view_in_the_memory_of_each_worker_remains_until_that_worker_i
         assert sum(each.startswith("calliope:erased-by:") for each in ids) == 1  # one worker is left
 
 
+@pytest.mark.slow
 async def test_a_worker_counts_while_it_renews_its_report(tmp_path, monkeypatch):
     monkeypatch.setattr(erasing, "WORKER_RENEW_SECONDS", 0.001)
     now = [10**15]
@@ -236,6 +239,7 @@ async def test_a_worker_counts_while_it_renews_its_report(tmp_path, monkeypatch)
         assert killed not in await view_reports(journal)
 
 
+@pytest.mark.slow
 async def test_a_view_that_cannot_report_its_erasures_warns_and_still_erases(tmp_path, caplog):
     async with opened(tmp_path) as journal, opened(tmp_path, read_only=True) as readable:
         await journal.event_stream("people", Happened).persist(BOTH)

@@ -38,6 +38,7 @@ def keys():
         yield Watched(file)
 
 
+@pytest.mark.slow
 async def test_readers_writers_snapshots_and_views_never_ask_the_store_on_the_event_loop(keys):
     async with Journal.open("memory://", keys=keys) as journal:
         now = [journal.keyring._now()]

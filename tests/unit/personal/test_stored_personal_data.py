@@ -12,6 +12,7 @@ from tests.samples import STORED, for_each_sample
 from tests.unit.personal.people import GRACE, Happened, MessageSent, Registered, opened
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @for_each_sample("personal-*.tar.gz")
 async def test_stored_personal_data_are_read_and_forgotten(sample, tmp_path):
@@ -33,6 +34,7 @@ async def test_stored_personal_data_are_read_and_forgotten(sample, tmp_path):
         assert (await people.query().run_collect())[-1] == MessageSent("grace", "alan", "")
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_stored_envelopes_and_notices_are_understood(tmp_path):
     with tarfile.open(STORED / "shared-keys-1.tar.gz") as archive:
@@ -44,6 +46,7 @@ async def test_stored_envelopes_and_notices_are_understood(tmp_path):
         assert await people.query(1).run_collect() == [Registered("grace", "")]
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_stored_confirmations_dropped_snapshots_and_reports_of_workers_are_understood(tmp_path):
     with tarfile.open(STORED / "erasure-records-1.tar.gz") as archive:

@@ -55,6 +55,7 @@ async def happen(journal, *events):
     await journal.event_stream("people", Registered | Moved).persist(events)
 
 
+@pytest.mark.slow
 async def test_a_process_forgets_while_its_command_is_under_way(journal):
     post = Post()
     await happen(journal, Registered("ada", ADA))
@@ -70,6 +71,7 @@ async def test_a_process_forgets_while_its_command_is_under_way(journal):
     assert post.addresses[1:] == ["", ""]
 
 
+@pytest.mark.slow
 async def test_a_process_forgets_before_a_parked_event_is_retried(journal):
     post, failures = Post(), [KeyError()]
 

@@ -221,6 +221,7 @@ async def test_an_address_that_was_given_from_the_start_is_not_discarded(network
         assert b.links.addresses == ("A",)
 
 
+@pytest.mark.slow
 async def test_two_names_of_one_peer_make_one_connection(network, clock):
     a, b = Peer(network, clock, "a", "A", "B", "B2"), Peer(network, clock, "b", "B")
     network.listen(b.transport, "B2")
@@ -360,6 +361,7 @@ async def test_an_address_that_led_to_ourselves_is_dialled_again(network, clock)
         assert a.connected == ["b"]
 
 
+@pytest.mark.slow
 async def test_pairs_that_found_each_other_behind_one_address_join_without_losing_a_connection(network, clock):
     pods = [Peer(network, clock, name, name.upper(), "service") for name in "abcd"]
     for pod, turns in zip(pods, ("BBABC", "BA", "CD", "C"), strict=True):

@@ -50,6 +50,7 @@ def test_removals_are_repeated_where_messages_can_be_lost():
     assert told(anna, "ben") == fences(3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordered", [True, False])
 def test_more_removals_than_fit_in_a_digest_are_told_in_several(ordered):
     removed = fences(FENCES_MAX + 1)

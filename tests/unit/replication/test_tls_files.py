@@ -60,6 +60,7 @@ def refused(server: ssl.SSLContext | None, client: ssl.SSLContext | None) -> str
     return ""
 
 
+@pytest.mark.slow
 def test_only_nodes_with_certificates_of_the_authority_are_peers(folder: Path) -> None:
     berlin, paris, stranger = (contexts(folder, name) for name in ("berlin", "paris", "stranger"))
     assert refused(berlin.server, paris.client) == refused(paris.server, berlin.client) == ""

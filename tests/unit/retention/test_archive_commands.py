@@ -63,6 +63,7 @@ def test_a_stream_is_deleted_after_confirmation():
     assert "there is no stream 'a'" in run("delete-stream j.db a --yes", 1)
 
 
+@pytest.mark.slow
 def test_wrong_arguments_change_nothing():
     assert "choose the events" in run("archive j.db --to new.db", 2)
     assert "not '30'" in run("archive j.db --to new.db --older-than 30", 2)

@@ -67,6 +67,7 @@ async def moved_in_any_order(journal, seed: int) -> None:
     assert log.archived.through
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 async def test_a_peer_gets_exactly_what_it_lacks_in_the_original_order(whole, seed):
     await moved_in_any_order(whole, seed)

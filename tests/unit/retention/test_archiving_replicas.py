@@ -149,6 +149,7 @@ async def test_events_stay_until_an_absent_member_holds_them_or_is_removed(clust
         assert await anna.journal.archive(prefix="chat") == Removed(2)
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_writers_continue_and_their_replies_report_the_events_that_are_left(cluster):
     async with cluster.node("anna") as anna:
@@ -198,6 +199,7 @@ async def test_replicated_events_go_nowhere_but_to_the_archive_of_their_node(clu
         assert len(await entries_in(anna.journal.store)) == 3
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_the_id_of_an_archived_event_is_forgotten_and_other_ids_are_not(cluster):
     async with cluster.node("anna") as anna:
@@ -209,6 +211,7 @@ async def test_the_id_of_an_archived_event_is_forgotten_and_other_ids_are_not(cl
         assert await heard(anna) == "aba"
 
 
+@pytest.mark.slow
 @on_each_store
 async def test_only_readers_that_may_need_replicated_events_hear_of_their_removal(cluster):
     async with cluster.node("anna") as anna:
@@ -340,6 +343,7 @@ async def test_the_stored_sample_serves_a_newcomer(cluster, folder_in_memory):
         assert await heard(new) == await heard(anna) == "abcd"
 
 
+@pytest.mark.slow
 async def test_the_aggregates_of_the_stored_sample_load_from_their_snapshots(cluster, url, folder_in_memory):
     with tarfile.open(Path(__file__).parents[2] / "data/stored/shared-snapshots-1.tar.gz") as sample:
         sample.extractall(folder_in_memory, filter="data")

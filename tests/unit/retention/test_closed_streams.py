@@ -23,6 +23,7 @@ async def check_closed(repository, stream_id):
             await call
 
 
+@pytest.mark.slow
 async def test_an_archived_aggregate_is_closed_for_every_repository_until_it_is_reopened(whole, bare):
     early, running = counters(whole), counters(bare)
     await early.load("a")

@@ -126,6 +126,7 @@ async def test_a_process_is_deleted_when_it_is_finished_and_cannot_start_again(s
     assert list(await manager(bare, office).parked()) == ["parked"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("snapshot_every", [0, 4])
 async def test_the_old_events_of_a_process_that_goes_on_move_to_the_archive(site, whole, bare, snapshot_every):
     office, options = Office(), {"state_type": int, "snapshot_every": snapshot_every}
@@ -181,6 +182,7 @@ async def test_a_late_event_starts_a_deleted_process_again_in_a_running_manager(
     assert await bare.snapshots.list_snapshots("calliope:process:a%3Ab:ada") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("snapshot_every", [0, 1])
 async def test_a_process_continues_in_a_copy_with_lower_positions(bare, snapshot_every):
     office, options = Office(), {"state_type": int, "snapshot_every": snapshot_every, "after": "now"}
@@ -217,6 +219,7 @@ async def test_timers_keep_their_last_event_until_they_have_fired(site, bare):
         assert (await timers.fired().run_first()).data.timer_id == "late"
 
 
+@pytest.mark.slow
 async def test_a_job_continues_from_its_snapshot_even_without_a_checkpoint(monkeypatch):
     monkeypatch.setattr("calliope.domain.jobs.streams.SNAPSHOT_EVENTS", 4)
     world = World()

@@ -217,6 +217,7 @@ async def mixed_history(whole: Journal, bare: Journal, seed: int) -> None:
         assert await whole.event_stream(stream_id, UntypedEvent).records().run_collect() == streams[stream_id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 async def test_readers_get_all_events_or_an_error_in_any_history(whole, bare, seed):
     await mixed_history(whole, bare, seed)

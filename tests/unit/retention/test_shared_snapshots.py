@@ -53,6 +53,7 @@ def counting(applied: list[str]) -> Decider:
     return replace(CHAT, evolve=lambda state, event: applied.append(event.text) or (*state, event.text))
 
 
+@pytest.mark.slow
 async def test_a_replica_applies_only_the_events_that_the_snapshot_of_another_one_leaves_out(anna, ben):
     await anna.say("abcdefg")
     await ben.take_from(anna)
@@ -92,6 +93,7 @@ async def test_replicas_that_take_turns_save_each_snapshot_once(anna, ben):
     assert await covered(anna) == [8, 6, 4, 2]
 
 
+@pytest.mark.slow
 async def test_snapshots_fit_although_every_change_is_concurrent_to_another_one(anna, ben):
     for text in "abcdefgh":
         await anna.say(text, snapshot_every=3)
@@ -250,6 +252,7 @@ async def test_events_are_read_twice_at_most_if_no_snapshot_fits(anna, ben, monk
     assert (await anna.loaded(), starts) == ("aXbcdefghijkl", [10, 0])
 
 
+@pytest.mark.slow
 async def test_young_events_stay_and_so_do_the_snapshots_that_need_no_others(anna):
     await anna.say("abcd")
     anna.day = 2

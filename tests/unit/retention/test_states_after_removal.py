@@ -50,6 +50,7 @@ async def test_an_outdated_snapshot_needs_the_archive(whole, bare):
     assert (await Repository(whole, changed, AccountEvent, state_type=Account).load("a")).state.balance == 10
 
 
+@pytest.mark.slow
 async def test_forgetting_a_person_loses_no_other_part_of_an_aggregate(tmp_path):
     async with Journal.open(tmp_path / "j.db", archive=tmp_path / "old.db", keys=tmp_path / "keys.db") as journal:
         for command in (Registered("ada", ADA), Registered("grace", GRACE), Moved("ada", "GB"), Moved("ada", "FR")):
@@ -109,6 +110,7 @@ async def test_a_rebuild_needs_the_archive_or_the_permission_to_skip(whole, bare
     assert target.view == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 async def test_a_view_that_cannot_be_rebuilt_after_forgetting_says_so(tmp_path, caplog):
     async with Journal.open("memory://", keys=tmp_path / "keys.db") as journal:
         projection = Projection("addresses", journal, InMemory(list))

@@ -15,6 +15,7 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_a_compressed_log_is_read_like_any_other(path: Path) -> None:
     with path.open("rb") as file:
         assert events(read_csv(uncompressed(file), COLUMNS)) == EVENTS

@@ -116,6 +116,7 @@ def test_a_text_is_unescaped_once(stored, shown):
         assert events(read(content))[0][3] == {"value": shown}
 
 
+@pytest.mark.slow
 def test_the_heights_of_rows_take_no_room(monkeypatch):
     row = b'<row customFormat="false" ht="12.8" hidden="false" customHeight="false" outlineLevel="0"/>'
     content = edited(workbook(Log=[HEADER, ROW]), SHEET, b"</sheetData>", row * 5_000 + b"</sheetData>")

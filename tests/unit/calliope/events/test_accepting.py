@@ -115,6 +115,7 @@ def test_the_same_values_are_accepted_with_the_same_bytes(kind):
             assert stored(encode, event) == payload, (field_type, event)
 
 
+@pytest.mark.slow
 def test_the_quick_comparison_finds_exactly_the_changes_that_the_slow_one_finds():
     box = KINDS["dataclass"](Any)
     for value in VALUES:

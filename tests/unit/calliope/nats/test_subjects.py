@@ -18,6 +18,7 @@ def test_an_id_reads_back_from_its_subject(stream_id: str):
     assert SUBJECTS.snapshot_in(SUBJECTS.of_snapshot(stream_id, 7, "c.abc.0")) is None
 
 
+@pytest.mark.slow
 @given(IDS | AWKWARD_IDS)
 def test_a_subject_contains_no_characters_with_a_special_meaning_for_the_server(stream_id: str):
     tokens = encoded_id(stream_id).split(".")
@@ -28,12 +29,14 @@ def test_a_subject_contains_no_characters_with_a_special_meaning_for_the_server(
     assert len(SUBJECTS.streams.of(stream_id).encode()) < 4_096
 
 
+@pytest.mark.slow
 @given(IDS | AWKWARD_IDS, IDS | AWKWARD_IDS)
 def test_subjects_sort_as_their_ids_do(one: str, other: str):
     assert (encoded_id(one) < encoded_id(other)) == (one < other)
     assert (encoded_id(one).encode() < encoded_id(other).encode()) == (one < other)
 
 
+@pytest.mark.slow
 @given(IDS | AWKWARD_IDS, st.integers(0, 12))
 def test_a_filter_for_a_prefix_accepts_every_id_with_that_prefix(stream_id: str, length: int):
     passing = SUBJECTS.streams.beginning_with(stream_id[:length])

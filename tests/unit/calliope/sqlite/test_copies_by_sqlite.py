@@ -71,6 +71,7 @@ async def journal(tmp_path: Path, anyio_backend: str) -> Path:
     return tmp_path / "shop.db"
 
 
+@pytest.mark.slow
 @COPYING
 async def test_a_copy_of_an_open_journal_is_a_journal(
     journal: Path, tmp_path: Path, copy: Callable[[Path, Path], None]
@@ -90,6 +91,7 @@ async def test_a_copy_of_an_open_journal_is_a_journal(
     assert verify_journal(journal).damages == []
 
 
+@pytest.mark.slow
 @COPYING
 @pytest.mark.parametrize("ends", ["closed", "killed"])
 async def test_an_older_copy_can_replace_a_journal_that_was_written_since(
@@ -122,6 +124,7 @@ async def test_a_damaged_copy_is_refused(journal: Path, tmp_path: Path, copy: Ca
     assert target.read_bytes() == data, "what is left is evidence"
 
 
+@pytest.mark.slow
 async def test_a_lost_log_is_missed_though_litestream_wrote_to_the_journal(journal: Path, tmp_path: Path):
     """An older copy looks similar, but it replaces the file."""
     (tmp_path / "killed").mkdir()
@@ -134,6 +137,7 @@ async def test_a_lost_log_is_missed_though_litestream_wrote_to_the_journal(journ
         await positions(tmp_path / "killed" / "shop.db")
 
 
+@pytest.mark.slow
 async def test_a_journal_works_while_litestream_checkpoints_it(journal: Path):
     async with Journal.open(journal) as opened:
         with other_program(journal) as other:
@@ -169,6 +173,7 @@ async def test_a_journal_still_works_after_litestream_used_free_pages_for_its_ta
     assert verify_journal(journal).damages == []
 
 
+@pytest.mark.slow
 async def test_a_journal_opens_while_litestream_reads_it(journal: Path):
     """Litestream's read transaction prevents SQLite from reusing the log."""
     await leave_free_pages(journal)

@@ -82,6 +82,7 @@ async def test_a_search_reads_only_the_rows_of_a_rare_type_and_the_newest_part(
     assert (format_of(path), damages_of(path)) == (2, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     [
@@ -123,6 +124,7 @@ async def test_a_large_batch_is_indexed_by_its_own_commit(path: Path):
         assert await store._read(lambda reader: by_type.end_of_index(reader.connection)) == 400 // PART + 2
 
 
+@pytest.mark.slow
 async def test_rows_that_cannot_be_read_for_the_index_do_not_stop_writing(path: Path, monkeypatch: pytest.MonkeyPatch):
     execute(path, WITHOUT_INDEX)
 
@@ -135,6 +137,7 @@ async def test_rows_that_cannot_be_read_for_the_index_do_not_stop_writing(path: 
         assert await positions(store, RARE_TYPE) == [*RARE_PLACES, 401]
 
 
+@pytest.mark.slow
 async def test_damaged_entries_hide_nothing(path: Path):
     execute(path, f"UPDATE event_block SET summary = zeroblob(9) WHERE {ENTRIES}")
     async with await opened(path) as store:
@@ -154,6 +157,7 @@ async def test_verification_finds_a_missing_entry(path: Path):
     assert damages_of(path) == ["index of types for positions 328 to 335: it does not include all of their events"]
 
 
+@pytest.mark.slow
 async def test_types_with_high_numbers_are_found(path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(by_type, "TYPES_MAX", 2)
     execute(path, WITHOUT_INDEX)

@@ -152,6 +152,7 @@ async def test_a_failure_to_open_does_not_speak_of_a_request(tmp_path: Path):
 
 
 class TestAfterAKill:
+    @pytest.mark.slow
     @pytest.mark.parametrize("first", ["full", "relaxed"])
     @pytest.mark.parametrize("second", ["full", "relaxed"])
     async def test_all_events_are_stored_at_every_durability_level(

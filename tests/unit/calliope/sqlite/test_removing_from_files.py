@@ -204,6 +204,7 @@ async def test_the_mark_notices_a_lost_removal(shortened: Path):
         await opened(shortened)
 
 
+@pytest.mark.slow
 @COPYING
 async def test_a_copy_by_another_program_keeps_its_removals(shortened: Path, copy: Callable[[Path, Path], None]):
     target = shortened.with_name("copy.db")
@@ -229,6 +230,7 @@ async def test_overwritten_pages_that_another_program_checkpoints_are_not_damage
     assert damages_of(path) == []
 
 
+@pytest.mark.slow
 async def test_another_program_may_add_tables_to_a_list_of_several_pages(shortened: Path):
     async with await opened(shortened) as store:
         with other_program(shortened) as other:

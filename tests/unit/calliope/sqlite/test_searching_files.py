@@ -65,6 +65,7 @@ async def positions(store: SqliteStore, selection: Selection) -> list[int]:
     return [record.position for record in records]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listed", [0, 256])
 async def test_a_search_reads_only_the_block_with_a_match_and_the_newest_one(
     path: Path, visited: set[int], monkeypatch: pytest.MonkeyPatch, listed: int
@@ -78,6 +79,7 @@ async def test_a_search_reads_only_the_block_with_a_match_and_the_newest_one(
     assert (format_of(path), damages_of(path)) == (2, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     [
@@ -98,6 +100,7 @@ async def test_a_search_replaces_missing_and_damaged_summaries(path: Path, visit
     assert damages_of(path) == []
 
 
+@pytest.mark.slow
 async def test_a_read_only_journal_keeps_its_new_summaries_in_memory(
     path: Path, visited: set[int], monkeypatch: pytest.MonkeyPatch
 ):
@@ -145,6 +148,7 @@ async def test_reading_backwards_stops_at_damage(path: Path, statement: str, pos
                 await backwards(store, Selection(), before=before)
 
 
+@pytest.mark.slow
 async def test_a_backward_page_of_large_events_ends_early(path: Path):
     async with await opened(path) as store:
         await write(store, "abcdef", 2**20)

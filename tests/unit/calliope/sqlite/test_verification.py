@@ -29,12 +29,14 @@ from tests.unit.calliope.sqlite.damaged_journals import (
 
 
 class TestAWholeJournal:
+    @pytest.mark.slow
     def test_has_its_contents_counted(self, closed: Path) -> None:
         pages = closed.stat().st_size // PAGE_BYTES
         assert verify_journal(closed) == Verification(
             closed, [], pages, event_count=36, stream_count=4, snapshot_count=2
         )
 
+    @pytest.mark.slow
     def test_is_intact_after_its_process_was_killed(self, crashed: Path) -> None:
         assert crashed.with_name("journal.db-wal").stat().st_size > 0
         assert verify_journal(crashed).event_count == 36
@@ -99,6 +101,7 @@ class TestAWholeJournal:
         anyio.run(write_and_verify)
         assert counts[0] < counts[1] < counts[2]
 
+    @pytest.mark.slow
     def test_opens_and_works_after_it_was_verified_while_open(self, tmp_path: Path) -> None:
         """If the process itself closes the file, it loses its locks; SQLite must close it."""
 
@@ -178,6 +181,7 @@ class TestPages:
         )
         assert damages_of(closed) == []
 
+    @pytest.mark.slow
     def test_a_damaged_page_with_a_newer_version_in_the_log_is_reported_as_such(self, crashed: Path) -> None:
         view = SqliteView(crashed)
         number = next(number for number in range(1, view.file_page_count + 1) if number in view.log)

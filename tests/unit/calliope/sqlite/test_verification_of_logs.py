@@ -36,6 +36,7 @@ class TestTheWriteAheadLog:
             flip(log, HEADER_BYTES + frame * FRAME_BYTES + chance.randrange(FRAME_BYTES), chance.randrange(8))
             assert damages_of(crashed)
 
+    @pytest.mark.slow
     def test_a_flipped_bit_in_its_header_is_found(self, crashed: Path, log: Path) -> None:
         whole = log.read_bytes()
         for byte in range(HEADER_BYTES):
@@ -68,17 +69,20 @@ class TestTheWriteAheadLog:
         change(log, append_uncommitted)
         assert damages_of(crashed) == []
 
+    @pytest.mark.slow
     def test_a_commit_that_was_cut_off_in_its_last_frame_is_not_damage(self, crashed: Path, log: Path) -> None:
         """A log that started again overwrites an older one, so a new frame header may be followed by an old page."""
         append(log, header_of_a_commit(log) + bytes(PAGE_BYTES))
         assert damages_of(crashed) == []
         assert verify_journal(crashed).event_count == 36
 
+    @pytest.mark.slow
     def test_a_commit_that_lost_its_first_frame_in_a_power_cut_is_not_damage(self, crashed: Path, log: Path) -> None:
         uncommitted = header_of_a_commit(log)[:4] + bytes(4) + header_of_a_commit(log)[8:]
         append(log, uncommitted + bytes(PAGE_BYTES) + log.read_bytes()[-FRAME_BYTES:])
         assert damages_of(crashed) == []
 
+    @pytest.mark.slow
     def test_without_a_mark_a_commit_that_does_not_match_its_checksum_is_damage(self, crashed: Path, log: Path) -> None:
         append(log, header_of_a_commit(log) + bytes(PAGE_BYTES))
         crashed.with_name("journal.db-mark").unlink()
@@ -104,6 +108,7 @@ class TestTheWriteAheadLog:
             (damage,) = damages_of(closed)
         assert damage == f"mark: the journal has a log of {frames} frames, but 1000 were acknowledged"
 
+    @pytest.mark.slow
     def test_the_pages_of_the_last_commit_are_given(self, crashed: Path, log: Path) -> None:
         read = WriteAheadLog.read(log)
         connection = apsw.Connection(str(crashed))

@@ -71,6 +71,7 @@ def test_a_password_is_never_shown(password: str) -> None:
 PIECES = ["a", "db", "5", ":", "@", "/", ",", "?", "&", "=", "+", "#", "%2F", "%00", "[::1]", "é"]
 
 
+@pytest.mark.slow
 @given(strategies.lists(strategies.sampled_from([*PIECES, "?host=", "&port=", "&ssl=true"]), max_size=9))
 def test_every_url_that_libpq_accepts_has_the_same_parts(pieces: list[str]) -> None:
     url = "postgresql://" + "".join(pieces)

@@ -25,6 +25,7 @@ def encoded(*changes: Versioned) -> list[bytes]:
     return list(map(encode_change, changes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 1, 15, 16, 17, 65_535, 65_536])
 def test_an_entry_gives_its_changes_back(count: int):
     changes = [change(counter) for counter in range(1, min(count, 100) + 1)]

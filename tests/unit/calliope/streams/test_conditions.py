@@ -182,6 +182,7 @@ async def test_encrypted_events_get_their_tags_without_keys(tmp_path, monkeypatc
         assert (await journal.event_stream("members", UntypedEvent).persist(exported)).records[0].tags == {"member:ada"}
 
 
+@pytest.mark.slow
 async def test_events_without_their_tags_count_after_a_restart(tmp_path):
     async with Journal.open(tmp_path / "j.db", archive=tmp_path / "a.db") as journal:
         await claim_without_tags(journal, "ada")

@@ -214,6 +214,7 @@ async def test_only_records_and_versions_can_be_observed(memory_journal: Journal
     assert not events.observed
 
 
+@pytest.mark.slow
 async def test_concurrent_events_stay_unobserved_if_there_are_too_many_to_report(journal: Journal):
     count = CONCURRENT_RECORDS_MAX + 10
     await stream(journal, "paris").persist(added(*map(str, range(count))))

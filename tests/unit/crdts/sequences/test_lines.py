@@ -33,6 +33,7 @@ def merged(old: str, one: str, other: str) -> str:
     return result
 
 
+@pytest.mark.slow
 @given(texts, texts)
 def test_the_edits_give_the_new_text(old, new):
     assert changed(old, edits_by_lines(old, new)) == new

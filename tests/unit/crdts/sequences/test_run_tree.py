@@ -107,6 +107,7 @@ def test_a_hundred_thousand_runs_are_four_steps_deep_at_most():
 # The directory
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 2**32), packed=st.integers(0, 30), steps=st.integers(0, 120))
 def test_a_directory_behaves_like_a_sorted_list(seed, packed, steps):

@@ -132,6 +132,7 @@ def test_an_equal_amount_of_another_person_is_not_taken_for_an_undo(two):
     assert meet(ana, ben) == {"n": 2}
 
 
+@pytest.mark.slow
 def test_amounts_in_an_lww_map_count_at_most_once_and_do_not_warn(two, caplog):
     def add(cart, amount):
         cart.update("n", LWWMap, lambda amounts: amounts.assign(f"id of {amount}", amount))

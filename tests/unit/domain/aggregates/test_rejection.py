@@ -10,6 +10,7 @@ from calliope.domain import CommandExpiredError, ConflictError, Rejection
 from tests.unit.domain.accounts import Overdraft
 
 
+@pytest.mark.slow
 def test_a_rejection_has_reasons_and_uses_them_as_its_message():
     rejection = Rejection("it is empty", "it is late")
     assert rejection.reasons == ("it is empty", "it is late")

@@ -158,6 +158,7 @@ async def test_a_command_is_recognised_on_any_replica_that_has_its_events(journa
             assert (again.duplicate, len(again.events), again.state.balance) == (True, 4, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["memory", "sqlite"])
 async def test_a_command_that_two_replicas_executed_at_the_same_time_counts_once(kind: str, tmp_path: Path):
     async with opened_journals(kind, tmp_path, "bl") as journals:
@@ -215,6 +216,7 @@ async def test_arguments_that_do_not_go_together_are_refused(memory_journal: Jou
         accounts(memory_journal, "berlin~1")
 
 
+@pytest.mark.slow
 async def test_a_process_that_runs_on_every_replica_does_everything_once(journals: list[Journal]):
     def correlate(record: RecordedEvent[Opened]) -> str:
         return record.data.owner

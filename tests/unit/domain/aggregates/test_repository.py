@@ -119,6 +119,7 @@ async def test_commands_for_one_aggregate_are_executed_in_the_order_in_which_the
     assert await events_of(journal, "a") == [Deposited(amount) for amount in range(1, 21)]
 
 
+@pytest.mark.slow
 async def test_two_repositories_share_aggregates_without_losing_anything(journal: Journal):
     """As in two processes: each has its own memory, and the journal decides which one was first."""
     repositories = [accounts(journal, conflict_retries=100) for _ in range(2)]

@@ -84,6 +84,7 @@ def test_a_large_state_is_checked_or_logged_unless_the_user_vouches(caplog, chec
     assert ["too large" in message for message in caplog.messages] == [True] * (check_states is None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [0, 500, 5_000])
 def test_a_large_frozen_state_is_logged_only_when_it_gets_a_mutable_part(caplog, place):
     def evolve(state, event):

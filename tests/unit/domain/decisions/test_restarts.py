@@ -52,6 +52,7 @@ async def write(journal: Journal, data: dict, *tags: str, name: str = "restarts.
         await journal.store.append(AppendRequest("old", "plain", [new], 0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read_only", [False, True])
 async def test_a_start_compares_only_the_events_after_the_note(opened, read_only):
     async with opened() as journal:
@@ -101,6 +102,7 @@ async def test_a_note_from_a_program_without_the_archive_does_not_hide_archived_
         assert await sold(journal, "new") == 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_decided", [False, True])
 @pytest.mark.parametrize(("tag", "expected"), [("concert:old", [None, 0]), ("town:bonn", [None, None])])
 async def test_a_removal_has_the_same_effect_before_and_after_a_restart(opened, has_decided, tag, expected):
@@ -130,6 +132,7 @@ async def warnings_of_two_starts(opened, caplog, query: Query) -> list[str]:
     return caplog.messages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("tag", "count"), [("concert:old", 0), ("concert:no-17", 1)])
 async def test_removed_events_with_another_form_of_the_tag_are_reported_once(opened, caplog, tag, count):
     async with opened() as journal:
@@ -166,6 +169,7 @@ async def test_deleted_events_without_tags_are_gone_before_a_restart_too(opened)
         assert await sold(journal, "old", skip_removed=True) == 1
 
 
+@pytest.mark.slow
 async def test_a_start_compares_few_events_if_the_record_of_the_note_was_deleted(opened):
     async with opened() as journal:
         await journal.event_stream("many", Sold).persist([Sold("old")] * 2 * SPARE_DISTANCE)

@@ -14,6 +14,7 @@ from tests.data.stored import write_decisions
 from tests.data.stored.write_decisions import Booked
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_the_sample_has_its_bases_its_note_and_its_kinds_of_tags(tmp_path):
     path, sample = tmp_path / "j.db", Path(write_decisions.__file__).with_name("decisions-1.db.gz")

@@ -213,6 +213,7 @@ async def test_a_replicated_event_of_an_unknown_type_is_noticed(journal):
         await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown=()))
 
 
+@pytest.mark.slow
 async def test_the_bases_are_stored_unseen_and_stay_in_imports_copies_and_archives(journal, tmp_path):
     async def stored(holder: Journal) -> list:
         page = await holder.reader.read_stream("hall", after=0, limit=9)
@@ -249,6 +250,7 @@ async def test_a_type_that_becomes_a_subclass_stops_the_write(journal, monkeypat
     assert await journal.store.stream("hall") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later_count", [1, NOTE_POSITIONS])
 @pytest.mark.parametrize("has_read", [False, True])
 async def test_the_bases_are_found_among_the_events_of_older_programs(tmp_path, later_count, has_read):
@@ -301,6 +303,7 @@ async def test_a_damaged_event_of_another_type_stops_no_query(tmp_path):
             await journal.read(Query(tags="seat:8", types=Booked))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["Gift", "unknown.cleaned"])
 async def test_bases_that_only_an_old_event_has_are_found_and_noted(tmp_path, monkeypatch, name):
     async with Journal.open(tmp_path / "j.db") as journal:

@@ -18,6 +18,7 @@ class CountingClock(ManualClock):
         await super().sleep(seconds)
 
 
+@pytest.mark.slow
 async def test_the_agenda_rests_while_the_wall_clock_stands_still() -> None:
     clock, wall = CountingClock(), [0]
     agenda: Agenda[str] = Agenda(lambda: wall[0], clock)
@@ -37,6 +38,7 @@ async def test_the_agenda_rests_while_the_wall_clock_stands_still() -> None:
         assert found == ["tea"]
 
 
+@pytest.mark.slow
 async def test_early_pauses_do_not_delay_a_key_that_is_due_later() -> None:
     clock = CountingClock()
     agenda: Agenda[str] = Agenda(lambda: int(clock.now() * 0.999 * 1_000_000), clock)  # it loses 3.6 s in an hour

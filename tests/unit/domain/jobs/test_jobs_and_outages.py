@@ -39,6 +39,7 @@ async def world() -> AsyncIterator[UnreliableWorld]:
         yield world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [1, 3600])
 async def test_a_scheduler_continues_after_an_outage(world: UnreliableWorld, seconds: int) -> None:
     scheduler = world.scheduler()
@@ -50,6 +51,7 @@ async def test_a_scheduler_continues_after_an_outage(world: UnreliableWorld, sec
     assert world.minutes == ([10, 20] if seconds == 1 else [10, 20, 30, 40, 50, 60, 70, 80])
 
 
+@pytest.mark.slow
 async def test_timers_fire_after_an_outage(world: UnreliableWorld) -> None:
     timers = Timers(world.journal, "reminders", wall_clock=world.wall_clock, clock=world.clock)
     await timers.set("tea", after=timedelta(minutes=1))
@@ -71,6 +73,7 @@ async def test_a_scheduler_can_start_while_the_journal_is_unavailable(world: Unr
     assert world.minutes == [0]
 
 
+@pytest.mark.slow
 async def test_a_run_that_ends_during_an_outage_is_recorded_and_not_repeated(world: UnreliableWorld) -> None:
     world.lasts_seconds = 60
     await world.scheduler().schedule("report", "work", Once(START))
@@ -94,6 +97,7 @@ async def test_a_long_run_is_not_taken_over_after_an_outage(world: UnreliableWor
     assert len(world.runs) == len(world.ended) == 1
 
 
+@pytest.mark.slow
 async def test_a_run_whose_start_was_not_acknowledged_runs_once(world: UnreliableWorld) -> None:
     await world.scheduler().schedule("report", "work", Once(START + MINUTE))
     async with world.scheduler().running():

@@ -158,6 +158,7 @@ async def test_the_events_count_where_a_snapshot_of_a_job_saw_more_than_there_is
     assert await world.scheduler().job("report") == job
 
 
+@pytest.mark.slow
 async def test_an_unknown_time_zone_stops_only_its_own_job(
     world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

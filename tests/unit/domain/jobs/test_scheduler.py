@@ -43,6 +43,7 @@ async def test_a_job_runs_once_at_its_time_and_not_before(world: World) -> None:
     assert (job.succeeded, job.failed, job.next_run, job.is_open) == (1, 0, None, False)
 
 
+@pytest.mark.slow
 async def test_a_job_runs_at_an_interval(world: World) -> None:
     scheduler = world.scheduler()
     async with scheduler.running():
@@ -70,6 +71,7 @@ async def test_a_job_runs_by_a_cron_expression(world: World) -> None:
     assert world.minutes == [60, 80, 100]
 
 
+@pytest.mark.slow
 async def test_a_cancelled_job_runs_no_more(world: World) -> None:
     scheduler = world.scheduler()
     async with scheduler.running():
@@ -149,6 +151,7 @@ async def test_a_run_that_is_only_a_little_late_is_not_missed(world: World) -> N
     assert world.minutes == [50]
 
 
+@pytest.mark.slow
 async def test_a_failing_run_is_tried_again_and_then_recorded_as_failed(world: World) -> None:
     world.failures = [OSError("unplugged"), OSError("unplugged"), OSError("burnt")]
     scheduler = world.scheduler(attempts=3)
@@ -174,6 +177,7 @@ async def test_a_function_that_is_not_async_runs_once(world: World) -> None:
     assert len(await world.recorded(JobSucceeded)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 async def test_a_run_that_awaits_something_cancelled_has_failed(world: World) -> None:
     async def work(run: JobRun) -> None:
@@ -226,6 +230,7 @@ async def test_only_one_of_several_schedulers_runs_a_job(world: World) -> None:
     assert len(await world.recorded(JobStarted)) == len(await world.recorded(JobSucceeded)) == 50
 
 
+@pytest.mark.slow
 async def test_a_run_starts_once_even_if_several_schedulers_notice_it_at_once(world: World) -> None:
     world.lasts_seconds = 5
     for number in range(5):
@@ -263,6 +268,7 @@ async def test_a_runner_with_the_name_of_an_ended_one_continues_its_work_immedia
     assert len(world.ended) == 1
 
 
+@pytest.mark.slow
 async def test_the_lease_of_a_long_run_is_renewed_so_that_no_other_runner_starts_it(world: World) -> None:
     world.lasts_seconds = 300
     async with world.scheduler(lease_seconds=30).running(), world.scheduler(lease_seconds=30).running():
@@ -283,6 +289,7 @@ async def test_a_job_of_an_unknown_task_is_left_to_other_schedulers(world: World
     assert world.minutes == [1]
 
 
+@pytest.mark.slow
 async def test_a_wall_clock_that_is_set_back_starts_nothing_early_and_nothing_twice(world: World) -> None:
     scheduler = world.scheduler()
     async with scheduler.running():

@@ -92,6 +92,7 @@ def test_a_table_has_a_plain_name(table):
         Outbox(Placed, table=table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_forgotten", [False, True])
 async def test_personal_data_is_encrypted_in_the_row_and_can_be_forgotten_there(tmp_path, is_forgotten):
     shop = Shop(tmp_path / "shop.db", keys=tmp_path / "keys.db")
@@ -112,6 +113,7 @@ async def test_personal_data_is_encrypted_in_the_row_and_can_be_forgotten_there(
         assert await stream.query(after=1).run_collect() == [ADA]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [None, "memory://"])
 async def test_a_row_waits_for_a_journal_that_has_its_keys(tmp_path, keys):
     shop = Shop(tmp_path / "shop.db", keys=tmp_path / "keys.db")

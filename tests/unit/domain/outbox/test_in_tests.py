@@ -34,6 +34,7 @@ def test_the_waiting_events_include_those_of_the_open_transaction(folder_in_memo
         assert shop.outbox.waiting(connection) == committed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_other_program", [False, True])
 async def test_a_closed_journal_in_memory_leaves_the_outbox_to_the_next(shop, caplog, monkeypatch, has_other_program):
     monkeypatch.setattr(journals, "is_gone", bool)
@@ -58,6 +59,7 @@ async def test_a_journal_in_memory_takes_no_outbox_from_a_journal_that_may_live(
             await shop.relay(journal).catch_up()
 
 
+@pytest.mark.slow
 async def test_a_backup_from_before_the_first_state_brings_no_deleted_event_back(shop, journal, folder_in_memory):
     shop.execute("DELETE FROM calliope_outbox_state")  # as Alembic creates the table
     shop.add("order-1", 1)

@@ -204,6 +204,7 @@ async def test_no_event_is_added_to_an_overwritten_database(tmp_path, library, c
                 await add()
 
 
+@pytest.mark.slow
 async def test_checkpoints_a_new_time_and_a_vacuum_are_no_loss(tmp_path):
     path = shop_at(tmp_path / "shop.db")
     steps = [
@@ -366,6 +367,7 @@ async def backup_of_view(path: Path) -> bytes:
     return backups[0]
 
 
+@pytest.mark.slow
 async def test_an_overwritten_view_takes_no_batch(tmp_path):
     backup = await backup_of_view(path := tmp_path / "view.db")
     async with SqlView(path, TABLE) as view:
@@ -375,6 +377,7 @@ async def test_an_overwritten_view_takes_no_batch(tmp_path):
             await advance(view, 3)
 
 
+@pytest.mark.slow
 async def test_a_view_that_is_overwritten_right_after_a_checkpoint_takes_no_batch(tmp_path):
     backup = await backup_of_view(path := tmp_path / "view.db")
     async with SqlView(path, TABLE) as view:
@@ -386,6 +389,7 @@ async def test_a_view_that_is_overwritten_right_after_a_checkpoint_takes_no_batc
             await advance(view, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows that a file was emptied")
 async def test_a_view_that_is_overwritten_after_another_worker_has_checkpointed_takes_no_batch(tmp_path):
     backup = await backup_of_view(path := tmp_path / "view.db")
@@ -400,6 +404,7 @@ async def test_a_view_that_is_overwritten_after_another_worker_has_checkpointed_
             await advance(view, 5)
 
 
+@pytest.mark.slow
 async def test_a_view_that_is_overwritten_while_its_log_is_empty_goes_back_as_a_whole(tmp_path):
     backup = await backup_of_view(path := tmp_path / "view.db")
     async with SqlView(path, TABLE) as view:

@@ -30,6 +30,7 @@ async def test_a_batch_is_one_request_in_the_order_of_its_rows(shop, journal, mo
     assert (await in_journal(journal), sizes) == ([0, 1, 2, 3], [4])
 
 
+@pytest.mark.slow
 async def test_rows_that_the_journal_has_cost_few_further_requests(shop, journal, monkeypatch):
     shop.add("catalogue", *range(37))
     await interrupted(shop, journal, is_stored=True)
@@ -40,6 +41,7 @@ async def test_rows_that_the_journal_has_cost_few_further_requests(shop, journal
     assert len(sizes) < 24
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refuser", ["relay", "journal"])
 @pytest.mark.parametrize("is_strict", [False, True])
 async def test_later_rows_wait_for_a_parked_one_or_are_said_to_overtake_it(

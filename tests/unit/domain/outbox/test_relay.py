@@ -104,6 +104,7 @@ async def test_an_idle_relay_gives_up_its_turn_and_only_reads(shop, memory_journ
     assert len(set(statements)) == 1
 
 
+@pytest.mark.slow
 async def test_a_refused_row_stays_and_holds_back_only_its_stream(shop, journal, caplog):
     await journal.replicated_event_stream("shared", Placed, replica_id="a").persist(Placed(0))
     (refused,) = shop.add("shared", 1)
@@ -130,6 +131,7 @@ async def test_a_refused_row_stays_and_holds_back_only_its_stream(shop, journal,
     assert await numbers(journal, "order-1") == [3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["kill", "restore"])
 @pytest.mark.parametrize("removal", ["none", "archive", "archive whole", "delete old", "delete whole"])
 async def test_a_repeated_row_is_never_stored_again(shop, folder_in_memory, cause, removal):
@@ -157,6 +159,7 @@ async def test_a_repeated_row_is_never_stored_again(shop, folder_in_memory, caus
         assert (await journal.head(), shop.rows) == (head, int(removal.startswith("delete")))
 
 
+@pytest.mark.slow
 async def test_a_removal_holds_back_only_rows_that_it_may_concern(shop, journal):
     for stream_id in ("old", "other"):
         await journal.event_stream(stream_id, Placed).persist(Placed(0))
@@ -236,6 +239,7 @@ async def test_a_relay_that_missed_the_loss_of_its_turn_stores_no_removed_event(
     assert (await numbers(journal, "order"), shop.rows) == ([], 0)
 
 
+@pytest.mark.slow
 async def test_a_removal_during_a_batch_parks_only_the_rows_of_a_closed_stream(shop, journal, monkeypatch):
     await journal.event_stream("old", Placed).persist(Placed(0))
     shop.add("old", 1)
@@ -246,6 +250,7 @@ async def test_a_removal_during_a_batch_parks_only_the_rows_of_a_closed_stream(s
     assert (await numbers(journal, "old"), await numbers(journal, "new"), shop.rows) == ([], [2, 3], 1)
 
 
+@pytest.mark.slow
 async def test_a_repeated_row_is_not_stored_again_while_its_stream_is_being_deleted(shop, journal, monkeypatch):
     async def delete_late(*arguments, **options):
         async def finish():

@@ -24,6 +24,7 @@ async def persist(journal, *stream_ids):
         await journal.event_stream(stream_id, Placed).persist(Placed(0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["kill", "restore"])
 @pytest.mark.parametrize("is_whole", [False, True])
 @pytest.mark.parametrize("is_archived", [False, True])
@@ -48,6 +49,7 @@ async def test_removing_other_streams_parks_no_row(shop, folder_in_memory, cause
         assert await numbers(journal, "order-5") == [5]
 
 
+@pytest.mark.slow
 async def test_losses_from_before_the_attempt_park_no_row(shop, journal):
     shop.add("deleted", 0)
     shop.add("cut", 0, 0)
@@ -62,6 +64,7 @@ async def test_losses_from_before_the_attempt_park_no_row(shop, journal):
     assert shop.rows == 0
 
 
+@pytest.mark.slow
 async def test_a_deleted_stream_is_found_among_many_notes(shop, journal, monkeypatch):
     monkeypatch.setattr(notes, "IDS_AT_ONCE", 2)
     shop.add("order", 1)
@@ -104,6 +107,7 @@ async def test_the_stored_notes_tell_a_deleted_stream_from_a_new_one(tmp_path):
         assert (await numbers(journal, "order-1"), await numbers(journal, "order-2")) == ([], [2])
 
 
+@pytest.mark.slow
 async def test_retrying_a_row_that_was_parked_for_another_reason_brings_back_no_deleted_event(
     shop, journal, folder_in_memory
 ):

@@ -113,6 +113,7 @@ async def test_a_command_that_fails_in_all_attempts_is_parked_with_its_error_unt
     assert world.desk.commands == [Ship("17"), Ship("17")]
 
 
+@pytest.mark.slow
 async def test_a_parked_command_can_be_retried_or_skipped_from_elsewhere(world: World) -> None:
     world.desk.failures = [OSError("unplugged")] * 2
     async with world.manager(attempts=1).running():

@@ -155,6 +155,7 @@ async def happened(serve: Any, *story: Any) -> list[str]:
     return [record.type for record in stored]
 
 
+@pytest.mark.slow
 async def test_an_order_that_is_paid_in_time_is_shipped(serve: Any) -> None:
     story = (Confirm("17"), timedelta(minutes=14), Pay("17"), timedelta(minutes=30))
     assert await happened(serve, *story) == ["Confirmed", "Paid", "Shipped"]

@@ -77,6 +77,7 @@ async def test_a_cancelled_deadline_is_not_reached(world: World) -> None:
     assert await world.recorded(DeadlineReached) == []
 
 
+@pytest.mark.slow
 async def test_a_deadline_that_is_set_again_is_only_reached_at_the_new_time(world: World) -> None:
     async with world.manager().running():
         await world.happens(Confirmed("17"))
@@ -99,6 +100,7 @@ async def test_a_wall_clock_that_is_set_back_makes_a_deadline_later_never_earlie
     assert world.desk.commands == [Cancel("17")]
 
 
+@pytest.mark.slow
 async def test_a_payment_is_received_before_a_later_deadline_even_if_no_manager_ran_then(world: World) -> None:
     async with world.manager().running():
         await world.happens(Confirmed("17"))
@@ -119,6 +121,7 @@ async def test_a_deadline_that_passed_while_no_manager_ran_is_reached_at_the_nex
     assert world.desk.commands == [Cancel("17")]
 
 
+@pytest.mark.slow
 async def test_a_completed_process_reacts_to_nothing_more(world: World) -> None:
     manager = world.manager()
     async with manager.running():
@@ -138,6 +141,7 @@ async def test_an_event_without_a_process_is_ignored(world: World) -> None:
     assert world.desk.commands == [Ship("2")]
 
 
+@pytest.mark.slow
 async def test_a_restart_repeats_nothing(world: World) -> None:
     for _ in range(3):
         async with world.manager(instance=None).running():
@@ -147,6 +151,7 @@ async def test_a_restart_repeats_nothing(world: World) -> None:
     assert world.desk.commands == [Ship("17")] * 3
 
 
+@pytest.mark.slow
 async def test_without_its_checkpoint_everything_is_read_again_and_nothing_repeated(world: World) -> None:
     async with world.manager().running():
         await world.happens(Paid("17"))
@@ -172,6 +177,7 @@ async def test_two_managers_of_one_kind_react_once(world: World) -> None:
     assert len(await world.recorded(DeadlineReached)) == 10
 
 
+@pytest.mark.slow
 async def test_an_event_that_a_process_cannot_take_is_parked_and_all_others_are_received(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -216,6 +222,7 @@ async def test_an_event_that_correlate_cannot_take_or_that_cannot_be_read_is_par
     assert [parked.position for parked in await ParkedEvents(world.journal).all()] == [1, 2]
 
 
+@pytest.mark.slow
 async def test_a_deadline_that_fails_when_it_is_reached_is_parked_and_can_be_retried(world: World) -> None:
     broken = [True]
 
@@ -342,6 +349,7 @@ async def test_processes_that_were_not_used_for_long_leave_memory_and_are_loaded
     assert dropped == [number != 3 for number in range(10)]
 
 
+@pytest.mark.slow
 async def test_a_checkpoint_names_only_processes_with_something_to_do(world: World) -> None:
     async with world.manager().running():
         for number in range(5):

@@ -35,6 +35,7 @@ STORY = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_each_record_moves_the_time():
     async with Journal.open("memory://") as journal:

@@ -81,6 +81,7 @@ async def test_one_of_several_programs_delivers_and_another_can_take_over(journa
     assert (first.taken, second.taken) == ([Bill(1), Bill(2)], [Bill(3)])
 
 
+@pytest.mark.slow
 async def test_a_receptor_takes_over_from_one_that_stopped_responding(journal: Journal) -> None:
     clock, office, stands_still = ManualClock(), Office(), ManualClock()
     async with anyio.create_task_group() as program:
@@ -217,6 +218,7 @@ async def test_a_kill_soon_after_the_start_loses_nothing_that_the_last_run_left_
     assert sorted(taken + [command.number for command in office.taken]) == numbers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("after", "expected"), [(0, [1, 2, 3, 4]), ("now", [3, 4]), (1, [2, 3, 4])])
 async def test_a_new_receptor_starts_at_the_given_position(journal: Journal, after: Any, expected: list[int]) -> None:
     await order(journal, Ordered(1), Ordered(2))
@@ -235,6 +237,7 @@ async def test_a_start_after_the_end_of_the_journal_is_refused(journal: Journal)
         receptor(journal, after="yesterday")
 
 
+@pytest.mark.slow
 async def test_a_clean_stop_between_the_commands_of_one_event_repeats_none(journal: Journal) -> None:
     def thrice(record: RecordedEvent[Ordered]) -> list[Send]:
         return [Send(Bill(record.data.number + part), to="ledger") for part in range(3)]

@@ -72,6 +72,7 @@ async def test_a_retry_that_fails_leaves_the_command_parked(journal: Journal) ->
     assert len(await carrying.parked()) == 1
 
 
+@pytest.mark.slow
 async def test_a_repeated_parking_or_rejection_is_recorded_once(journal: Journal) -> None:
     await order(journal, Ordered(1), Ordered(2))
     for _ in range(2):
@@ -108,6 +109,7 @@ async def test_an_event_for_which_react_fails_is_parked_and_the_others_are_handl
     assert any(record.exc_info for record in caplog.records)
 
 
+@pytest.mark.slow
 async def test_a_parked_event_is_retried_from_elsewhere_while_the_receptor_runs(journal: Journal) -> None:
     broken = [True]
 
@@ -131,6 +133,7 @@ async def test_a_parked_event_is_retried_from_elsewhere_while_the_receptor_runs(
     assert await ParkedEvents(journal).all() == []
 
 
+@pytest.mark.slow
 async def test_a_retry_requested_while_no_receptor_runs_happens_in_the_next_run(journal: Journal) -> None:
     await order(journal, Ordered(1), Ordered(2))
     async with receptor(journal, lambda record: ["bill it"]).running():
@@ -161,6 +164,7 @@ async def test_an_event_that_cannot_be_read_is_parked_and_the_others_are_handled
     assert [parked.stream_id for parked in await ParkedEvents(journal).all()] == ["elsewhere", "elsewhere"]
 
 
+@pytest.mark.slow
 async def test_a_parked_command_is_listed_and_retried_or_skipped_from_elsewhere(journal: Journal) -> None:
     office = Office([OSError("unplugged")] * 2)
     async with receptor(journal, deliver=office, attempts=1).running():

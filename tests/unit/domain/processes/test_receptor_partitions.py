@@ -57,6 +57,7 @@ async def test_programs_share_the_partitions_and_take_over(memory_journal):
     assert [(each.name, each.partitions) for each in await followers_of(journal)] == [("billing", 4)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(1, 4), (4, 1), (4, 3)])
 async def test_another_number_is_refused_until_repartition(memory_journal, before, after):
     journal, billed, failing = memory_journal, [], ["react", "deliver"]

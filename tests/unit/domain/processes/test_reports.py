@@ -116,6 +116,7 @@ async def test_a_process_records_the_event_as_it_was_before_evolve_changed_its_l
     assert (await manager.status("a")).state == [1, 0]
 
 
+@pytest.mark.slow
 async def test_a_process_never_reacts_with_a_state_that_lacks_a_stored_event(journal: Journal, next_message):
     orders, reacted, states = journal.event_stream("a", Placed), anyio.Event(), []
     await orders.persist([Placed([1]), Placed([0])])

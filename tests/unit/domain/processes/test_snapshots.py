@@ -50,6 +50,7 @@ async def numbers(world: World) -> list[int]:
     return [summary.sequence_number for summary in await world.journal.snapshots.list_snapshots(STREAM)]
 
 
+@pytest.mark.slow
 async def test_a_process_is_folded_from_its_newest_snapshot_on(world: World) -> None:
     folded: list[OrderEvent] = []
 
@@ -72,6 +73,7 @@ async def test_a_process_is_folded_from_its_newest_snapshot_on(world: World) -> 
     assert folded == [Confirmed("17")] * 3, "once to react, once to take it up, once for the status"
 
 
+@pytest.mark.slow
 async def test_open_commands_and_deadlines_are_found_after_loading_a_snapshot(world: World) -> None:
     async def hangs(stream_id: str, command: Any, /, *, command_id: str) -> None:
         await anyio.sleep_forever()
@@ -97,6 +99,7 @@ async def test_open_commands_and_deadlines_are_found_after_loading_a_snapshot(wo
     assert (await with_snapshots.status("17")).completed
 
 
+@pytest.mark.slow
 async def test_a_parked_command_stays_parked_behind_a_snapshot(world: World) -> None:
     world.desk.failures = [RuntimeError("down")] * 2
     options = {**PLAIN, "attempts": 2}

@@ -27,6 +27,7 @@ async def reported(journal: Journal) -> Disorder:
     return follower.disorder
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_a_failed_rebuild_shows_until_one_succeeds(journal: Journal) -> None:
     listing, position = Listing(journal, replays=False), await conflict(journal)
@@ -71,6 +72,7 @@ async def test_a_view_without_rebuilds_stays_reported_until_the_order_does_not_m
         assert await reported(journal) is (Disorder.NO_REBUILD if matters else Disorder.NONE)
 
 
+@pytest.mark.slow
 def test_lag_shows_the_stored_report(tmp_path: Path) -> None:
     path = tmp_path / "journal.db"
     path.write_bytes(gzip.decompress(SAMPLE.read_bytes()))

@@ -150,6 +150,7 @@ async def test_a_parked_event_stops_only_its_partition(journal):
     assert [each.waiting_since for each in await followers_of(journal)] == [None]
 
 
+@pytest.mark.slow
 async def test_an_unreadable_event_parks_only_its_partition(memory_journal):
     journal, sent = memory_journal, []
     await journal.event_stream(STREAMS[1], UntypedEvent).persist(UntypedEvent("projection-test-counted", {"n": "x"}))
@@ -183,6 +184,7 @@ async def test_another_number_is_refused_until_repartition(memory_journal, befor
     assert [(each.name, each.partitions, each.parked) for each in await followers_of(journal)] == [("mails", after, [])]
 
 
+@pytest.mark.slow
 async def test_a_skipped_event_stays_skipped_after_repartition(memory_journal):
     journal, sent = memory_journal, []
     await count(journal, range(4))
@@ -307,6 +309,7 @@ async def test_a_damaged_event_is_parked_once_and_can_be_skipped(folder_in_memor
             assert sorted(sent) == [0, 2, 3, 4, 5, 6, 7]
 
 
+@pytest.mark.slow
 async def test_repartition_waits_once_for_all_partitions_of_a_dead_process(memory_journal, monkeypatch):
     class Looking(ManualClock):
         """Time passes only while the process waits for a turn."""

@@ -76,6 +76,7 @@ async def test_a_view_of_another_journal_has_seen_nothing_before_a_run_too(journ
     assert (status.position, status.lag) == (0, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 3])
 async def test_a_view_that_has_seen_events_that_a_restored_journal_lacks_is_rebuilt(tmp_path: Path, lost):
     target = InMemory(list)
@@ -167,6 +168,7 @@ async def test_offsets_elsewhere_are_refused_for_another_journal_even_if_it_is_l
         assert await send_mails(journal, offsets_elsewhere, 9) == [9]
 
 
+@pytest.mark.slow
 async def test_offsets_elsewhere_are_refused_after_a_restore_even_if_the_journal_has_grown(
     offsets_elsewhere, tmp_path: Path
 ):
@@ -243,6 +245,7 @@ async def test_a_projection_that_another_process_runs_can_be_waited_for(journal)
         assert (await waits.status()).lag == 0
 
 
+@pytest.mark.slow
 async def test_two_programs_run_an_at_least_once_projection_one_at_a_time_and_the_other_takes_over(journal):
     sent, clock = [], ManualClock()
     stream = journal.event_stream("a", Happened)
@@ -338,6 +341,7 @@ async def test_a_kill_repeats_at_most_the_event_that_was_being_handled(journal):
     assert sent == [(1, 0), (2, 1), (3, 2)]
 
 
+@pytest.mark.slow
 async def test_a_projection_waits_while_a_service_is_unavailable(journal, caplog):
     clock, target = ManualClock(), InMemory(list)
     away = [ConnectionRefusedError("away")] * 300

@@ -35,6 +35,7 @@ async def journal(anyio_backend):
         yield journal
 
 
+@pytest.mark.slow
 async def test_events_go_to_the_handlers_of_their_classes_in_order(journal):
     view = InMemory(list)
     projection = Projection("seen", journal, view)

@@ -73,6 +73,7 @@ def total(bookings: Bookings) -> int:
     return sum(amount for _, amount in bookings)
 
 
+@pytest.mark.slow
 async def test_views_are_equal_at_every_site(sites: Any) -> None:
     journals, repositories = sites
     await withdraw_at_the_same_time(journals, repositories)
@@ -120,6 +121,7 @@ async def test_events_without_a_handler_decide_too_which_others_are_accepted(sit
         assert target.view == []
 
 
+@pytest.mark.slow
 async def test_a_live_view_is_put_in_order_when_concurrent_events_arrive(sites: Any) -> None:
     journals, repositories = sites
     targets, clock = [InMemory[Bookings](list) for _ in journals], ManualClock()
@@ -141,6 +143,7 @@ async def test_a_live_view_is_put_in_order_when_concurrent_events_arrive(sites: 
         assert total(targets[0].view) == account.balance
 
 
+@pytest.mark.slow
 async def test_skipping_an_event_does_not_skip_others(sites: Any) -> None:
     journals, repositories = sites
     await withdraw_at_the_same_time(journals, repositories)

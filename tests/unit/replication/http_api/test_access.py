@@ -112,6 +112,7 @@ async def test_a_connection_that_sends_no_request_is_closed(monkeypatch):
             await idle.receive()
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_its_response_is_disconnected(monkeypatch):
     monkeypatch.setattr(access, "SENDING_SECONDS", 0.05)
     large = UntypedEvent("Said", {"text": "x" * 700_000})
@@ -137,6 +138,7 @@ NO_REQUESTS = {
 }
 
 
+@pytest.mark.slow
 async def test_invalid_requests_are_rejected_and_logged_in_few_lines_without_a_traceback(caplog):
     async with served() as (host, port):
         for request in NO_REQUESTS.values():
@@ -245,6 +247,7 @@ async def test_missing_pages_are_reported_in_json():
             assert set(response.headers["Allow"].split(",")) == {"GET", "HEAD"}
 
 
+@pytest.mark.slow
 async def test_every_route_answers_head_as_it_answers_get():
     async with api() as berlin:
         await berlin.do("k", "GCounter", "increment")

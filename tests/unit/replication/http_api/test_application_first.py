@@ -43,6 +43,7 @@ async def listed(page, **search):
     return [(each["process_id"], each["state"]) for each in found["processes"]]
 
 
+@pytest.mark.slow
 async def test_own_streams_are_hidden_only_on_request(page, monkeypatch):
     async def streams(**search):
         return [each["stream_id"] for each in (await page.get("/ui/data/streams", **search))["streams"]]
@@ -61,6 +62,7 @@ async def test_own_streams_are_hidden_only_on_request(page, monkeypatch):
     assert (await page.get("/ui/data/events/1", hide_own=1))["neighbours"]["next"] == 4
 
 
+@pytest.mark.slow
 async def test_a_process_is_listed_under_its_present_state(page):
     for events, state in (
         ([RECEIVED], "waiting"),

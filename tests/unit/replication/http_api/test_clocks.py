@@ -18,6 +18,7 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.mark.slow
 async def test_a_clock_that_jumps_is_reported_and_misleads_only_its_own_node(caplog):
     async with two_apis() as (berlin, lisbon):
         await berlin.do("visits", "GCounter", "increment", replicas="all", expires_after=3600)

@@ -267,6 +267,7 @@ async def test_feeds_end_with_the_server():
         assert (await response.content.read()).strip() == b""
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_is_left_behind(monkeypatch):
     monkeypatch.setattr(feeds, "READING_SECONDS", 0.05)
     async with api() as berlin:

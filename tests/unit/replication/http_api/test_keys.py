@@ -121,6 +121,7 @@ async def test_a_counter_that_may_not_fall_below_zero_conflicts():
         assert await berlin.value("stock") == 3
 
 
+@pytest.mark.slow
 async def test_rights_are_transferred_to_a_log_or_a_member_of_the_cluster():
     async with two_apis() as (berlin, lisbon):
         await lisbon.do("visits", "GCounter", "increment", replicas="all")

@@ -29,6 +29,7 @@ async def fill(api, key="list", *items):
         await api.do(key, "RGA", "append", item)
 
 
+@pytest.mark.slow
 async def test_an_index_follows_the_item_that_the_client_saw():
     async with api() as berlin:
         await fill(berlin, "list", "bread", "milk")
@@ -97,6 +98,7 @@ async def test_a_deletion_that_may_mean_another_item_is_refused(crdt_type, is_in
         await do("delete", 0)
 
 
+@pytest.mark.slow
 async def test_a_move_that_may_mean_another_item_is_refused():
     async with api() as berlin:
         await fill(berlin, "list", "a", "b", "c")

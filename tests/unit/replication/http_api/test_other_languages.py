@@ -22,6 +22,7 @@ async def next_changes(response):
     return json.loads(line)["changes"]
 
 
+@pytest.mark.slow
 async def test_a_feed_counts_changes_of_texts_in_utf_16_units():
     def write(title, edit):
         def change(page):

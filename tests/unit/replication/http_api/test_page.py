@@ -23,6 +23,7 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.mark.slow
 async def test_every_curl_example_in_the_readme_gets_the_response_shown():
     assert len(COMMANDS) == 5
     version = ""

@@ -86,6 +86,7 @@ async def test_the_version_of_an_empty_value_lets_only_one_client_create_a_key()
         assert [await status(berlin, "POST", "/keys/k", tag, **INCREMENT) for _ in range(2)] == [200, 412]
 
 
+@pytest.mark.slow
 async def test_a_star_does_not_say_which_item_an_index_means():
     async with api() as berlin:
         await berlin.do("k", "RGA", "append", "bread")
@@ -95,6 +96,7 @@ async def test_a_star_does_not_say_which_item_an_index_means():
         assert await status(berlin, "POST", "/keys/k", "*", type="RGA", method="delete", arguments=[0]) == 409
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["GET", "HEAD", "POST", "DELETE"])
 async def test_every_method_of_a_key_reads_the_header_in_the_same_way(method):
     body = INCREMENT if method == "POST" else {}

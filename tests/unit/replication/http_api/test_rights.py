@@ -81,6 +81,7 @@ async def status(berlin, path, method="GET", **headers):
         return response.status
 
 
+@pytest.mark.slow
 async def test_every_route_declares_its_right_and_few_are_open():
     async with shop() as berlin:
         routes = list(berlin.client.app.router.routes())
@@ -118,6 +119,7 @@ async def test_each_token_reaches_the_routes_of_its_rights(caller):
             assert (await status(berlin, url, route.method, **bearer(caller)) != 403) == is_allowed, (route, url)
 
 
+@pytest.mark.slow
 async def test_every_route_with_a_name_refuses_one_outside_the_prefix_whether_or_not_it_exists():
     async with shop() as berlin:
         for name in ("secret/a", "secret/missing", "shop", "calliope:job"):
@@ -363,6 +365,7 @@ def test_a_file_has_a_token_with_its_rights_on_each_line(tmp_path):
     assert access_of(None, str(file), (), None), "a file without tokens must not open the API"
 
 
+@pytest.mark.slow
 async def test_the_api_works_as_a_sub_application():
     async with api() as berlin:
         parent = web.Application()

@@ -21,6 +21,7 @@ async def texts(api, path="/streams/room/events", **parameters):
     return [event["data"]["text"] for event in (await api.get(path, **parameters))["events"]]
 
 
+@pytest.mark.slow
 async def test_an_event_is_appended_and_read_with_its_place_and_context():
     async with api() as berlin:
         appended = await berlin.post(
@@ -109,6 +110,7 @@ async def test_a_writer_learns_of_events_that_it_had_not_observed():
         assert refused["actual"] == {here: 2, there: 2}
 
 
+@pytest.mark.slow
 async def test_an_append_is_answered_when_the_requested_number_of_replicas_hold_it():
     async with two_apis() as (berlin, lisbon):
         for count in (2, "all", "majority"):
@@ -197,6 +199,7 @@ async def test_pages_name_the_start_of_the_next_one():
         assert ([stream["stream_id"] for stream in rest["streams"]], rest["next"]) == (["room-b", "room-c"], None)
 
 
+@pytest.mark.slow
 async def test_a_page_is_bounded_in_bytes():
     async with api() as berlin:
         large = UntypedEvent("Said", {"text": "x" * 700_000})

@@ -55,6 +55,7 @@ async def test_a_key_is_deleted_when_its_time_has_passed():
         assert await names(a) == ["cart", "other"], "the time was for the former value"
 
 
+@pytest.mark.slow
 async def test_the_time_can_be_changed_or_taken_back():
     async with running() as a:
         wall = Wall(a)

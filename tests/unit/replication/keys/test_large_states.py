@@ -49,6 +49,7 @@ async def fill(a):
     await a.replicator.update("large", PatientSet, lambda value: [value.add(element) for element in ELEMENTS])
 
 
+@pytest.mark.slow
 async def test_a_large_state_is_stored_while_other_keys_are_used():
     async with running() as a:
         await fill(a)
@@ -58,6 +59,7 @@ async def test_a_large_state_is_stored_while_other_keys_are_used():
         assert read == set(ELEMENTS)
 
 
+@pytest.mark.slow
 async def test_changes_during_the_checkpoint_of_a_large_state_are_kept():
     async with running() as a:
         await fill(a)
@@ -75,6 +77,7 @@ async def test_changes_during_the_checkpoint_of_a_large_state_are_kept():
         assert await value_of(a, "large", PatientSet) == {*ELEMENTS, "news"}
 
 
+@pytest.mark.slow
 async def test_a_newcomer_takes_a_large_state_over_while_other_keys_are_used():
     async with running() as a, running(log_id="b~01") as b:
         PatientSet.turn.set()
@@ -84,6 +87,7 @@ async def test_a_newcomer_takes_a_large_state_over_while_other_keys_are_used():
         assert await value_of(b, "large", PatientSet) == set(ELEMENTS)
 
 
+@pytest.mark.slow
 async def test_two_large_states_are_joined():
     async with running() as a, running(log_id="b~01") as b:
         PatientSet.turn.set()

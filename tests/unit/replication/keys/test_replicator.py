@@ -70,6 +70,7 @@ async def test_two_tasks_with_values_of_their_own_lose_nothing():
         assert one.value == await value_of(a, "cart", ORSet) == {"milk", "bread"}
 
 
+@pytest.mark.slow
 async def test_many_tasks_share_commits_and_lose_nothing():
     async with running() as a:
 
@@ -98,6 +99,7 @@ async def test_many_tasks_that_share_one_value_lose_nothing():
         assert visits.value == await value_of(a, "visits", GCounter) == 20
 
 
+@pytest.mark.slow
 async def test_one_update_of_many_operations_is_one_change():
     async with running() as a:
         await a.replicator.update("cart", ORSet, lambda cart: [cart.add(n) for n in range(20_000)])

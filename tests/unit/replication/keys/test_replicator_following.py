@@ -261,6 +261,7 @@ async def changes_of(source, replica, steps):
 NEW = (((), 0, 1),)
 
 
+@pytest.mark.slow
 async def test_a_new_key_has_changes_however_many_keys_came_before_it(monkeypatch):
     monkeypatch.setattr("replication.keys.following.updates.REMEMBERED_MAX", 2)
     async with running() as a:

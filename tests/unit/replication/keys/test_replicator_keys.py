@@ -36,6 +36,7 @@ async def test_keys_in_both_stored_states_and_later_operations_are_listed_once()
         assert await names(a) == ["a", "b", "c", "f", "g"]
 
 
+@pytest.mark.slow
 async def test_keys_that_wait_for_a_checkpoint_are_listed_without_their_states():
     store = await new_store()
     async with running(store) as a:

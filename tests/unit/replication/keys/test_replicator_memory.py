@@ -55,6 +55,7 @@ async def test_more_entries_than_memory_holds_are_received():
         assert len(await names(b)) == 150
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "waits"), [(90, False), (300, True)])
 async def test_a_start_reads_what_an_interrupted_checkpoint_has_left_without_waiting_for_one(count, waits):
     store = await new_store()
@@ -67,6 +68,7 @@ async def test_a_start_reads_what_an_interrupted_checkpoint_has_left_without_wai
     assert waits or replicator._keys.behind.byte_count > 60_000
 
 
+@pytest.mark.slow
 async def test_the_cache_is_bounded_by_number_and_by_bytes():
     async with running(cached_keys_max=5, cached_bytes_max=20_000) as a:
         for number in range(50):
@@ -144,6 +146,7 @@ async def test_a_key_that_is_about_to_be_updated_stays_in_the_cache():
         assert a.replicator.cached_keys == 1
 
 
+@pytest.mark.slow
 async def test_keys_that_were_never_stored_are_not_looked_up_one_by_one():
     source = await new_store("a~01")
     async with running(source) as a:

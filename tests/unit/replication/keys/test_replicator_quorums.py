@@ -78,6 +78,7 @@ async def test_a_no_op_on_an_unknown_key_meets_every_quorum_and_writes_nothing()
         assert a.journal.store.vector == before
 
 
+@pytest.mark.slow
 async def test_a_no_op_update_is_acknowledged_once_a_quorum_holds_the_state_it_saw():
     async with cluster("a", "b", "c") as (network, a, b, c):
         isolate(network, c, a, b)
@@ -245,6 +246,7 @@ async def test_a_quorum_read_right_after_a_restart_sees_the_writes_made_meanwhil
 # Abandoned waits --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_cancelled_waits_leave_nothing_in_memory():
     async with cluster("a", "b") as (network, a, b):
         isolate(network, a, b)

@@ -28,6 +28,7 @@ async def increment(replica, key="visits", n=1):
     await replica.replicator.update(key, GCounter, lambda visits: visits.increment(n))
 
 
+@pytest.mark.slow
 async def test_a_new_replica_receives_states():
     async with two_replicas() as (a, b):
         for number in range(30):

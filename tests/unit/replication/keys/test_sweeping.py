@@ -48,6 +48,7 @@ async def test_keys_that_waited_at_a_restart_are_found_some_time_after_it():
         assert await are_tidy(replica, "x", "y") == [True, True]
 
 
+@pytest.mark.slow
 async def test_a_sweep_is_slow_happens_once_and_skips_types_that_are_always_tidy():
     store = await new_store()
     await leave_untidy(store, *(f"key {number}" for number in range(100)))

@@ -255,6 +255,7 @@ async def test_an_invalid_change_can_be_skipped_for_good_but_not_the_next_one():
             await value_of(reader, "cart", ORSet)
 
 
+@pytest.mark.slow
 async def test_a_stored_sample_of_skipped_changes_opens():
     sample = json.loads((Path(__file__).parents[3] / "data/stored/skipped-changes-1.json").read_text())
     source, store = ORSet("w~01"), await new_store()
@@ -274,6 +275,7 @@ async def test_a_log_cannot_skip_its_own_change_because_it_would_use_its_counter
                 await downgraded.replicator.skip_unreadable("lot")
 
 
+@pytest.mark.slow
 async def test_an_expired_key_keeps_its_time_until_a_program_can_delete_it(caplog):
     source = BIDS[2]("w~01")
     with release(1):

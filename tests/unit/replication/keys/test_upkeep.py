@@ -191,6 +191,7 @@ async def test_earlier_runs_leave_the_log_as_far_as_a_member_that_is_always_behi
     assert 8 <= store.floor["a~01"] <= 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fact", [b"\xc1", b"\x91\x01", msgspec.msgpack.encode([[10**9, {}, 10**9]])])
 async def test_a_wrong_fact_loses_nothing(fact):
     store = await new_store()
@@ -203,6 +204,7 @@ async def test_a_wrong_fact_loses_nothing(fact):
     assert store.floor
 
 
+@pytest.mark.slow
 def test_the_fact_stays_small_while_a_member_is_away_for_long():
     stretches = LogStretches(0, VersionVector())
     for position in range(1, 20_001):

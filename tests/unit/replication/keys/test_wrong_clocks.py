@@ -65,6 +65,7 @@ async def test_no_reader_gets_a_key_whose_time_has_passed():
         assert await stored(b) == ["cart", "other"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [{"key": "cart"}, {"prefix": "c"}])
 @pytest.mark.parametrize("is_renewed", [True, False])
 async def test_a_follower_sees_a_key_disappear_and_return(selection, is_renewed):
@@ -88,6 +89,7 @@ async def test_a_follower_sees_a_key_disappear_and_return(selection, is_renewed)
         tasks.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("members", "clocks", "is_deleted"),
     [
@@ -107,6 +109,7 @@ async def test_another_replica_deletes_a_key_only_if_the_clocks_of_a_majority_ag
         assert await stored(b) == ([] if is_deleted else ["cart"])
 
 
+@pytest.mark.slow
 async def test_a_majority_leaves_the_deletion_to_a_living_setter_whose_clock_it_does_not_know():
     async with expiring_cart(alive="ac") as (_, b, wall, peers):
         b.replicator.clocks.hear("c", START)
@@ -123,6 +126,7 @@ async def test_an_update_is_refused_if_most_known_clocks_disagree_that_the_key_h
             await add(b, "cart")
 
 
+@pytest.mark.slow
 async def test_a_replica_that_is_cut_off_keeps_a_key_that_was_renewed_elsewhere():
     async with expiring_cart() as (a, b, wall, peers):
         b.replicator.clocks.hear("c", START)
@@ -135,6 +139,7 @@ async def test_a_replica_that_is_cut_off_keeps_a_key_that_was_renewed_elsewhere(
         assert await names(b) == ["cart"]
 
 
+@pytest.mark.slow
 async def test_a_clock_that_jumps_ahead_does_not_delete_the_keys_of_its_own_replica():
     async with expiring_cart() as (_, b, wall, peers):
         b.replicator.clocks.hear("a", START)
@@ -161,6 +166,7 @@ async def test_an_update_is_refused_if_only_one_clock_says_that_the_key_has_expi
         assert await value_of(b, "cart", GCounter) == 1
 
 
+@pytest.mark.slow
 async def test_callers_that_write_an_expired_key_anew_lose_no_concurrent_update():
     async with expiring_cart() as (a, b, wall, peers):
         b.replicator.clocks.hear("a", START)
@@ -176,6 +182,7 @@ async def test_callers_that_write_an_expired_key_anew_lose_no_concurrent_update(
         assert await value_of(a, "cart", ORSet) == await value_of(b, "cart", ORSet) == {0, 1, 2, 3}
 
 
+@pytest.mark.slow
 async def test_a_new_time_does_not_bring_back_a_key_that_has_expired():
     async with expiring_cart() as (_, b, wall, _):
         b.replicator.clocks.hear("a", START)

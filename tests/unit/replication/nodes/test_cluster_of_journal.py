@@ -83,6 +83,7 @@ async def test_an_offline_node_reads_its_journal_and_dials_nothing(tablet, optio
             node.add_peer("127.0.0.1:1")
 
 
+@pytest.mark.slow
 async def test_a_journal_that_has_worked_alone_joins_any_cluster(tmp_path):
     for options in ({}, {"cluster": "acme"}):
         async with Node.open(tmp_path / "a.db", replica_id="a", **options) as node:

@@ -98,6 +98,7 @@ def test_a_file_that_another_node_holds_is_an_error_message(tmp_path):
     assert (result.exit_code, "another node runs on" in result.stderr) == (1, True)
 
 
+@pytest.mark.slow
 def test_a_file_records_which_replica_owns_it(tmp_path):
     async def use() -> None:
         async with Node.open(tmp_path / "used.db", replica_id="berlin") as node:

@@ -11,6 +11,7 @@ from tests.unit.replication.http_api.http_nodes import MemoryNetwork, node_of
 pytestmark = pytest.mark.anyio
 
 
+@pytest.mark.slow
 async def test_a_replica_whose_disk_is_full_for_a_moment_blames_no_peer_and_catches_up(monkeypatch, caplog):
     monkeypatch.setattr(persist_lane, "RETRY_SECONDS", 0.01)
     async with MemoryNetwork() as network, node_of(network, "a") as a, node_of(network, "b", ("a",)) as b:

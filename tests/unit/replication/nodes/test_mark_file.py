@@ -123,6 +123,7 @@ async def test_a_lost_mark_costs_one_log(watch, home, tmp_path, left):
     assert first != await walk(watch(), 1) == await walk(watch(), 1)
 
 
+@pytest.mark.slow
 async def test_commits_do_not_wait_for_the_mark_file(watch, monkeypatch):
     flushes = []
     monkeypatch.setattr(mark_file, "_flush", flushes.append)
@@ -173,6 +174,7 @@ async def test_a_second_node_runs_without_a_mark_file_that_is_in_use(watch, tmp_
     assert await walk(watch(), 1) == first
 
 
+@pytest.mark.slow
 async def test_a_node_does_not_start_if_its_mark_file_cannot_say_that_it_runs(watch, monkeypatch):
     await walk(watch(), 1)
     monkeypatch.setattr(mark_file, "_flush", fail)
@@ -180,6 +182,7 @@ async def test_a_node_does_not_start_if_its_mark_file_cannot_say_that_it_runs(wa
         await walk(watch(), 1)
 
 
+@pytest.mark.slow
 async def test_a_mark_file_that_cannot_be_written_at_the_stop_is_reported(watch, monkeypatch, caplog):
     async with watch():
         monkeypatch.setattr(mark_file, "_flush", fail)

@@ -38,6 +38,7 @@ async def test_an_address_in_use_is_one_error_and_leaves_the_file_free(tmp_path)
         assert node.address.startswith("127.0.0.1:")
 
 
+@pytest.mark.slow
 async def test_one_node_holds_a_file(tmp_path):
     async with Node.open(tmp_path / "a.db", replica_id="a"):
         with pytest.raises(JournalBusyError, match="another node runs on"):
@@ -45,6 +46,7 @@ async def test_one_node_holds_a_file(tmp_path):
                 pass
 
 
+@pytest.mark.slow
 async def test_a_file_is_held_under_all_of_its_names(tmp_path):
     (tmp_path / "link.db").symlink_to(tmp_path / "a.db")
     async with Node.open(tmp_path / "a.db", replica_id="a"):
@@ -176,6 +178,7 @@ async def test_a_lone_node_is_the_only_member_of_its_cluster():
             await node.replicator.update("cart", ORSet, lambda cart: cart.add("tea"), replicas=2, timeout=0.01)
 
 
+@pytest.mark.slow
 async def test_a_member_that_is_away_lags_by_what_it_misses_until_it_is_back():
     async with MemoryNetwork() as network, node_of(network, "berlin") as berlin:
         async with node_of(network, "lisbon", ("berlin",)) as lisbon:

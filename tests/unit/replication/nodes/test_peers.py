@@ -103,6 +103,7 @@ async def test_a_removed_replica_reports_its_removal(network, tmp_path, caplog):
             await value_of(a, 3)
 
 
+@pytest.mark.slow
 async def test_a_message_that_arrives_while_a_node_closes_raises_no_error(network, tmp_path):
     class Late:
         """A connection that still has a message when the engine has stopped: its peer lacks everything."""

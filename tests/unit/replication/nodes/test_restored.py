@@ -133,6 +133,7 @@ async def test_a_backup_of_an_open_journal_from_before_a_peer_was_added_loses_no
     assert await steps_after_meeting(watch, home) == [111, 111]
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_alone_begins_a_log_after_a_reboot(tmp_path):
     first = await walk(tmp_path / "watch.db", 1)
     reboot()
@@ -164,6 +165,7 @@ async def test_only_the_original_continues_the_log_while_a_copy_runs_too(tmp_pat
     assert logs["watch"] == first != logs["copy"]
 
 
+@pytest.mark.slow
 async def test_an_entry_is_not_committed_while_the_earlier_mark_still_counts(tmp_path, monkeypatch):
     def refuse(mark):
         raise PermissionError("Permission denied")

@@ -104,6 +104,7 @@ async def test_nodes_report_twins_that_meet_only_through_others(peers, writes, c
     assert "two running nodes have the replica id 'worker'" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_node_that_returns_with_an_empty_journal_is_no_twin(caplog):
     async with MemoryNetwork() as network, node_at(network, "hub") as hub:
         for jobs in range(3):

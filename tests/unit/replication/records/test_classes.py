@@ -57,6 +57,7 @@ class OfPydanticDataclass:
     notes: Annotated[str, Text] = ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [OfAttrs, OfMsgspec, OfPydantic, OfPydanticDataclass])
 async def test_classes_of_each_library_are_collections(tmp_path, kind):
     async with alone(tmp_path, kind) as (_, _, things):
@@ -164,6 +165,7 @@ def test_a_class_that_records_cannot_keep_is_refused(kind, message):
         Shape(kind)
 
 
+@pytest.mark.slow
 async def test_a_frozen_class_is_changed_with_replace(tmp_path):
     async with alone(tmp_path, Point) as (_, _, things):
         record_id = await things.insert(Point(1))
@@ -171,6 +173,7 @@ async def test_a_frozen_class_is_changed_with_replace(tmp_path):
         assert await things.get(record_id) == Point(2)
 
 
+@pytest.mark.slow
 async def test_replace_takes_an_equal_value_for_no_change(tmp_path):
     kind = make_dataclass("Holder", [("weight", float), ("sizes", frozenset[int])])
     was, equal, later = kind(1.0, frozenset([0, 8])), kind(1, frozenset([8, 0])), kind(2.0, frozenset())

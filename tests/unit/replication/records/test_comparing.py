@@ -129,12 +129,14 @@ async def test_a_condition_finds_what_it_says(visits):
     assert await visits.records.sql(query) == [("2026-02-28", "2026-02-28 23:00:00")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("where", "values"), REFUSED)
 async def test_times_of_two_kinds_are_refused(visits, where, values):
     with pytest.raises(ValueError, match="cannot be compared"):
         await visits.things.find(where, **values)
 
 
+@pytest.mark.slow
 async def test_equality_with_none_is_refused(visits):
     with pytest.raises(ValueError, match="write IS :v"):
         await visits.things.find("name != :v", v=None)
@@ -149,6 +151,7 @@ class Wrapped(pydantic.BaseModel):
     more: Open
 
 
+@pytest.mark.slow
 async def test_root_models_and_extra_fields_are_queried_as_their_json(tmp_path):
     async with alone(tmp_path, Wrapped) as (_, _, things):
         await things.insert(Wrapped(days=[DAY], more=Open(size=1)))
@@ -157,6 +160,7 @@ async def test_root_models_and_extra_fields_are_queried_as_their_json(tmp_path):
             await things.find("days ->> 0 = :at", at=TEN)
 
 
+@pytest.mark.slow
 def test_like_is_that_of_sqlite_for_ascii():
     own, plain = apsw.Connection(":memory:"), apsw.Connection(":memory:")
     use_all_letters(own)

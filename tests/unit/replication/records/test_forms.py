@@ -22,6 +22,7 @@ class Login(pydantic.BaseModel):
     passwords: list[pydantic.SecretStr]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["insert", "get", "find"])
 @pytest.mark.parametrize("copied", [lambda shown: shown, copy, lambda shown: replace(shown, parts=[*shown.parts])])
 async def test_a_change_that_has_also_changed_the_original_is_refused(device, source, copied):
@@ -34,6 +35,7 @@ async def test_a_change_that_has_also_changed_the_original_is_refused(device, so
         await things.replace(mill, changed, was=shown)
 
 
+@pytest.mark.slow
 async def test_a_shallow_copy_whose_shared_parts_are_unchanged_is_stored(device, caplog):
     things = device.things
     mill = await things.insert(Inspection("Mill"))
@@ -60,12 +62,14 @@ async def test_without_weak_references_a_shared_change_is_warned_of(tmp_path, ca
         assert "share Basket.items" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_secret_is_refused(tmp_path):
     async with alone(tmp_path, Login) as (_, _, things):
         with pytest.raises(ValueError, match="only the stars"):
             await things.insert(Login(passwords=["hunter2"]))
 
 
+@pytest.mark.slow
 async def test_a_form_that_is_sent_twice_with_one_request_id_counts_once(device):
     things = device.things
     mill = await things.insert(shown := Inspection("Mill"))
@@ -74,6 +78,7 @@ async def test_a_form_that_is_sent_twice_with_one_request_id_counts_once(device)
     assert (await things.get(mill)).visits == 2
 
 
+@pytest.mark.slow
 async def test_a_corrected_form_with_a_used_request_id_is_refused(device):
     things = device.things
     mill = await things.insert(shown := Inspection("Mill"))
@@ -84,6 +89,7 @@ async def test_a_corrected_form_with_a_used_request_id_is_refused(device):
     assert await things.get(mill) == sent
 
 
+@pytest.mark.slow
 async def test_a_repair_can_be_repeated_with_its_request_id(device):
     things = device.things
     mill = await things.insert(Inspection("Mill"))

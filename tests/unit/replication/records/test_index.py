@@ -93,6 +93,7 @@ async def test_the_index_of_another_journal_is_corrected(tmp_path):
         assert await things.find() == {record_id: Inspection("Mill")}
 
 
+@pytest.mark.slow
 async def test_an_index_is_open_only_once(device, tmp_path):
     with pytest.raises(JournalBusyError, match="open already"):
         async with Records.open(device.node, tmp_path / "index.db"):
@@ -100,6 +101,7 @@ async def test_an_index_is_open_only_once(device, tmp_path):
     assert await device.things.find() == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["journal.db", "notes.txt", "shop.db"])
 async def test_another_file_is_never_taken_for_a_damaged_index(device, tmp_path, name):
     (tmp_path / "notes.txt").write_text("the only copy" * 100)
@@ -113,6 +115,7 @@ async def test_another_file_is_never_taken_for_a_damaged_index(device, tmp_path,
     assert (tmp_path / name).stat().st_mtime_ns == before.st_mtime_ns
 
 
+@pytest.mark.slow
 async def test_a_full_disk_fails_queries_and_ends_nothing(device, monkeypatch):
     def fail(*_, **__):
         raise apsw.FullError
@@ -147,6 +150,7 @@ async def test_rows_that_wait_for_a_shared_commit_survive_a_full_disk_and_a_clos
     await index.close()
 
 
+@pytest.mark.slow
 async def test_a_deleted_value_is_in_no_file_of_the_index(device, tmp_path):
     def is_there():
         return any(b"Secret" in path.read_bytes() for path in tmp_path.glob("index.db*"))
@@ -189,6 +193,7 @@ async def test_a_changed_default_or_validator_rebuilds_the_table(tmp_path):
             assert await records.sql("SELECT level FROM things") == rows
 
 
+@pytest.mark.slow
 async def test_closed_records_refuse_calls(tmp_path):
     async with alone(tmp_path) as (_, _, things):
         pass
@@ -196,6 +201,7 @@ async def test_closed_records_refuse_calls(tmp_path):
         await things.find()
 
 
+@pytest.mark.slow
 async def test_the_stored_sample_opens_and_takes_an_edit(tmp_path, caplog):
     with tarfile.open(Path(write_records.__file__).with_name("records-1.tar.gz")) as tar:
         tar.extractall(tmp_path, filter="data")

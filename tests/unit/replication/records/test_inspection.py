@@ -127,6 +127,7 @@ async def test_what_an_edit_has_left_of_a_deleted_record_does_not_count(both, de
         await both.anna.node.replicator.checkpoint()
 
 
+@pytest.mark.slow
 async def test_expired_keys_and_those_of_the_node_do_not_count(device, monkeypatch):
     await add(device.node, "cart", "session")
     await device.node.replicator.expire("session", 3600)

@@ -102,6 +102,7 @@ async def test_an_old_class_keeps_elements_of_a_set_that_look_equal_to_it(tmp_pa
         assert (await both.anna.things.get(record_id)).spares == {NewPart("a", 1), NewPart("a", 2), NewPart("b")}
 
 
+@pytest.mark.slow
 async def test_a_new_class_writes_no_default_that_an_edit_left_alone(tmp_path):
     async with pair(tmp_path, New, Old) as both:
         record_id = await both.ben.things.insert(Old("Mill", parts=[OldPart("a")]))
@@ -154,6 +155,7 @@ class Sorted(pydantic.BaseModel):
     numbers: Annotated[list[int], pydantic.AfterValidator(sorted)]
 
 
+@pytest.mark.slow
 async def test_a_validator_that_reorders_a_list_misplaces_no_edit(tmp_path):
     async with alone(tmp_path, Sorted) as (node, _, things):
         record_id = await things.insert(Sorted(numbers=[5, 7]))
@@ -193,6 +195,7 @@ async def test_a_bad_record_is_listed_until_it_is_replaced(device, name, crdt, c
     assert await device.things.unreadable() == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("record_id", ["", "a/'b", "242601e4-701f-4902-83c6-688c4a67ff92"])
 @pytest.mark.parametrize(
     ("crdt", "change"),
@@ -210,6 +213,7 @@ async def test_any_other_key_under_the_prefix_is_listed_until_it_is_deleted(devi
     assert await device.things.unreadable() == {}
 
 
+@pytest.mark.slow
 async def test_a_validator_that_turns_strict_leaves_no_gap_in_a_page(tmp_path):
     refused = set()
 

@@ -90,6 +90,7 @@ async def test_a_repetition_does_not_let_a_later_value_of_the_key_expire(order):
         assert (await berlin.value("n"), await times_of(berlin, "n")) == (1, {})
 
 
+@pytest.mark.slow
 async def test_a_repetition_sets_the_time_that_an_interrupted_first_attempt_did_not_set():
     async with api() as berlin:
         await berlin.post("/keys/n", **INCREMENT, request_id="r")

@@ -48,6 +48,7 @@ async def test_too_few_members_and_an_address_that_does_not_answer():
         assert address.startswith("nobody has not answered")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads", [False, True])
 async def test_a_member_that_becomes_known_during_the_wait_is_required_and_named(reads):
     async with MemoryNetwork() as network, node_of(network, "server") as server:
@@ -80,6 +81,7 @@ async def test_a_member_that_does_not_store_is_slow(monkeypatch):
         assert error.reasons[0].startswith("b is slow: it is connected, and has not confirmed")
 
 
+@pytest.mark.slow
 async def test_a_reader_that_lacks_entries_says_that_it_is_catching_up(monkeypatch):
     async with MemoryNetwork() as network, node_of(network, "a") as a, node_of(network, "b", ("a",)) as b:
         await write(a, 2)

@@ -192,6 +192,7 @@ async def test_replicas_agree_whether_or_not_the_id_arrived_before_the_repetitio
         assert (await visits(a), await visits(b)) == (3, 3)
 
 
+@pytest.mark.slow
 async def test_a_repetition_with_an_age_is_refused_until_all_members_have_answered():
     first, second = await new_store(), await new_store("b~01")
     peers = Peers(second, first)
@@ -281,6 +282,7 @@ def test_an_invalid_age_is_refused(age):
         RequestId("r", age=age)
 
 
+@pytest.mark.slow
 async def test_the_stored_sample_knows_its_ids(tmp_path):
     with tarfile.open(Path(__file__).parents[3] / "data/stored/request-ids-1.tar.gz") as sample:
         sample.extractall(tmp_path, filter="data")

@@ -122,6 +122,7 @@ async def test_a_removed_node_fails_both_probes_and_refuses_writes_but_shows_its
     assert "'b' was removed from the cluster" in result.stderr
 
 
+@pytest.mark.slow
 async def test_the_status_shows_the_members_while_the_journal_fails():
     async with api() as berlin:
         berlin.fail(StorageError("the disk is gone"))
@@ -129,6 +130,7 @@ async def test_the_status_shows_the_members_while_the_journal_fails():
     assert (result.exit_code, "member  berlin" in result.stdout, "the disk is gone" in result.stderr) == (1, True, True)
 
 
+@pytest.mark.slow
 async def test_the_status_says_what_a_silent_member_holds_back(network):
     async with node_of(network, "a") as a, api_of(a) as opened:
         async with node_of(network, "b", "a") as b:

@@ -42,6 +42,7 @@ async def test_a_device_says_at_once_that_no_address_answers_unless_it_has_a_tim
     assert await seconds_until_sync_fails(device, 7) == pytest.approx(7)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_sync_dials_at_once_and_does_not_report_an_old_failure(cluster):
     device = await cluster.start("device", "hub", listens=False)
@@ -70,6 +71,7 @@ async def test_many_calls_do_not_flood_an_address(cluster, monkeypatch):
     assert 1 <= len(dialled) <= 1 + 2 / HURRIED_SECONDS
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_sync_waits_for_a_member_whose_address_is_only_remembered(cluster):
     await cluster.form(["hub", "other"])
@@ -132,6 +134,7 @@ class Noted:
     text: str
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_events_from_before_the_first_node_are_unsynced_under_the_id_of_any_member(cluster, monkeypatch):
     store = MemoryStore()

@@ -87,6 +87,7 @@ def refuse_entries(monkeypatch, store: MemoryStore) -> None:
     monkeypatch.setattr(MemoryStore, "receive", failing)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True])
 @in_virtual_time
 async def test_a_device_without_a_network_knows_what_is_confirmed(cluster, is_killed):
@@ -168,6 +169,7 @@ async def test_a_removed_member_confirms_nothing(cluster):
     assert await unsynced(await offline_again(cluster, is_killed=True)) == {"a", "of the hub"}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_writes_under_a_former_id_stay_unsynced_although_that_id_is_a_member(cluster):
     _, device = await pair(cluster, "a")
@@ -209,6 +211,7 @@ async def test_the_other_branch_of_a_forked_log_confirms_nothing(cluster, monkey
     assert await unsynced(await offline_again(cluster)) >= {"x", "y"}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_restored_device_counts_the_writes_that_it_gets_back_as_synced(cluster):
     _, device = await pair(cluster, "a")
@@ -238,6 +241,7 @@ async def test_many_confirmations_share_a_commit_and_an_idle_node_stores_none(cl
     assert len(stored) == 1
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_full_disk_ends_nothing_and_the_confirmations_are_stored_later(cluster, monkeypatch, caplog):
     _, device = await pair(cluster, "a")
@@ -259,6 +263,7 @@ class Enrolled:
     name: Annotated[str, Personal("person")]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_confirmed_event_is_not_synced_while_its_encryption_key_has_to_be_sent(cluster):
     device = await cluster.start("device", keys=True)
@@ -272,6 +277,7 @@ async def test_a_confirmed_event_is_not_synced_while_its_encryption_key_has_to_b
     assert not await device.unsynced()
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_sync_returns_at_once_before_anything_was_written(cluster):
     await cluster.start("hub")
@@ -313,6 +319,7 @@ async def test_sync_with_a_full_disk_here_says_that_this_replica_lacks_entries(c
     assert anyio.current_time() - began < 2 * PATIENCE_SECONDS
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_stored_sample_of_confirmations_is_read(cluster):
     _, device = await pair(cluster, "a")
@@ -380,6 +387,7 @@ async def test_sync_waits_for_a_slow_link_unless_it_has_a_timeout(cluster, monke
     assert cluster.stores["hub"].vector == cluster.stores["device"].vector
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_change_of_another_member_that_arrives_during_the_call_is_not_unsynced(cluster, monkeypatch):
     hub, device = await pair(cluster, "synced")

@@ -13,6 +13,7 @@ import click
 from calliope.errors import CalliopeError, JournalFormatError
 from calliope.runtime.shown_url import without_password
 from replication.commands.output import echo, note, progress, safe
+from replication.commands.output.command_list import list_by_job
 
 FAILED, MISUSED, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141
 
@@ -85,12 +86,7 @@ class Application(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by their jobs, and then those that a program has added."""
         groups = {job: {name: summary for name, (_, summary) in group.items()} for job, group in _GROUPS.items()}
-        if added := sorted(set(self.commands).difference(*groups.values())):
-            groups["Other commands"] = {name: self.commands[name].get_short_help_str() for name in added}
-        width = max(map(len, self.commands))
-        for job, group in groups.items():
-            with formatter.section(job):
-                formatter.write_dl([(name.ljust(width), summary) for name, summary in group.items()])
+        list_by_job(self, groups, formatter)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the requested command."""

@@ -16,6 +16,7 @@ from calliope.runtime.background_tasks import single_error
 from replication.commands.journals import check_is_no_file, checked_arguments
 from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_option
 from replication.commands.output import Listing, counted, echo, format_option, log_to_terminal, note, progress
+from replication.commands.output.command_list import list_by_job
 from replication.commands.signals import received
 from replication.core.settings import Settings
 from replication.errors import SpaceError
@@ -44,7 +45,21 @@ _archives_option = click.option(
 )
 
 
-@click.group("hub")
+_JOBS = {
+    "Run the hub": ("serve", "list"),
+    "Manage spaces": ("add-space", "token", "limit", "delete-space"),
+    "Manage devices": ("add-device", "secret", "revoke"),
+    "Back up and move": ("backup", "restore", "restored", "move-out", "move-in"),
+}
+
+
+class _ByJob(click.Group):
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        jobs = {job: {name: self.commands[name].get_short_help_str() for name in names} for job, names in _JOBS.items()}
+        list_by_job(self, jobs, formatter)
+
+
+@click.group("hub", cls=_ByJob)
 def hub() -> None:
     """Serve many spaces on one port, and manage their devices.
 

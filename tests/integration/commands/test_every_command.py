@@ -57,7 +57,7 @@ USES = {
     "hub backup": "backups --data hub",
     "hub restore": "saved acme --data hub",
     "hub move-out": "acme leaving --data hub",
-    "hub move-in": "moving --data hub",
+    "hub move-in": "moving --anyway --data hub",
     "hub list": "--data hub",
     "hub restored": "acme --data hub",
     "hub delete-space": "acme --data hub --yes",

@@ -10,8 +10,7 @@ document.py     one document on a shelf: its changes, compaction, versions and d
 shelf.py        what must keep the entries of documents; journal_shelf.py keeps them in streams
 updates.py      all uses of pycrdt on updates; restoring.py makes the update that leads back to a version
 stand_ins.py    hides the values that pycrdt would change; surrogates.py makes it treat half an emoji as Yjs does
-copies.py       the `Doc` that Python gets, and its checks; originals.py keeps its values exact
-drafts.py       the copy that an `edit` block changes
+editing/        the copies that Python reads and changes
 inventory.py    which items and deletions a document has; outlines.py remembers what recent updates contain
 messages.py     the messages of y-websocket; checking.py refuses damaged updates; encoding.py has numbers and texts
 """

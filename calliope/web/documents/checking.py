@@ -15,7 +15,7 @@ from calliope.web.documents.errors import DamagedError
 CLOCK_MAX = 2**31 - 1
 """The highest clock of a client. pycrdt computes differences of clocks in 32 bits."""
 
-COLLECTED, DELETED, _JSON, _BINARY, STRING, EMBED, _FORMAT, TYPE, ANY, _DOCUMENT, SKIPPED = range(11)
+COLLECTED, DELETED, _JSON, _BINARY, STRING, EMBED, FORMAT, TYPE, ANY, _DOCUMENT, SKIPPED = range(11)
 HAS_LEFT, HAS_RIGHT, _HAS_KEY = 0x80, 0x40, 0x20
 _ELEMENT, _HOOK, _TYPE_MAX = 3, 5, 6
 _UNDEFINED, _MINUS_ZERO = 127, b"\x7d\x40"
@@ -190,8 +190,8 @@ def read_content(reader: Reader, kind: int, values: list[tuple[Form, int, int]] 
                 values.append(("plain", start, reader.index))
     elif kind == _BINARY:
         reader.block()
-    elif kind in (EMBED, _FORMAT):
-        if kind == _FORMAT:
+    elif kind in (EMBED, FORMAT):
+        if kind == FORMAT:
             reader.text()
         start = reader.index
         if reader.json() not in (b"null", b"true", b"{}"):  # pycrdt must see the null that ends a format

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from calliope.limits import checked_text
-from calliope.web.documents.copies import Copy
 from calliope.web.documents.document import (
     CONTENT,
     DOCUMENT_BYTES_MAX,
@@ -15,7 +14,8 @@ from calliope.web.documents.document import (
     Versioning,
     updates_in,
 )
-from calliope.web.documents.drafts import Draft
+from calliope.web.documents.editing.copies import Copy
+from calliope.web.documents.editing.drafts import Draft
 from calliope.web.documents.errors import TooLargeError
 from calliope.web.documents.shelf import Shelf
 from calliope.web.documents.updates import computed

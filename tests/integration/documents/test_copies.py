@@ -1,6 +1,7 @@
 """The copies of `read` and `edit`: they lose nothing, and other documents of pycrdt stay as they are."""
 
 import weakref
+from uuid import uuid4
 
 import pytest
 from pycrdt import Array, Doc, Map, Text, XmlElement, XmlFragment
@@ -154,3 +155,26 @@ def test_a_document_of_the_program_is_not_checked():
     doc["text"].insert_embed(index=0, value=float("nan"))
     doc["text"].insert(2, "x")
     doc["card"]["title"] += "!"
+
+
+def template_with(name="text", key="title", bold=True, image="a.png", value="ab"):
+    doc = Doc({name: (text := Text("milk")), "card": Map({key: value})}, client_id=1)
+    text.format(0, 2, {"bold": bold})
+    text.insert_embed(4, {"image": image, "width": 1})
+    return doc.get_update()
+
+
+@pytest.mark.parametrize("other", [{"name": "body"}, {"key": "head"}, {"bold": 2}, {"image": "b.png"}, {"value": "ba"}])
+async def test_any_difference_of_two_templates_with_one_id_gets_a_warning(notes, caplog, other):
+    for differences in [{}, {}, other]:
+        assert not caplog.text
+        await take(notes, template_with(**differences))
+    assert "its own client id" in caplog.text
+
+
+async def test_reading_keys_that_have_two_orders_gets_one_warning(notes, caplog):
+    keys = [uuid4().hex, "b"]  # the warning comes once in a process
+    async with notes.edit("plan") as doc:
+        doc["forms"] = Array([dict.fromkeys(keys), dict.fromkeys(reversed(keys))])
+    assert (await notes.read("plan")).get("forms", type=Array).to_py() == [dict.fromkeys(keys)] * 2
+    assert caplog.text.count("Python reads all of them in one") == 1

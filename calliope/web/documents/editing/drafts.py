@@ -2,22 +2,20 @@
 
 import logging
 import os
-import struct
 import weakref
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
-from itertools import repeat
 from typing import Any
 
-from calliope.web.documents.checking import ANY, CLOCK_MAX, COLLECTED, DELETED, STRING, end_of_value, read_place
-from calliope.web.documents.copies import CheckedCopy
-from calliope.web.documents.encoding import Reader, clocks_in, encoded_vector
+from calliope.web.documents.checking import CLOCK_MAX
+from calliope.web.documents.editing.copies import CheckedCopy
+from calliope.web.documents.editing.templates import contradicts
+from calliope.web.documents.encoding import clocks_in, encoded_vector
 from calliope.web.documents.errors import DamagedError, DocumentError
 from calliope.web.documents.inventory import Inventory, items_in
 from calliope.web.documents.outlines import outlined
-from calliope.web.documents.pieces import read_items
 from calliope.web.documents.surrogates import divided_in, with_halves_replaced
 from calliope.web.documents.updates import admitted, check_fit, is_panic, merged, missing
 
@@ -117,7 +115,7 @@ class Draft(CheckedCopy):
             *(divided_in([each]) for each in imported)
         ):
             raise DocumentError("an imported update divides an emoji; import it in an `edit` block of its own")
-        if any(_contradicts(each, stored) for each in imported):
+        if any(contradicts(each, stored) for each in imported):
             _log.warning(
                 "%r has other content under the ids of an imported update, so Yjs skips that part of the import; give "
                 "each template its own client id",
@@ -188,34 +186,6 @@ def _warn_of_orders(name: str, keys: tuple[str, ...]) -> None:
         name,
         keys,
     )
-
-
-def _contradicts(update: bytes, stored: Sequence[bytes]) -> bool:
-    """Return whether a template, which is the whole work of one client, differs from the stored items of that id."""
-    if [each.start for each in outlined(update).clocks.values()] != [0]:
-        return False
-    others = {client for each in stored for client in outlined(each).clocks} - outlined(update).clocks.keys()
-    known = missing(stored, encoded_vector(dict.fromkeys(others, CLOCK_MAX)))
-    return any(old and new and old != new for old, new in zip(_units(known), _units(update), strict=False))
-
-
-def _units(update: bytes) -> Iterator[object]:
-    """Yield what each clock of an update's only client holds, from 0 to the first gap. None: it is no longer known."""
-    clock = 0
-    for item in read_items(Reader(update)):
-        if item.clock != clock:
-            return
-        clock, reader = clock + item.length, Reader(item.data)
-        if (kind := reader.byte() & 0x1F) not in (STRING, ANY):
-            yield from repeat(None if kind in (COLLECTED, DELETED) else [kind], item.length)
-            continue
-        read_place(reader, item.data[0], item.client, item.clock, set())
-        if kind == STRING:
-            units = struct.iter_unpack("<H", reader.text().encode("utf-16-le"))
-            yield from (None if unit == 0xFFFD else unit for (unit,) in units)
-        else:
-            for _ in range(reader.number()):  # sorted, because pycrdt shuffles the keys of a template's objects
-                yield sorted(reader.take(end_of_value(item.data, reader.index) - reader.index))
 
 
 def _has_filled_subdocument(value: Any) -> bool:

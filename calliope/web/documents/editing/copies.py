@@ -14,9 +14,9 @@ from collections.abc import Callable, Sequence
 from functools import wraps
 from typing import Any
 
+from calliope.web.documents.editing.originals import Originals
 from calliope.web.documents.errors import DamagedError, DocumentError
 from calliope.web.documents.inventory import items_in
-from calliope.web.documents.originals import Originals
 from calliope.web.documents.outlines import outlined
 from calliope.web.documents.updates import compacted, load, missing
 

@@ -5,9 +5,11 @@ cannot see which item a value comes from, so an object is recognised by its keys
 """
 
 import json
+import logging
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import Any
 
 from calliope.web.documents.checking import ARRAY, OBJECT, read_value
@@ -73,7 +75,7 @@ class Originals:
         for form, start, stop in outlined(update).values:
             reader = Reader(update, start)
             if form == "plain":
-                value = _encoded(_parsed(reader), next_order)
+                value = _encoded(parsed_value(reader), next_order)
             elif form == "json":
                 rebuilt = self._rebuilt(json.loads(reader.block()), next_order, is_json=True)
                 value = block(json.dumps(rebuilt, ensure_ascii=False, separators=(",", ":")).encode())
@@ -96,6 +98,7 @@ class Originals:
     def _known_order(self, names: Iterable[str]) -> Order:
         if (keys := frozenset(names)) in self._ambiguous:
             self._guessed.add(keys)
+            _warn_of_guess(keys)
         return self._orders.get(keys) or tuple(names)
 
     def _rebuilt(self, value: Any, arrange: _Arrange, *, is_json: bool) -> Any:
@@ -109,7 +112,16 @@ class Originals:
         return value
 
 
-def _parsed(reader: Reader) -> tuple[bytes, Any]:
+@lru_cache(1024)  # once for each kind of object
+def _warn_of_guess(keys: frozenset[str]) -> None:
+    logging.getLogger("calliope.web.documents").warning(
+        "a document has objects with the keys %.200r in different orders, and Python reads all of them in one; give "
+        "such objects one order, and keep an order that varies in a list",
+        sorted(keys),
+    )
+
+
+def parsed_value(reader: Reader) -> tuple[bytes, Any]:
     """Return the first bytes of a plain value, and its parsed members."""
     start = reader.index
     if (tag := reader.byte()) not in (OBJECT, ARRAY):
@@ -118,8 +130,8 @@ def _parsed(reader: Reader) -> tuple[bytes, Any]:
         return reader.since(start), []
     members, head = range(reader.number()), reader.since(start)
     if tag == OBJECT:
-        return head, {reader.text(): _parsed(reader) for _ in members}
-    return head, [_parsed(reader) for _ in members]
+        return head, {reader.text(): parsed_value(reader) for _ in members}
+    return head, [parsed_value(reader) for _ in members]
 
 
 def _encoded(parsed: tuple[bytes, Any], arrange: _Arrange) -> bytes:

@@ -14,18 +14,18 @@ from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import Raw
 from calliope.stores.nats.mark import Place, end_of, holds
 from calliope.stores.nats.message import MessageRows
-from calliope.stores.record import StoredRecord
+from calliope.stores.record import StoredRecord, StreamKind
 
 MESSAGES_MAX = 65_536
 """The maximum number of messages after the last note whose content is remembered."""
 
-Content = tuple[str, int, int]
-"""Stream id, sequence number and timestamp of a message's first event. Together they identify the message."""
+Content = tuple[str, int, int, StreamKind]
+"""Stream id, sequence number, timestamp and kind of a message's first event. Together they identify the message."""
 
 
 def content_of(records: list[StoredRecord]) -> Content:
     """Return what distinguishes a message from another one with the same number."""
-    return records[0].stream_id, records[0].sequence_number, records[0].timestamp
+    return records[0].stream_id, records[0].sequence_number, records[0].timestamp, records[0].kind
 
 
 def moment(time: str) -> tuple[datetime, int]:
@@ -93,9 +93,17 @@ class NatsHistory:
     async def _last_unchanged(self, last: int) -> int:
         """Return the last message since the note that still has its content."""
         known = sorted(sequence for sequence in self._since if self._noted.sequence < sequence <= last)
-        if not known or await self._is_unchanged(known[-1]):
+        place = len(known)
+        if known and not await self._is_unchanged(known[-1]):
+            place = await last_that(lambda place: self._is_unchanged(known[place - 1]), 0, len(known) - 1)
+        # A replicated event may have arrived again, so only an unchanged plain one vouches for the earlier messages.
+        for index in reversed(range(place)):
+            if not await self._is_unchanged(known[index]):
+                place = index
+            elif self._since[known[index]][3] == "plain":
+                break
+        if place == len(known):
             return last
-        place = await last_that(lambda place: self._is_unchanged(known[place - 1]), 0, len(known) - 1)
         return known[place - 1] if place else self._noted.sequence
 
     async def _is_unchanged(self, sequence: int) -> bool:

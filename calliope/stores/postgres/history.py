@@ -37,6 +37,9 @@ _ROW_AT = (
     'SELECT position, sequence_number, "timestamp", event_count FROM event WHERE position >= %(position)s'
     " ORDER BY position LIMIT 1"
 )
+_REPLICATED_AT = (  # see `decode_attributes`
+    "SELECT 1 FROM event WHERE position = %(position)s AND substr(attributes, 1, 1) = decode('95', 'hex')"
+)
 
 
 class PostgresHistory:
@@ -109,12 +112,24 @@ def _last_position_left(reader: PostgresReader, marks: list[Mark], known: int) -
     def is_lost(mark: Mark) -> bool:
         return mark[0] > head or _has_successor(reader, *mark)
 
-    if not marks or not is_lost(marks[-1]):
+    first_lost = bisect_left(marks, True, key=is_lost) if marks and is_lost(marks[-1]) else len(marks)
+    if first_lost and fetched(reader.connection, _REPLICATED_AT, {"position": marks[first_lost - 1][0]}):
+        # That event may have arrived again, so it proves nothing about the earlier ones.
+        after, last = marks[0][0] - 1, marks[first_lost - 1][0]
+        rows = _newest(reader, after, last, MARKS_MAX)
+        suspects = (index for index in range(first_lost) if not _is_among(marks[index], rows))
+        first_lost = next((index for index in suspects if is_lost(marks[index])), first_lost)
+    if first_lost == len(marks):
         return min(head, known)
-    first_lost = bisect_left(marks, True, key=is_lost)
     if first_lost:
         return marks[first_lost - 1][0]
     return 0  # nothing tells where the loss starts, and readers must rather repeat events than miss them
+
+
+def _is_among(mark: Mark, rows: list[Mark]) -> bool:
+    """Return whether a marked event is in one of these rows. Each row has the mark of its last event."""
+    index = bisect_left(rows, mark[:1])
+    return any((number - (last - mark[0]), time) == mark[1:] for last, number, time in rows[index : index + 1])
 
 
 def _has_successor(reader: PostgresReader, position: int, sequence_number: int, timestamp: int) -> bool:

@@ -4,6 +4,7 @@ After a restore, or after a stream was deleted, new events get numbers that a re
 
 * The *checksum* covers the payload. It goes with its event, because a short value could be guessed from it.
 * The *stamp* covers only the time, the type and the sequence number. The journal keeps it when it removes the event.
+  For a replicated event, a bookmark adds the name of its epoch; see `calliope/streams/epochs.py`.
 
 The text is `<number>-<checksum>-<stamp>`, such as `17-9f3a01bc-5d20e7aa`. A part that is not known is left out.
 """
@@ -33,7 +34,7 @@ class Bookmark(NamedTuple):
 
     @classmethod
     def of(cls, number: int, record: RecordedEvent[object]) -> Self:
-        """Return the bookmark of a record that has this number."""
+        """Return the bookmark of a record that has this number, without an epoch."""
         return cls(number, record.checksum, stamp_of(record._record))  # noqa: SLF001 - stamps are not public
 
     @classmethod
@@ -48,6 +49,10 @@ class Bookmark(NamedTuple):
     def is_bare(self) -> bool:
         """Whether it is only a number."""
         return self.checksum is None and self.stamp is None
+
+    def in_epoch(self, name: int) -> Self:
+        """Return the bookmark with the name of an epoch in its stamp."""
+        return self if self.stamp is None else self._replace(stamp=self.stamp ^ name)
 
     def agrees_with(self, other: "Bookmark") -> bool | None:
         """Return whether both name the same event; None if they have no part to compare."""

@@ -12,15 +12,13 @@ from calliope.retention.stamps import noted_stamp
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.restoring import RESTORED_ID, last_restore
+from calliope.streams.epochs import FIRST, bookmark_of, load_epochs
 from calliope.streams.reading import UNDECODED, stored_source
 
 _UNCHECKED = (
-    "%s continues after an event that journal %s cannot compare, because it is removed or damaged. If this journal went"
-    " back to a copy of its files or to a dump after that event was read, rebuild or reload what was read from it"
-)
-_REPEATED = (
-    "%s continues after an event that journal %s may have received again after a restore, and after other events than"
-    " before. If that event was read before the restore, rebuild or reload what was read from this journal"
+    "%s continues after an event that journal %s cannot compare, because it is removed or damaged, or its epoch is not"
+    " known. If this journal went back to a copy of its files or to a dump after that event was read, rebuild or reload"
+    " what was read from it"
 )
 
 _logger = logging.getLogger(__name__)
@@ -28,7 +26,10 @@ _logger = logging.getLogger(__name__)
 
 async def bookmark_at(reader: WholeReader, position: int) -> Bookmark:
     """Return the bookmark of the event at a position, also of a removed one; a bare one if it is unknown or damaged."""
-    return (await _event_at(reader, position))[0]
+    found, record = await _event_at(reader, position)
+    if record is not None:
+        return await bookmark_of(reader, position, RecordedEvent(record, None, ""))
+    return found if found.is_bare else found.in_epoch((await load_epochs(reader)).name_at(position))
 
 
 async def _event_at(reader: WholeReader, position: int) -> tuple[Bookmark, StoredRecord | None]:
@@ -50,7 +51,7 @@ async def is_same_event(reader: WholeReader, seen: Bookmark, title: str, restore
     """Return whether the event at a position is or was the one that a bookmark names.
 
     A removed event that cannot be compared counts, with a warning, unless a known restore may have replaced it.
-    An equal event does not count if a restore has lost it since it was read; see `may_follow`.
+    An equal event does not count if a restore has lost it since it was read.
 
     Args:
         reader: the journal.
@@ -60,8 +61,8 @@ async def is_same_event(reader: WholeReader, seen: Bookmark, title: str, restore
     """
     position = seen.number
     found, record = await _event_at(reader, position)
-    if (agrees := seen.agrees_with(found)) is not None:
-        return agrees and await may_follow(reader.wrapped, position, record, title, restore)
+    if (agrees := await _agrees(reader, seen, found, record, title)) is not None:
+        return agrees and (restore is None or await _is_kept(reader.wrapped, position, record, restore))
     try:
         is_removed = await may_be_removed(reader.wrapped, position)
     except CorruptRecordError:
@@ -72,33 +73,36 @@ async def is_same_event(reader: WholeReader, seen: Bookmark, title: str, restore
     return False
 
 
-async def may_follow(
-    store: EventStore, position: int, record: StoredRecord | None, title: str, restore: str | None = None
-) -> bool:
-    """Return whether a reader may continue after an event that equals its last one. If in doubt, warn and allow it.
+async def agrees_at(reader: WholeReader, position: int, seen: Bookmark, title: str) -> bool | None:
+    """Return whether a bookmark with any number names the event at a position; None if they cannot be compared."""
+    return await _agrees(reader, seen, *await _event_at(reader, position), title)
 
-    An event that keeps its time, as a replicated one does, can return to its position after a restore. The events
-    before it may then be others. `record` is None if it was removed; the other arguments are those of `is_same_event`.
-    """
-    is_replicated = record is not None and bool(record.writer)
-    if restore is None and not is_replicated:  # saves a read for each condition; an import warns by itself
+
+async def _agrees(
+    store: EventStore, seen: Bookmark, found: Bookmark, record: StoredRecord | None, title: str
+) -> bool | None:
+    """Compare a reader's bookmark with one that has no epoch. `record` is None if it was removed."""
+    agrees, has_checksums = seen.agrees_with(found), None not in (seen.checksum, found.checksum)
+    if agrees is None or (has_checksums and not agrees):
+        return agrees
+    epoch = 0 if seen.stamp is None or found.stamp is None else seen.stamp ^ found.stamp
+    if not epoch and (record is None or not record.writer):
         return True
-    last = await last_restore(store)
-    if last.has_kept(position, restore or ""):
-        return True
-    note = await store.load_snapshot(RESTORED_ID, through=0)
-    is_older = note is not None and record is not None and record.timestamp <= note.timestamp
-    if restore is not None and note is not None and position > last.position:
-        # A newer event of this journal was read by a worker that ran on while its database moved.
-        return not (record is None or is_older or is_replicated)
-    if is_replicated and (is_older or note is None):
-        _warn_of_repeated(title, store.journal_id)
+    is_kept = (await load_epochs(store)).has_kept(found.number, epoch or FIRST)
+    if is_kept or (epoch and (is_kept is False or not has_checksums)):
+        return is_kept
+    warn_of_uncompared(title, store.journal_id)  # the epoch is forgotten, or an earlier release made the bookmark
     return True
 
 
-@lru_cache(1_024)
-def _warn_of_repeated(title: str, journal_id: str) -> None:
-    _logger.warning(_REPEATED, title, journal_id)
+async def _is_kept(store: EventStore, position: int, record: StoredRecord | None, restore: str) -> bool:
+    """Return whether no recorded restore has lost a position. An import can bring its event back without an epoch."""
+    last = await last_restore(store)
+    if last.has_kept(position, restore) or position <= last.position:
+        return True
+    note = await store.load_snapshot(RESTORED_ID, through=0)
+    # A newer event of this journal was read by a worker that ran on while its database moved.
+    return note is None or (record is not None and not record.writer and record.timestamp > note.timestamp)
 
 
 @lru_cache(1_024)

@@ -41,6 +41,7 @@ KINDS = {
     "calliope:derived:": Kind(),
     "calliope:disorder:": Kind(),
     "calliope:document-presence:": Kind(),
+    "calliope:epochs": Kind(),
     "calliope:erased-by:": Kind("always"),
     "calliope:erased:": Kind("always", is_plain=True),
     "calliope:has-keys": Kind("always"),

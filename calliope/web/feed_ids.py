@@ -4,18 +4,16 @@ A bare number is valid too, but shows a restore only until the new events reach 
 """
 
 import logging
-from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
 from calliope.domain.derived.stream import DerivedStream
 from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.events.bookmark import Bookmark
-from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.retention.reader import WholeReader
-from calliope.retention.same_event import bookmark_at, is_same_event, may_follow, warn_of_uncompared
+from calliope.retention.same_event import agrees_at, bookmark_at, is_same_event, warn_of_uncompared
 from calliope.retention.stream_ends import last_removed
 from calliope.stores.record import Selection, StreamKind
 from calliope.streams.event_stream import EventStream
@@ -50,27 +48,35 @@ async def feed_id(events: Numbered, number: int) -> str:
 
 async def id_at(events: Numbered, number: int) -> Bookmark:
     """Return the id for a number. It is bare if no event has this number, or if that event is damaged."""
-    if number == 0:
-        return Bookmark(0)
+    return (await bookmark_at(reader_of(events), await _position_of(events, number)))._replace(number=number)
+
+
+def reader_of(events: Numbered) -> WholeReader:
+    """Return the reader of the journal that has the events."""
+    if isinstance(events, DerivedStream):
+        return events._journal.reader  # noqa: SLF001
+    reader = events.reader if isinstance(events, Journal) else events._reader  # noqa: SLF001
+    return reader if isinstance(reader, WholeReader) else WholeReader(reader)
+
+
+async def _position_of(events: Numbered, number: int) -> int:
+    """Return the position of the event with a number; 0 if it is not known."""
+    if number == 0 or isinstance(events, Journal):
+        return number
     if isinstance(events, DerivedStream):
         entry = await events.query(number - 1, number).run_first(None)
-        return Bookmark(number) if entry is None else Bookmark.of(number, entry.record)
-    if isinstance(events, Journal):
-        return await bookmark_at(events.reader, number)
+        return 0 if entry is None else entry.record.position
     kind: StreamKind = "plain" if isinstance(events, EventStream) else "replicated"
     # `records` would decode the event, which needs its class and its keys.
-    reader, selection = events._reader, Selection(events.stream_id, kind=kind)  # noqa: SLF001
+    reader, selection = reader_of(events), Selection(events.stream_id, kind=kind)
     try:
         record = await stored_source(reader, selection, number - 1, number, UNDECODED).run_first(None)
     except EventsRemovedError:  # only the position of a stream's last removed event is known
-        whole = reader if isinstance(reader, WholeReader) else WholeReader(reader)
-        last = await last_removed(whole.wrapped, events.stream_id, kind)
-        if last is None or last.through != number:
-            return Bookmark(number)
-        return (await bookmark_at(whole, last.position or 0))._replace(number=number)
+        last = await last_removed(reader.wrapped, events.stream_id, kind)
+        return 0 if last is None or last.through != number else last.position or 0
     except CorruptRecordError:  # a client may begin after a damaged event
-        return Bookmark(number)
-    return Bookmark(number) if record is None else Bookmark.of(number, RecordedEvent(record, None, ""))
+        return 0
+    return 0 if record is None else record.position
 
 
 async def last_number(events: Journal | EventStream[Any] | ReplicatedEventStream[Any]) -> int:
@@ -83,24 +89,18 @@ async def last_number(events: Journal | EventStream[Any] | ReplicatedEventStream
 async def why_stale(events: Numbered, seen: Bookmark) -> str:
     """Return why a client that continues after an id could miss events; an empty text if it cannot."""
     if isinstance(events, DerivedStream):  # it skips no number, so a missing one is beyond its end
-        found = await id_at(events, seen.number)
-        if found.is_bare:
+        if not await _position_of(events, seen.number):
             return BEYOND_THE_END
-        return REPLACED if seen.agrees_with(found) is False else ""
-    if seen.number > await last_number(events):
+    elif seen.number > await last_number(events):
         return BEYOND_THE_END
     if seen.is_bare:
         return ""
     if isinstance(events, Journal):
         return "" if await is_same_event(events.reader, seen, _CLIENT) else REPLACED
     # A stream loses its first events first, so the client misses none that is left. But it may have seen lost ones.
-    if (agrees := seen.agrees_with(await id_at(events, seen.number))) is None:
-        warn_of_uncompared(_CLIENT, events._reader.journal_id)  # noqa: SLF001
-    elif agrees and isinstance(events, ReplicatedEventStream):
-        reader, selection = events._reader, Selection(events.stream_id, kind="replicated")  # noqa: SLF001
-        with suppress(EventsRemovedError):
-            for record in await stored_source(reader, selection, seen.number - 1, seen.number, UNDECODED).run_collect():
-                await may_follow(reader, record.position, record, _CLIENT)
+    reader = reader_of(events)
+    if (agrees := await agrees_at(reader, await _position_of(events, seen.number), seen, _CLIENT)) is None:
+        warn_of_uncompared(_CLIENT, reader.journal_id)
     return REPLACED if agrees is False else ""
 
 

@@ -28,9 +28,10 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
 from calliope.journal import Journal
 from calliope.limits import checked_number
+from calliope.streams.epochs import Epochs, with_epochs
 from calliope.streams.event_stream import EventStream
 from calliope.streams.replicated_stream import ReplicatedEventStream
-from calliope.web.feed_ids import REPLACED, Numbered, id_at, warn_of_bare_id, why_stale
+from calliope.web.feed_ids import REPLACED, Numbered, id_at, reader_of, warn_of_bare_id, why_stale
 from calliope.web.protocol import header
 from calliope.web.responses import framework_of, scope_of, streaming_response
 from calliope.web.stopping import until_stopped
@@ -133,23 +134,27 @@ def feed(
     if start.number and start.is_bare:
         warn_of_bare_id("Pass `records_of`" if last else "Give the page a text from `feed_id`, and pass it as `after`")
 
-    def id_of(element: T) -> Bookmark:
-        record = element.record if isinstance(element, DerivedRecord) else element
-        found = number_of(element)
-        return Bookmark.of(found, record) if isinstance(record, RecordedEvent) else Bookmark(found)
+    def id_of(element: T, epochs: Epochs | None = None) -> Bookmark:
+        record, found = _record_in(element), number_of(element)
+        if record is None:
+            return Bookmark(found)
+        return Bookmark.of(found, record) if epochs is None else epochs.bookmark(found, record)
 
     def message(element: T, found: Bookmark) -> bytes:
         return f"id: {found}\n".encode() + _message(data(element))
 
-    async def looked_up(events: Numbered, element: T) -> bytes:
-        found = id_of(element)
-        return message(element, await id_at(events, found.number) if found.is_bare else found)
+    async def looked_up(events: Numbered, pair: tuple[T, Epochs]) -> bytes:
+        found = id_of(*pair)
+        return message(pair[0], await id_at(events, found.number) if found.is_bare else found)
 
-    elements = _continued(query, start, id_of) if events is None else query(start.number)
-    if events is None or number is None:
-        messages = elements.map(lambda element: message(element, id_of(element)))
+    if events is None:
+        messages = _continued(query, start, id_of).map(lambda element: message(element, id_of(element)))
     else:
-        messages = elements.map_async(partial(looked_up, events), 1)
+        pairs = with_epochs(reader_of(events), query(start.number), _record_in)
+        if number is None:
+            messages = pairs.map(lambda pair: message(pair[0], id_of(*pair)))
+        else:
+            messages = pairs.map_async(partial(looked_up, events), 1)
     heads = Source.single(start).map_async(partial(_checked_start, events, asked.number), 1)
     bodies = heads.flat_map(lambda head: body(f"id: {head}\n\n".encode(), messages))
     # A failure names the id too: a client may forget its id when it receives an event before any id.
@@ -158,6 +163,11 @@ def feed(
 
 class _StaleIdError(Exception):
     """A client that continued after its id could miss events."""
+
+
+def _record_in(element: object) -> RecordedEvent[object] | None:
+    record = element.record if isinstance(element, DerivedRecord) else element
+    return record if isinstance(record, RecordedEvent) else None
 
 
 def _response(request: object, body: Source[bytes]) -> Any:
@@ -204,6 +214,8 @@ def _continued(query: Callable[[int], Source[T]], start: Bookmark, id_of: Callab
         is_found = is_found or (found.number == start.number and bool(found.agrees_with(start)))
         if not is_found:
             raise _StaleIdError(f"Last-Event-ID {start} {REPLACED}")
+        if found.number == start.number and (record := _record_in(element)) is not None and record.is_replicated:
+            warn_of_bare_id("Pass `records_of`: without it, the id of a replicated event is no better")
         return found.number > start.number
 
     return query(start.number - 1).filter(is_new)

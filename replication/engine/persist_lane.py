@@ -5,13 +5,16 @@
 
 import logging
 from collections.abc import Callable, Sequence
+from typing import cast
 
 import anyio
 
 from calliope.errors import CalliopeError, JournalClosedError
 from calliope.runtime.tracing import span
+from calliope.stores.protocol import EventStore
 from calliope.stores.replica.entry_checks import checked_changes
 from calliope.stores.replica_store import ReplicaStore, StoredState
+from calliope.streams.epochs import begin_epoch
 from crdts import MalformedOperationError
 from replication.core.effect_queue import FAULTS_OF_PEERS, RETRY_SECONDS, Action, EffectQueue
 from replication.core.effects import (
@@ -68,6 +71,7 @@ class PersistLane:
         self._fact_errors: dict[str, Exception | None] = {}
         self._logged: dict[str, str] = {}  # the last error of each kind of effect, until one is stored
         self._has_stopped = False
+        self._has_epoch = False
 
     def do(self, effects: Effects) -> None:
         """Carry out effects: at once if nothing has to be stored first, otherwise in order."""
@@ -152,6 +156,9 @@ class PersistLane:
             case Receive():
                 if persist.snapshot is not None:
                     await self._replicator.end_states()
+                if not self._has_epoch and any(entry.kind == "events" for entry in persist.entries):
+                    await begin_epoch(cast(EventStore, self._store))
+                    self._has_epoch = True
                 with span("receive", {}, entries=len(persist.entries)):
                     await self._store.receive(persist.entries, snapshot=persist.snapshot)
                 self._follow()

@@ -3,7 +3,6 @@
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from operator import itemgetter
 from typing import Any
 
@@ -24,6 +23,7 @@ from calliope.events.bookmark import Bookmark
 from calliope.limits import RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import Selection, StreamKind
+from calliope.streams.epochs import Epochs, with_epochs
 from calliope.streams.following import Follows
 from calliope.streams.reading import UNDECODED, live_source, stored_source
 from calliope.web.feed_ids import REPLACED, Numbered, id_at, last_number, warn_of_bare_id, why_stale
@@ -283,8 +283,7 @@ async def _is_hidden(request: web.Request, events: Numbered, number: int) -> boo
 async def _page_of(
     request: web.Request, records: Source[Record], limit: int, number_of: Callable[[Record], int]
 ) -> web.Response:
-    with_id = partial(_with_id, number_of, is_checked=flag_in(request, "checked_ids"))
-    shown = records.map(with_id)
+    shown = _with_ids(request, records, number_of)
     return answer(await page("events", shown, limit, itemgetter(1), lambda at: at[1].get("feed_id", at[0].number)))
 
 
@@ -293,17 +292,22 @@ async def _feed_of(
 ) -> web.StreamResponse:
     """Send records. Name the start first if a client that reconnects before its first event needs more than the URL."""
     is_checked = flag_in(request, "checked_ids")
-    source = records.map(partial(_with_id, number_of, is_checked=is_checked))
+    source = _with_ids(request, records, number_of)
     return await feed(request, source, start if is_checked or request.query.get("after") == "now" else None)
 
 
-def _with_id(
-    number_of: Callable[[Record], int], record: Record, *, is_checked: bool
-) -> tuple[Bookmark, dict[str, Any]]:
-    if not is_checked:
-        return Bookmark(number_of(record)), record_as_json(record)
-    bookmark = Bookmark.of(number_of(record), record)
-    return bookmark, record_as_json(record) | {"feed_id": str(bookmark)}  # pages and JSON lines have no other place
+def _with_ids(
+    request: web.Request, records: Source[Record], number_of: Callable[[Record], int]
+) -> Source[tuple[Bookmark, dict[str, Any]]]:
+    if not flag_in(request, "checked_ids"):
+        return records.map(lambda record: (Bookmark(number_of(record)), record_as_json(record)))
+
+    def with_id(pair: tuple[Record, Epochs]) -> tuple[Bookmark, dict[str, Any]]:
+        record, epochs = pair
+        found = epochs.bookmark(number_of(record), record)
+        return found, record_as_json(record) | {"feed_id": str(found)}  # pages and JSON lines have no other place
+
+    return with_epochs(request.app[NODE].journal.store, records, lambda record: record).map(with_id)
 
 
 def _kind_in(request: web.Request) -> StreamKind | None:

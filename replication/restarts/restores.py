@@ -6,7 +6,6 @@ or copy. A journal that was only moved to another disk, or given another owner o
 doubted (`core/quorums/recovery.py`).
 """
 
-import logging
 import os
 import time
 from contextlib import suppress
@@ -16,7 +15,7 @@ from typing import cast
 import anyio
 
 from calliope.errors import JournalError
-from calliope.stores.protocol import EventStore, head_of
+from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
@@ -32,12 +31,6 @@ changes it again, "@" and the time of that attempt follow."""
 STOP_SECONDS = 5.0
 """How long a stop waits to store that time."""
 
-_COPY = (
-    "the journal of replica %s may be a copy of its files. If it went back to a backup, rebuild its views and reload"
-    " its feeds: events that arrive again can hide that from them. If it was only moved, or got another owner or mode,"
-    " all is well. `calliope restore` causes no such doubt"
-)
-
 
 async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
     """Let this replica catch up before it counts for a majority, if no node has run since a restore.
@@ -52,8 +45,8 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
         await _remember(store, facts, KNOWN_RESTORE, name)
 
 
-async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> bool:
-    """Doubt this replica if its journal may be an older copy. Return whether its views need a warning.
+async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> None:
+    """Doubt this replica if its journal may be an older copy.
 
     Args:
         store: the journal's store. This node holds its lock.
@@ -68,12 +61,6 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
         doubts.doubted.add(replica_id)
         await _remember(store, facts, DOUBTS, doubts.encoded())
     await _outdate_copies(store, facts)
-    return (is_copy or has_missed_mark) and not facts.get(RECOVERING) and await head_of(store) > 0
-
-
-def warn_of_copy(replica_id: str) -> None:
-    """Log that views and feeds may have missed a restore that the journal has not recorded."""
-    logging.getLogger("calliope.replication").warning(_COPY, replica_id)
 
 
 def fits_lock(fact: bytes, lock: Path) -> bool:

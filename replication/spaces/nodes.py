@@ -67,15 +67,10 @@ class SpaceNode(Node):
     Attributes:
         on_restore: called if the journal was restored or copied, before the start overwrites the signs of that.
         was_touched: whether the file may be a copy. It decides for an empty file, and for a journal of release 0.3.0.
-        was_placed: whether a command of the hub has moved or restored the file.
     """
 
     on_restore: Callable[[], Awaitable[None]]
-    was_touched = was_placed = False
-
-    def _warn_of_copy(self) -> None:
-        if not self.was_placed:
-            super()._warn_of_copy()
+    was_touched = False
 
     async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = self.journal.store

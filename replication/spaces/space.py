@@ -328,7 +328,6 @@ class OpenSpace:
             mark_file=None if rules.marks is None else rules.marks / space_id,
         )
         node.was_touched = bool(self.row.stamp) and not folder.is_untouched(space_id, self.row.stamp)
-        node.was_placed = self.row.stamp == PLACED
         node.on_restore = self._note_restore
         return node
 

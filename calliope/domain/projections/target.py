@@ -18,6 +18,7 @@ from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queue
 from calliope.domain.reacting.leader_election import Turn
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
+from calliope.streams.epochs import Epochs
 
 View = TypeVar("View")
 
@@ -33,7 +34,6 @@ class Transaction(Generic[View]):
         last: that event, if there was one.
         reflected: what the view reflects, apart from `last`. The projection sets it.
         saved: the lineage that the target has read in this transaction, if it does so.
-        is_replaced: whether the view was rebuilt with other definitions than the target has.
         after_handler: if the target sets it, it is called after each handler. Its result is awaited unless it is None.
     """
 
@@ -43,13 +43,14 @@ class Transaction(Generic[View]):
         self.last: RecordedEvent[Any] | None = None
         self.reflected = Lineage()
         self.saved: str | None = None
-        self.is_replaced = False
+        self.is_replaced = False  # whether the view was rebuilt with other definitions than the target has
+        self.epochs = Epochs()  # for the anchor of `last`
         self.after_handler: Callable[[], Awaitable[None] | None] | None = None
 
     @property
     def lineage(self) -> str | None:
         """What to save together with the offset, see `Traceable`; None: keep the saved value."""
-        reflected = self.reflected if self.last is None else self.reflected.including(anchor_of(self.last))
+        reflected = self.reflected if self.last is None else self.reflected.including(anchor_of(self.last, self.epochs))
         return str(reflected) if reflected.anchor else None
 
     @lineage.setter

@@ -20,6 +20,7 @@ from calliope.streams.conditional.spelling import Spelling
 from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
+from calliope.streams.epochs import bookmark_of
 
 _BARE_NUMBER = (
     "a condition or a read has after=%d, which journal %s cannot check. If the journal was restored since that number"
@@ -80,7 +81,10 @@ class Matcher:
         records, through, head = await self.matches(queries, start, count)
         found = await decoded(decoder, records)
         self.spelling.note_read(queries, found)
-        bookmark = Bookmark.of(found[-1].position, found[-1]) if found else _bookmark_of(after, selections)
+        if found:
+            bookmark = await bookmark_of(self._reader, found[-1].position, found[-1])
+        else:
+            bookmark = _bookmark_in(after, selections)
         asked = tuple([(each.tags, each.types) for each in selections])
         position = Position(through, bookmark, asked, self._id, setbacks)
         return Seen(found, position, through >= head, Condition(*queries, after=position))
@@ -99,7 +103,7 @@ class Matcher:
             return number, after.setbacks if is_lost else len(setbacks)
         if number == 0 or (type(after) is int and self._has_warned):
             return number, len(setbacks)
-        bookmark = _bookmark_of(after, [query.selection for query in queries])
+        bookmark = _bookmark_in(after, [query.selection for query in queries])
         if not bookmark.is_bare or bookmark.number == 0:
             with suppress(EventsRemovedError):  # the reader may have seen these events, and then needs none of them
                 return await self._unchanged_through(queries, bookmark, number), len(setbacks)
@@ -155,7 +159,7 @@ class Matcher:
         return query.selection
 
 
-def _bookmark_of(after: int, selections: Sequence[Selection]) -> Bookmark:
+def _bookmark_in(after: int, selections: Sequence[Selection]) -> Bookmark:
     return after.bookmark_for(selections) if isinstance(after, Position) else Bookmark(after)
 
 

@@ -20,6 +20,7 @@ from calliope.stores.protocol import AppendRequest, StoredSnapshot
 from calliope.stores.record import NewEvent, StoredType, encode_plain
 from calliope.stores.restoring import RESTORED_ID
 from calliope.streams.conditional.notes import Notes
+from calliope.streams.epochs import FIRST
 from calliope.web.feed_ids import REPLACED, id_at, why_stale
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.backups.test_restored_views import items_in
@@ -69,7 +70,7 @@ async def test_the_feed_of_a_stream_checks_its_last_removed_event(new_url, store
         earlier, seen = await id_at(stream, 1), await id_at(stream, 2)
         await journal.delete_events(stream_id="order-tea", older_than=datetime(2999, 1, 1, tzinfo=UTC))
         assert await why_stale(stream, seen) == ""
-        assert await why_stale(stream, seen._replace(stamp=seen.stamp ^ 1)) == REPLACED
+        assert await why_stale(stream, seen._replace(stamp=seen.stamp ^ 0xFF)) == REPLACED
         assert "cannot compare" not in caplog.text
         assert [await why_stale(stream, earlier) for _ in range(2)] == ["", ""]
         assert caplog.text.count("cannot compare") == 1
@@ -98,7 +99,8 @@ async def test_stored_stamps_are_read():
         await journal.delete_stream("order-tea")
         note = StoredSnapshot(note_id, 0, StoredType("calliope.stamps", 1), 0, bytes.fromhex(payload))
         await journal.store.save_snapshot(note)
-        assert [(await bookmark_at(journal.reader, position)).stamp for position in (7, 8, 9)] == [1, None, 2]
+        stamps = [(await bookmark_at(journal.reader, position)).stamp for position in (7, 8, 9)]
+        assert stamps == [1 ^ FIRST, None, 2 ^ FIRST]
 
 
 def test_a_stored_lineage_and_a_stored_position_are_read():

@@ -36,8 +36,6 @@ def unpacked(sample: Path, folder: Path) -> tuple[Ledger, dict[str, str]]:
 def test_a_node_has_everything_and_goes_on(store, site, new, tmp_path):
     ledger, notes = unpacked(SAMPLES / "cluster" / f"beside-{store}.tar.gz", tmp_path)
     (tmp_path / "store").mkdir()
-    if store == "postgres":
-        site.expected_warnings.append("may be a copy")  # the sample is a restored dump that no view has read
     with URLS[store](SAMPLES / "cluster", tmp_path / "store") as (_, url):
         berlin = site.node("berlin", url=url, mark_file=str(tmp_path / "berlin.mark")).start(new)
         ledger.check(berlin)

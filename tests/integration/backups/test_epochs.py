@@ -58,7 +58,7 @@ async def test_a_view_is_rebuilt_once(run, caplog):
 
 @pytest.mark.parametrize(
     ("events_of", "number"),
-    [(lambda journal: journal, 2), (shared, 1), (lambda journal: DerivedStream("all", journal, types=[Bought]), 2)],
+    [(lambda journal: journal, 2), (shared, 1), (lambda journal: DerivedStream(journal, "all", types=[Bought]), 2)],
     ids=["journal", "stream", "derived"],
 )
 async def test_a_feed_continues_after_a_restart_but_not_after_a_restore(run, events_of, number):

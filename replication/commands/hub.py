@@ -154,8 +154,11 @@ def add_space(data: str, space: str) -> None:
     """Add a space."""
     with checked_arguments():
         checked_name("space", space)  # before the folder is created
+    is_new = not os.path.exists(Folder(Path(data)).registry)
     _call(data, lambda registry: registry.add_space(space), create=True)
     note(f"space {space} added to the hub in {data}")
+    if is_new:
+        note("that hub is new; if you meant an existing one, check --data")
 
 
 @hub.command("add-device")
@@ -338,7 +341,7 @@ def show(data: str, space: str | None, form: str) -> None:
 
 
 def _space_cells(folder: Folder, space: SpaceSummary) -> list[str]:
-    size = f"{space.size_bytes:,} bytes"
+    size = f"{space.size_bytes:,} bytes" if space.size_bytes else "no journal"
     if space.bytes_max is not None:  # the files can be larger than the limit, and have free room
         is_full = has_reached(folder, space.journal.parent.name, space.name, space.bytes_max)
         size += f", limit {space.bytes_max:,} ({'full' if is_full else 'not full'})"

@@ -181,3 +181,13 @@ def test_the_web_page_shows_paths_only_in_the_data_of_the_customer(route):
     response = web.json_response([{"error": "/srv/shop/a"}])
     hide_paths(SimpleNamespace(path=f"/ui/data/{route}", app={HIDDEN_FOLDER: "/hub"}), response)
     assert ("/srv" in response.text) == (route in ("events/1", "keys"))
+
+
+def test_the_commands_name_a_new_hub_and_a_space_without_a_journal(tmp_path, monkeypatch):
+    monkeypatch.setattr(commands, "note", print)  # as on a terminal
+
+    def output_of(*arguments):
+        return CliRunner().invoke(commands.hub, [*arguments, "--data", str(tmp_path)]).output
+
+    assert ["that hub is new" in output_of("add-space", name) for name in ("acme", "other")] == [True, False]
+    assert output_of("list").count("no journal") == 2

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Generic, TypeVar
 
-from calliope.domain.states.evolution import Evolution, check_option
+from calliope.domain.states.evolution import Evolution, check_option, twin_of
 from calliope.limits import EVOLVE_VERSION_MAX, checked_number
 
 State = TypeVar("State")
@@ -82,6 +82,11 @@ class Decider(Generic[State, Command, Event]):
 def evolution_of(decider: Decider[State, Any, Event]) -> Evolution[State, Event]:
     """Return what copies and evolves the states of a decider."""
     return decider._evolution  # noqa: SLF001 - not a part of the public class
+
+
+def with_own_seal(decider: Decider[State, Command, Event]) -> Decider[State, Command, Event]:
+    """Return a decider for the successive states of one aggregate; see `Evolution.for_one`."""
+    return twin_of(decider, _evolution=evolution_of(decider).for_one())
 
 
 def listed_events(events: Event | Sequence[Event] | None) -> tuple[Event, ...]:

@@ -27,6 +27,7 @@ from typing import Any, Generic, TypeVar
 
 from calliope.domain.aggregates.conflict_policy import Change, ConflictPolicy
 from calliope.domain.aggregates.decider import Decider, evolution_of, listed_events
+from calliope.domain.states.seal import Seal
 from calliope.domain.unshared import is_mutable, unshared_event
 from calliope.events.codec import UnknownEvent
 from calliope.events.recorded_event import RecordedEvent, common_place
@@ -54,12 +55,14 @@ class _Folded(Generic[State, Event]):
         state: the state.
         counting: the version vector of everything that counts so far.
         events: the events of the change that count.
+        seal: the seal of the state, which an old result may share.
     """
 
     change: Change[Event] | None
     state: State
     counting: VersionVector
     events: Sequence[Event]
+    seal: Seal | None = None
 
     @property
     def counts(self) -> bool:
@@ -131,7 +134,7 @@ class History(Generic[State, Event]):
         ordered = sorted(changes, key=_place)
         count = self._superfluous(len(ordered))
         if count:  # these are never applied again, so their events need no copies
-            self._fold(ordered[:count], self._decider.state_after)
+            self._fold(ordered[:count], evolution_of(self._decider).unsealed_after)
             self._begin_at(self._boundary_after(count, ordered[count:]), self.state, [])
         self._fold_all(ordered[count:])
 
@@ -172,6 +175,7 @@ class History(Generic[State, Event]):
         """
         folded = self._folded[count - 1] if count else self._beginning
         if not is_mutable(folded.state):
+            evolution_of(self._decider).check(folded.seal)
             return folded
         state = evolution_of(self._decider).fork(self._beginning.state)
         if events := [event for earlier in self._folded[:count] for event in earlier.events]:
@@ -188,7 +192,8 @@ class History(Generic[State, Event]):
         self._keep([])
 
     def _begin_at(self, boundary: Boundary, state: State, folded: list[_Folded[State, Event]]) -> None:
-        self._beginning, self._boundary = _Folded(None, state, boundary.counting, ()), boundary
+        seal = evolution_of(self._decider).sealed(state)
+        self._beginning, self._boundary = _Folded(None, state, boundary.counting, (), seal), boundary
         self._keep(folded)
 
     def _fold_all(self, changes: Iterable[Change[Event]]) -> None:
@@ -206,7 +211,7 @@ class History(Generic[State, Event]):
         while waiting:
             before, change = self._last, waiting.popleft()
             if not (events := self._counting_events(before, change)):
-                self._folded.append(_Folded(change, before.state, before.counting, ()))
+                self._folded.append(_Folded(change, before.state, before.counting, (), before.seal))
                 continue
             run = [(change, counting := before.counting.merge(change.version), events)]
             while waiting and evolution.prefers_batches and waiting[0].version.descends(counting):
@@ -214,7 +219,9 @@ class History(Generic[State, Event]):
                 run.append((change, counting := change.version, change.events))
             state = state_after([event for _, _, events in run for event in events], before.state)
             for each, counting, events in run:
-                self._folded.append(_Folded(each, state if each is change else _SKIPPED, counting, events))
+                self._folded.append(
+                    _Folded(each, state if each is change else _SKIPPED, counting, events, evolution.seal)
+                )
                 self._versions.setdefault(each.id, []).append(each.version)
 
     def _counting_events(self, before: _Folded[State, Event], change: Change[Event]) -> Sequence[Event]:

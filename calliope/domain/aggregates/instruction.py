@@ -9,7 +9,7 @@ from typing import Any, Self, TypeVar
 from uuid import UUID
 
 from calliope.domain.aggregates.decider import Decider
-from calliope.domain.errors import CommandExpiredError
+from calliope.domain.errors import CommandExpiredError, SharedStateWarning
 from calliope.domain.unshared import detach_error, unshared_event
 from calliope.errors import ExpectedVersionError, shortened
 from calliope.limits import checked_number, checked_text
@@ -91,6 +91,8 @@ class Instruction:
         try:
             self.check(version, clock)
             return tuple(map(unshared_event, decider.events_of(command, state))), None
+        except SharedStateWarning:  # a filter made it an error. A rejection is decided again, which would hide it
+            raise
         except Exception as refusal:
             detach_error(refusal, state)
             return (), refusal

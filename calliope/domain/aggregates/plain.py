@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 from typing_extensions import TypeForm
 
 from calliope.domain.aggregates.aggregate import Stored
-from calliope.domain.aggregates.decider import Decider, evolution_of
+from calliope.domain.aggregates.decider import Decider, evolution_of, with_own_seal
 from calliope.domain.states.lending import Lender, Loan
 from calliope.errors import AggregateClosedError, EventsRemovedError, ExpectedVersionError
 from calliope.events.codec import UntypedEvent
@@ -46,19 +46,19 @@ class PlainAggregate(Generic[State, Event]):
         removals: RemovalCount | None = None,
         is_closed: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
-        self._decider = decider
+        self.decider = with_own_seal(decider)
         self._stream = stream
         self._open_probes = open_probes
         self._removals = removals
         self._is_closed = is_closed
         self._checked_at = 0
         self._state_type: TypeForm[State] | None = None
-        self._lender = Lender(evolution_of(decider))
+        self._lender = Lender(evolution_of(self.decider))
         self._clear()
 
     def _clear(self) -> None:
         self._lender.abandon()
-        self.state = self._decider.new_state()
+        self.state = self.decider.new_state()
         self.version = 0
         self.position = 0
         self.snapshot_version = 0
@@ -84,12 +84,12 @@ class PlainAggregate(Generic[State, Event]):
             self._clear()
         complete = False
         if state_type is not None:
-            restored = await self._stream.restore(state_type, evolve_version=self._decider.evolve_version)
+            restored = await self._stream.restore(state_type, evolve_version=self.decider.evolve_version)
             snapshot, complete = restored.snapshot, restored.complete
             if snapshot is None:
                 self._take(restored.records)
             elif restored.records:
-                self.move_to(evolution_of(self._decider).restored(snapshot.state), snapshot.sequence_number, 0)
+                self.move_to(evolution_of(self.decider).restored(snapshot.state), snapshot.sequence_number, 0)
                 self.snapshot_version = snapshot.sequence_number
                 self._take(restored.records)
             else:
@@ -185,7 +185,7 @@ class PlainAggregate(Generic[State, Event]):
     def _apply(self, events: Sequence[Event], version: int, position: int) -> None:
         try:
             self._lender.before_change(events)
-            state = self._decider.state_after(events, self.state)
+            state = self.decider.state_after(events, self.state)
         except Exception:
             self._clear()  # `evolve` may have changed the state in part
             raise

@@ -15,7 +15,7 @@ from typing_extensions import TypeForm
 from calliope.domain.aggregates.aggregate import Aggregate
 from calliope.domain.aggregates.cache import AggregateCache
 from calliope.domain.aggregates.conflict_policy import ConflictPolicy, all_stand
-from calliope.domain.aggregates.decider import Decider
+from calliope.domain.aggregates.decider import Decider, evolution_of
 from calliope.domain.aggregates.earlier import EarlierStates, Moment
 from calliope.domain.aggregates.executed import Executed, Loaded, when_read
 from calliope.domain.aggregates.history import accepted_records
@@ -297,7 +297,7 @@ class Repository(Generic[State, Command, Event]):
             others = (other for other in tickets if other is not ticket and other.is_open)
             taken = [ticket, *islice(others, BATCH_COMMANDS_MAX - 1)]
             await aggregate.heed_removals()
-            batch = Batch(self._joint_store, self._journal.keyring, self.decider, self._wall_clock)
+            batch = Batch(self._joint_store, self._journal.keyring, aggregate.decider, self._wall_clock)
             await batch.run(aggregate, taken)
         return await ticket.result()
 
@@ -318,7 +318,7 @@ class Repository(Generic[State, Command, Event]):
             await aggregate.heed_removals()
         while True:
             events, refusal = instruction.decided(
-                self.decider, command, aggregate.state, aggregate.version, self._wall_clock
+                aggregate.decider, command, aggregate.state, aggregate.version, self._wall_clock
             )
             if events:
                 try:
@@ -384,6 +384,8 @@ class Repository(Generic[State, Command, Event]):
             if isinstance(aggregate, ReplicatedAggregate):
                 await aggregate.save_snapshot()
                 return
+            evolution = evolution_of(aggregate.decider)
+            evolution.check(evolution.seal)
             await self._journal.snapshots.save_snapshot(
                 aggregate.stream_id,
                 aggregate.state,

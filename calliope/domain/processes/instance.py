@@ -48,6 +48,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
         state: the state of the process.
         through: the position of the last event that it received.
         owner: the manager that wrote the last reaction or outcome, and that delivers the next commands.
+        evolution: evolves the state, and keeps its seal.
         has_failed: whether a record could not be applied. The process must then be loaded again before it reacts.
         sequence_number: the last record of the stream that was applied.
         snapshot_number: the last record that the newest known snapshot includes.
@@ -55,13 +56,13 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
 
     __slots__ = (
         "_events",
-        "_evolution",
         "_evolve_version",
         "_form",
         "_former_stream",
         "_hide",
         "_loading",
         "_snapshots",
+        "evolution",
         "has_failed",
         "owner",
         "sequence_number",
@@ -85,7 +86,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
         self._former_stream = former_stream
         self._form = form
         self._snapshots = snapshots
-        self._evolution = evolution_of(process)
+        self.evolution = evolution_of(process).for_one()
         self._evolve_version = process.evolve_version
         self._events = events
         self._hide = hide
@@ -94,7 +95,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
         self._clear()
 
     def _clear(self) -> None:
-        self.state = self._evolution.new_state()
+        self.state = self.evolution.new_state()
         self.through = 0
         super().__init__()
         self.owner: str | None = None
@@ -128,7 +129,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
             await behind.refresh()
             if behind.sequence_number == number:  # the stream was deleted
                 break
-        self.state = unloaded.state
+        self.state, self.evolution = unloaded.state, unloaded.evolution
 
     async def absorb(self, records: Sequence[RecordedEvent[ProcessEvent]]) -> None:
         """Apply records that a persist returned, and records before them that another program wrote."""
@@ -164,6 +165,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
             warnings.warn(message, UnsavedSnapshotWarning, stacklevel=2)
 
     def _snapshot(self) -> ProcessSnapshot:
+        self.evolution.check(self.evolution.seal)
         return ProcessSnapshot(
             state=self._form.carried(self.state),
             through=self.through,
@@ -187,7 +189,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
                 return False
             known = snapshot.state
             try:
-                state = self._evolution.restored(self._form.state_in(known.state))
+                state = self.evolution.restored(self._form.state_in(known.state))
             except OutdatedStateError:
                 return False
             except Exception as error:
@@ -230,7 +232,7 @@ class ProcessInstance(OpenWork, Generic[State, Event]):
         if isinstance(event := record.data, recorded.EventReceived):
             if event.position < record.position:  # else the journal is a copy with lower positions
                 self.through = max(self.through, event.position)  # a parked event may be received late
-            self.state = self._evolution.state_after([self._events.value_of(event.event, record)], self.state)
+            self.state = self.evolution.state_after([self._events.value_of(event.event, record)], self.state)
         super().note(record)
 
 

@@ -6,7 +6,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from inspect import get_annotations
-from sys import stdlib_module_names
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -17,9 +16,6 @@ CONTAINERS = (list, dict, set, deque, bytearray)
 """The mutable collections."""
 
 _STANDARD = (*CONTAINERS, defaultdict, OrderedDict)  # other subclasses may belong to a library, such as an ORM
-
-_LIBRARIES = frozenset({"attr", "attrs", "calliope", "crdts", "msgspec", "pydantic", "typing_extensions"})
-"""These set the attributes of frozen objects only while they create them."""
 
 
 @dataclass(frozen=True)
@@ -66,54 +62,21 @@ def _is_default(base: type, name: str, value: Any) -> bool:
 
 def named_by(*code: Any) -> Iterator[tuple[str, Any]]:
     """Yield the names and values that functions or classes use, themselves or through other code of their modules."""
-    for function in _functions_of(code):
-        yield from _variables_of(function)
-
-
-def may_change_frozen(*code: Any) -> bool:
-    """Return whether code, or any that it names, has the means to change a frozen object after its creation."""
-    functions = _functions_of(code, in_any_module=True)
-    codes = [function.__code__ for function in functions if _is_of_program(function.__module__)]
-    for each in codes:
-        if not {"__setattr__", "force_setattr"}.isdisjoint(each.co_names):
-            return True
-        codes += [inner for inner in each.co_consts if isinstance(inner, CodeType)]
-    return False
-
-
-def _functions_of(code: tuple[Any, ...], *, in_any_module: bool = False) -> Iterator[FunctionType]:
     waiting: list[Any] = [each.func if isinstance(each, partial) else each for each in code]
     waiting = [each.__func__ if isinstance(each, MethodType) else each for each in waiting]
     modules, seen = {getattr(each, "__module__", None) for each in waiting}, set[int]()
     for each in waiting:
         if id(each) in seen or not issubclass(type(each), (FunctionType, type)):
             continue
-        if each.__module__ not in modules and not (in_any_module and _is_of_program(each.__module__)):
+        if each.__module__ not in modules:
             continue
         seen.add(id(each))
         if isinstance(each, type):
-            skipped = _steps_of_creation(each) if in_any_module else ()
-            waiting += [value for name, value in vars(each).items() if name[:2] != "__" and name not in skipped]
-            if in_any_module:
-                waiting += [*each.__bases__, *[value.fget for value in vars(each).values() if type(value) is property]]
+            waiting += [value for name, value in vars(each).items() if name[:2] != "__"]
             continue
-        waiting += [value for _, value in _variables_of(each)]
-        yield each
-
-
-def _steps_of_creation(value_class: type) -> set[str]:
-    """Return the private names that only the constructors of a class use."""
-    early, late = set[str](), set[str]()
-    for name, value in vars(value_class).items():
-        if type(function := value.fget if type(value) is property else value) is FunctionType:
-            is_constructor = name in ("__init__", "__post_init__", "__attrs_post_init__")
-            (early if is_constructor else late).update(_names_in(function.__code__))
-    return {name for name in early - late if name.startswith("_")}
-
-
-def _is_of_program(module: str | None) -> bool:
-    package = str(module).partition(".")[0]
-    return package not in stdlib_module_names and package not in _LIBRARIES
+        variables = _variables_of(each)
+        waiting += [value for _, value in variables]
+        yield from variables
 
 
 def _variables_of(function: FunctionType) -> list[tuple[str, Any]]:

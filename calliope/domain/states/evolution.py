@@ -25,10 +25,10 @@ from calliope.domain.states.constants import (
     is_empty,
     is_sentinel,
     is_token,
-    may_change_frozen,
     named_by,
     services_in,
 )
+from calliope.domain.states.seal import Seal
 from calliope.domain.states.watch import CHANGED, Reports, Watch
 from calliope.domain.unshared import (
     COLLECTIONS,
@@ -45,6 +45,7 @@ from calliope.domain.unshared import (
 State = TypeVar("State")
 Event = TypeVar("Event")
 Result = TypeVar("Result")
+Owner = TypeVar("Owner")
 
 MEMBERS_CHECKED_MAX = 32
 """A state that is a longer list, tuple, set or dict is a collection of data. Its members are not checked."""
@@ -66,6 +67,9 @@ class Evolution(Generic[State, Event]):
         evolve: returns the state after an event.
         reader: the function that only reads states: `decide` or `react`.
         check_states: see `Decider`.
+
+    Attributes:
+        seal: the seal of the state that was last used; None unless this object is from `for_one`.
     """
 
     def __init__(
@@ -105,7 +109,7 @@ class Evolution(Generic[State, Event]):
         services, self._watch = self._noted_services(), None
         if check_states is not False:
             self._watch = Watch(initial, self._constants, services, self._reports, has_limit=check_states is None)
-            self._watch.trusts_frozen = not (check_states or may_change_frozen(evolve, reader, type(initial)))
+        self.seal: Seal | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         again = partial(Evolution, check_states=self._check_states)
@@ -115,6 +119,21 @@ class Evolution(Generic[State, Event]):
     def prefers_batches(self) -> bool:
         """Whether each call of `state_after` searches the whole state, however few events it gets."""
         return self._watch is not None and self._watch.searches_states
+
+    def for_one(self) -> "Evolution[State, Event]":
+        """Return a twin for one aggregate or process. It shares everything but the seal, which starts as this one's."""
+        return self if self._watch is None else twin_of(self, seal=self.seal or self._watch.first_seal)
+
+    def sealed(self, state: State) -> Seal | None:
+        """Move the seal to a state, and return it."""
+        if self._watch is not None and self.seal is not None and self.seal.state is not state:
+            self.seal = self._watch.sealed(state, self.seal)
+        return self.seal
+
+    def check(self, seal: Seal | None) -> None:
+        """Warn, once, if a frozen object under a seal has changed."""
+        if self._watch is not None:
+            self._watch.check(seal)
 
     def new_state(self) -> State:
         """Return the state before the first event."""
@@ -129,13 +148,20 @@ class Evolution(Generic[State, Event]):
         """
         if self._watch is None:
             return self._applied(events, state)
-        return self._watch.evolved(self._applied, events, state)
+        state, self.seal = self._watch.evolved(self._applied, events, state, self.sealed(state))
+        return state
+
+    def unsealed_after(self, events: Iterable[Event], state: State) -> State:
+        """Like `state_after`, for a state that no caller shares. The seal stays where it is."""
+        if self._watch is None:
+            return self._applied(events, state)
+        return self._watch.evolved(self._applied, events, state, None)[0]
 
     def state_again(self, events: Iterable[Event], state: State) -> State:
         """Like `state_after`, for a result that is read late. Nothing shows whether `evolve` is pure, so log this."""
         if self._watch is not None:
             self._reports.doubt(_COMPUTED_AGAIN.format(type(state).__name__), topic="again")
-        return self.state_after(events, state)
+        return self.unsealed_after(events, state)
 
     def restored(self, state: State) -> State:
         """Note and return the state of a snapshot. It may be the first one with mutable parts."""
@@ -152,7 +178,7 @@ class Evolution(Generic[State, Event]):
         self._check_replaced()
         if self._watch is None:
             return function(*arguments)
-        return self._watch.read(name, state, cause, function, *arguments)
+        return self._watch.read(name, state, self.sealed(state), cause, function, *arguments)
 
     def copy(self, state: State) -> State:
         """Return a state that its user may change: the same object if it is immutable, otherwise a copy.
@@ -162,10 +188,11 @@ class Evolution(Generic[State, Event]):
         """
         return self._copy(state, {}) if needs_copy(state) else state
 
-    def lent(self, state: State) -> State:
-        """Note and return an immutable state that a caller gets without a copy."""
+    def lent(self, state: State, seal: Seal | None) -> State:
+        """Check and return an immutable state that a caller gets without a copy."""
         if self._watch is not None:
-            self._watch.note_lent(state)
+            self._watch.turn_to(seal, is_lent=True)
+            self._watch.check(seal)
         return state
 
     def fork(self, state: State) -> State:
@@ -277,6 +304,13 @@ class Evolution(Generic[State, Event]):
             " with callers and other aggregates or processes, so a change to it reaches them all. Keep it outside the"
             " state, or give the class that holds it a __deepcopy__"
         )
+
+
+def twin_of(original: Owner, **attributes: Any) -> Owner:
+    """Return a shallow copy with some other attributes. `copy` takes longer, and would call `__reduce__`."""
+    twin = object.__new__(type(original))
+    object.__setattr__(twin, "__dict__", vars(original) | attributes)
+    return twin
 
 
 def check_option(check_states: object) -> None:

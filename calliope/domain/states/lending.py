@@ -72,22 +72,26 @@ class _Trail(Generic[State, Event]):
 class Loan(Generic[State]):
     """The right to a copy of a state as it is now."""
 
-    __slots__ = ("_count", "_state", "_trail")
+    __slots__ = ("_count", "_seal", "_state", "_trail")
 
     def __init__(self, trail: _Trail[State, Event], state: State) -> None:
         self._trail = trail
         self._state = state
+        self._seal = trail.evolution.sealed(state)
         self._count = len(trail.events)
 
     def copy(self) -> State:
         """Return the copy, or the state itself if it is immutable. Any thread may call this."""
         if not needs_copy(self._state):
-            return self._trail.evolution.lent(self._state)
+            return self._trail.evolution.lent(self._state, self._seal)
         trail = self._trail
         if not is_mutable(self._state):
+            trail.evolution.check(self._seal)
             return trail.evolution.copy(self._state)
         with trail.lock:
             is_unchanged = self._count == len(trail.events) and not trail.has_ended
+            if is_unchanged:
+                trail.evolution.check(self._seal)
             return trail.evolution.copy(self._state if is_unchanged else trail.state_at(self._count))
 
 

@@ -13,7 +13,7 @@ from types import BuiltinMethodType, MappingProxyType, MethodType
 from typing import Any
 from weakref import getweakrefcount
 
-from calliope.domain.states.constants import defaults_of, is_data, may_change_frozen
+from calliope.domain.states.constants import defaults_of, is_data
 from calliope.domain.states.hidden import WRAPPERS, is_array, wrapped_by
 from calliope.domain.unshared import (
     COLLECTIONS,
@@ -99,19 +99,21 @@ def public_parts_of(state: Any) -> Parts:
     return parts
 
 
-def is_still_frozen(state: Any, earlier: Any) -> bool:
-    """Return whether nothing in a state can change. What it has from an earlier, frozen state is not searched."""
-    waiting, known = [(state, earlier)], {id(earlier)}
+def new_frozen_parts(state: Any, earlier: Any) -> list[Any] | None:
+    """Return the objects that a state may not have from an earlier, frozen state; None if one of them is mutable."""
+    waiting, known, parts = [(state, earlier)], {id(earlier)}, []
     for new, old in waiting:
         if type(new) in SCALARS or id(new) in known:
             continue
         if type(new) in WRAPPERS and wrapped_by(new):
-            return False
+            return None
         if is_constant(new):
             continue
         if not _is_frozen_with_its_class(type(new)):
-            return False
+            return None
+        parts.append(new)
         if SCALARS.issuperset(map(type, members := members_of(new))):
+            known.add(id(new))
             continue
         before = members_of(old) if type(old) is type(new) else ()
         counterparts = chain(before, repeat(None))
@@ -121,18 +123,17 @@ def is_still_frozen(state: Any, earlier: Any) -> bool:
                 waiting += zip(members, counterparts, strict=False)
         else:
             others = list(compress(members, map(is_not, members, counterparts)))
-            if len(others) > FIELDS_MAX:  # they may only have moved
+            if len(others) > FIELDS_MAX + len(before) // FIELDS_MAX:  # they may only have moved
                 known.update(map(id, before))
             waiting += [(each, None) for each in others if id(each) not in known]
         known.add(id(new))
-    return True
+    return parts
 
 
 @for_each_class
 def _is_frozen_with_its_class(value_class: type) -> bool:
     defaults = defaults_of(value_class)
-    is_frozen = is_frozen_class(value_class) and (defaults is None or not defaults.names)
-    return is_frozen and not (is_record(value_class) and may_change_frozen(value_class))
+    return is_frozen_class(value_class) and (defaults is None or not defaults.names)
 
 
 def held_elsewhere(parts: Parts, keys: Collection[int], holders: Iterable[Any]) -> list[Any]:
@@ -175,7 +176,7 @@ class Imprint:
                 changed.append(value)
         if not are_same([*_flat(map(dict.values, self._attributes))], [*_flat(map(dict.values, now._attributes))]):
             for value, before, after in zip(group, self._attributes, now._attributes, strict=True):
-                if any(not (surely and name.startswith("_")) for name in _changed_names(type(value), before, after)):
+                if any(not (surely and name.startswith("_")) for name in changed_names(type(value), before, after)):
                     changed.append(value)
         return changed
 
@@ -199,7 +200,8 @@ def is_record(value_class: type) -> bool:
     return is_frozen_class(value_class) and not issubclass(value_class, COLLECTIONS)
 
 
-def _changed_names(value_class: type, before: dict[str, Any], after: dict[str, Any]) -> list[str]:
+def changed_names(value_class: type, before: dict[str, Any], after: dict[str, Any]) -> list[str]:
+    """Return the names of the attributes that differ. The first value of a cached property does not count."""
     names = list(after.keys() - before.keys() - cached_names_of(value_class))
     return names + [name for name, member in before.items() if name not in after or after[name] is not member]
 

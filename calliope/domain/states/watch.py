@@ -1,7 +1,8 @@
 """`Watch`: checks every call of `evolve` and `decide`, with the whole state, or says that it does not.
 
-* While all states of a decider are frozen, only the new parts of each state and its own fields are looked at.
-  Force can change a frozen object in ways that no search of the code finds, so the first calls are checked in depth.
+* While all states of a decider are frozen, only the new parts of each state are searched.
+* Callers share the frozen objects of a state, and force can change them. So the state's `Seal` is compared whenever a
+  decision, a result or a snapshot comes from it. Before an object leaves a seal, it is compared a last time.
 * `decide` must leave every part of its state as it was, and put none into its command.
 * An object that `evolve` puts into a state is new, comes from an event, or is *common*: something else holds it too.
   `evolve` must not change a common object. One that was not known before the call may have changed already.
@@ -25,24 +26,21 @@ from calliope.domain.states.hidden import opaque_among, references_of
 from calliope.domain.states.parts import (
     Imprint,
     Parts,
-    are_same,
     held_elsewhere,
     imprints_of,
     is_record,
-    is_still_frozen,
+    new_frozen_parts,
     parts_of,
     public_parts_of,
 )
-from calliope.domain.unshared import SCALARS, attributes_of, deep_copy, is_constant, is_frozen_class, members_of
+from calliope.domain.states.seal import Seal
+from calliope.domain.unshared import SCALARS, deep_copy, is_constant, is_frozen_class, members_of
 
 State = TypeVar("State")
 Result = TypeVar("Result")
 
 CHECKED_SIZE_MAX = 1_000
 """The size of the largest mutable state that is checked by default: about 1,000 numbers or 90 objects."""
-
-SAMPLES = 100
-"""How many calls for each class of command, and how many results, are checked for force on a frozen state."""
 
 CHANGED = (
     "a {} that belongs to the initial state, a constant or the defaults of a class was changed in place, so one"
@@ -72,9 +70,12 @@ _HANDED_OUT = (
     " the state of the result. If it is never used later"
 )
 _FORCED = (
-    "a caller changed a frozen {} in the state of a result. Frozen states are not copied, so the state in memory no"
-    " longer results from the stored events. Make a new object instead, for example with dataclasses.replace"
+    "a caller changed a frozen {} that a state holds, or evolve did: its attribute {!r} differs. Frozen objects are not"
+    " copied, so a state in memory may no longer result from the stored events. Change a copy instead, such as"
+    " dict(vars(state)), or use dataclasses.replace"
 )
+_HARMLESS = "{}. If the change does not matter, as in a cache"
+_EMPTY = Seal(None, [])
 _logger = logging.getLogger(__name__)
 
 
@@ -117,18 +118,17 @@ class Watch:
         has_limit: whether a large mutable state is reported instead of checked.
 
     Attributes:
-        trusts_frozen: whether a reader of a frozen state is checked only for the state's own fields.
+        first_seal: the seal of the initial state.
     """
 
     def __init__(self, initial: Any, constants: Parts, services: Parts, reports: Reports, *, has_limit: bool) -> None:
         self._initial, self._services, self._reports = initial, services, reports
-        self.trusts_frozen = True
         self._size_max = CHECKED_SIZE_MAX if has_limit else inf
-        self._are_frozen = is_still_frozen(initial, None)
+        parts = new_frozen_parts(initial, None)
+        self._are_frozen, self.first_seal = parts is not None, Seal(initial, parts or [])
         self._first_imprints = {key: Imprint([part]) for key, part in constants.items()}
         self._common: Parts = {id(initial): initial}  # those that a state has held
-        self._samples: dict[type, int] = {}  # by the class of the cause; `Watch` stands for results
-        self._lent: list[Imprint] = []
+        self._lent: Seal | None = None
 
     @property
     def searches_states(self) -> bool:
@@ -137,31 +137,51 @@ class Watch:
 
     def admit(self, state: Any) -> None:
         """Note a state that `evolve` has not returned."""
-        if self._are_frozen and not is_still_frozen(state, None):
+        if self._are_frozen and new_frozen_parts(state, None) is None:
             self._are_frozen = False
 
-    def note_lent(self, state: Any) -> None:
-        """Note that a caller gets a frozen state itself. The next call checks that it is unchanged."""
-        if self._lent:
-            self._check_lent()
-        self._lent = self._sample(Watch, state)
+    def sealed(self, state: Any, earlier: Seal | None) -> Seal:
+        """Return the seal of a state, which takes the place of an earlier seal."""
+        if earlier is not None and earlier.state is state:
+            return earlier
+        if state is self._initial:
+            return self.first_seal
+        if self._are_frozen and (seal := self._following(earlier or _EMPTY, state)):
+            return seal
+        self._are_frozen = False
+        self.check(earlier)
+        return self._seal_of(state, parts_of([state], self._services, self._size_max))
 
-    def read(self, name: str, state: Any, cause: Any, function: Callable[..., Result], *arguments: Any) -> Result:
+    def check(self, seal: Seal | None, *, skipped: Seal | None = None, reader: tuple[str, Any] | None = None) -> None:
+        """Report the changes under a seal. `reader` is the name and the cause of a call that may have made them."""
+        for part, attribute in () if seal is None else seal.changes(skipped):
+            message = _FORCED.format(kind := type(part).__name__, attribute)
+            if reader is not None:  # to know which, each command would need a second comparison
+                message = f"{reader[0]} changed a {kind} of its state for a {type(reader[1]).__name__}, or {message}"
+            if str(attribute).startswith("_"):
+                self._reports.doubt(_HARMLESS.format(message), topic="cache")
+            else:
+                self._reports.fault(message, topic="forced")
+
+    def turn_to(self, seal: Seal | None, *, is_lent: bool = False) -> None:
+        """Check the last result before another state is used, because both may hold the same unknown constant."""
+        lent, self._lent = self._lent, seal if is_lent else None
+        if lent is not None and lent is not seal:
+            self.check(lent)
+
+    def read(
+        self, name: str, state: Any, seal: Seal | None, cause: Any, function: Callable[..., Result], *arguments: Any
+    ) -> Result:
         """Call a function that must only read a state. Reports give its name and the class of `cause`."""
-        if self._lent:
-            self._check_lent()
-        if self._are_frozen and self.trusts_frozen:
-            sample = self._sample(type(cause), state)
-            fields = attributes_of(state) if is_record(type(state)) else None
+        self.turn_to(seal)
+        if seal is None and self._are_frozen:
+            seal = self.sealed(state, None)
+        if self._are_frozen:
             try:
                 return function(*arguments)
             finally:
-                for imprint in sample:
-                    for part in imprint.changed(surely=True):
-                        self._report_reader(name, cause, part, is_sure=True)
-                if fields is not None and not are_same(fields.values(), (now := attributes_of(state)).values()):
-                    is_sure = any(now[key] is not fields.get(key) for key in now if not key.startswith("_"))
-                    self._report_reader(name, cause, state, is_sure=is_sure)
+                self.check(seal, reader=(name, cause))
+        self.check(seal)
         if (parts := self._parts_of([state])) is None:
             return function(*arguments)
         imprints = imprints_of(parts, with_frozen=True)
@@ -170,7 +190,7 @@ class Watch:
             try:
                 result = function(*arguments)
             finally:
-                self._check_read(name, state, cause, imprints)
+                self._check_read(name, state, seal, cause, imprints)
                 self._check_caches(name, imprints)
                 self._check_cause(name, cause, parts)
         except Exception as error:
@@ -182,48 +202,58 @@ class Watch:
             self._check_kept(name, parts, gained - Counter(id(each) for part in holders for each in members_of(part)))
         return result
 
-    def evolved(self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State) -> State:
-        """Return the state that `apply` computes from events and a state."""
+    def evolved(
+        self, apply: Callable[[Iterable[Any], State], State], events: Iterable[Any], state: State, seal: Seal | None
+    ) -> tuple[State, Seal | None]:
+        """Return the state that `apply` computes from events and a state, and its seal if the given state has one."""
         events = list(events)
-        if self._lent:
-            self._check_lent()
+        self.turn_to(seal)
         if self._are_frozen:
             result = [apply(events, state)]  # a variable would be a reference that `held_elsewhere` cannot explain
-            if state is self._initial and id(state) in self._first_imprints:  # `object.__setattr__` can change it
-                self._check_unchanged([self._first_imprints[id(state)]], surely=True)
-            if is_still_frozen(result[0], state):
-                return result[0]
+            if state is self._initial:
+                self._check_constants([state])
+                self.check(self.first_seal)
+            if result[0] is state or (seal is None and new_frozen_parts(result[0], state) is not None):
+                return result[0], seal
+            if seal is not None and (following := self._following(seal, result[0])):
+                return result[0], following
             self._are_frozen = False
-            self._check_entered(result, parts_of([state]) or {}, events)
-            return result[0]
-        given = self._parts_of([state])
-        if given is None or (common := self._parts_of(list(self._common.values()))) is None:
-            return apply(events, state)
-        imprints = imprints_of(common)  # anew, because the program may update its tables
-        result = [apply(events, state)]
-        self._check_unchanged(imprints)
-        self._check_caches("evolve", imprints)
-        self._check_entered(result, given | common, events)
-        return result[0]
+            self.check(seal)
+            given = parts_of([state]) or {}
+        else:
+            self.check(seal)  # not afterwards: `evolve` may change a state of which results have copies
+            own = self._parts_of([state])
+            if own is None or (common := self._parts_of(list(self._common.values()))) is None:
+                return (state := apply(events, state)), seal and Seal(state, [])
+            imprints, given = imprints_of(common), own | common  # anew, because the program may update its tables
+            result = [apply(events, state)]
+            self._check_unchanged(imprints)
+            self._check_caches("evolve", imprints)
+        if parts := self._parts_of(result):
+            self._check_entered(result, parts, given, events)
+        return result[0], seal and self._seal_of(result[0], parts)
 
-    def _sample(self, kind: type, state: Any) -> list[Imprint]:
-        """Return the imprints of a frozen state; none if it is large, or if this kind of call has had its samples."""
-        if (count := self._samples.get(kind, 0)) >= SAMPLES and self._size_max < inf:
-            return []
-        self._samples[kind] = count + 1
-        parts = parts_of([state], (), self._size_max) or {}
-        return imprints_of({key: part for key, part in parts.items() if is_record(type(part))}, with_frozen=True)
+    def _following(self, earlier: Seal, state: Any) -> Seal | None:
+        if seal := earlier.following(state):
+            self.check(earlier, skipped=seal.base)
+            self._check_constants(seal.parts)
+        return seal
 
-    def _check_lent(self) -> None:
-        imprints, self._lent = self._lent, []
-        for imprint in imprints:
-            for part in imprint.changed(surely=True):
-                self._reports.fault(_FORCED.format(type(part).__name__), topic="forced")
+    def _seal_of(self, state: Any, parts: Parts | None) -> Seal:
+        records = [part for part in (parts or {}).values() if is_record(type(part))]
+        self._check_constants(records)
+        return Seal(state, records)
 
-    def _check_entered(self, result: list[Any], given: Parts, events: list[Any]) -> None:
+    def _check_constants(self, parts: list[Any]) -> None:
+        """Check the known constants among some frozen parts: they may have changed before they got a seal."""
+        for key in filter(self._first_imprints.__contains__, map(id, parts)):
+            for part in self._first_imprints[key].changed(surely=True):
+                self._reports.fault(CHANGED.format(type(part).__name__), topic="forced")
+
+    def _check_entered(self, result: list[Any], parts: Parts, given: Parts, events: list[Any]) -> None:
         """Find the common objects that have entered a state, which is the only element of `result`."""
         given |= {id(event): event for event in events}
-        if (parts := self._parts_of(result)) is None or not (entered := parts.keys() - given.keys()):
+        if not (entered := parts.keys() - given.keys()):
             return
         if not held_elsewhere(parts, entered, [result]):  # the usual case, which needs no search of the events
             return
@@ -241,9 +271,9 @@ class Watch:
                 self._common[id(part)] = part
                 self._reports.doubt(_COMMON.format(type(part).__name__), topic="common")
 
-    def _check_unchanged(self, imprints: list[Imprint], *, surely: bool = False) -> None:
+    def _check_unchanged(self, imprints: list[Imprint]) -> None:
         for imprint in imprints:
-            for part in imprint.changed(surely=surely):
+            for part in imprint.changed():
                 self._reports.fault(CHANGED.format(type(part).__name__))
 
     def _check_caches(self, name: str, imprints: list[Imprint]) -> None:
@@ -265,8 +295,10 @@ class Watch:
         for part in _mutable_among(parts_of(map(parts.get, gained), {*self._services, *self._common}) or {}):
             self._reports.doubt(_HANDED_OUT.format(name, "other code", type(part).__name__), topic="handed out")
 
-    def _check_read(self, name: str, state: Any, cause: Any, imprints: list[Imprint]) -> None:
+    def _check_read(self, name: str, state: Any, seal: Seal | None, cause: Any, imprints: list[Imprint]) -> None:
         if changed := [part for each in imprints for part in each.changed()]:
+            if seal is not None:
+                seal.changes()  # or a caller would be blamed for them later
             public = public_parts_of(state)
             sure = [part for each in imprints for part in each.changed(surely=True) if id(part) in public]
             self._report_reader(name, cause, (sure or changed)[0], is_sure=bool(sure))
@@ -280,7 +312,7 @@ class Watch:
         if is_sure:
             self._reports.fault(message, topic=name)
         else:
-            self._reports.doubt(f"{message}. If the change does not matter, as in a cache", topic="cache")
+            self._reports.doubt(_HARMLESS.format(message), topic="cache")
 
     def _parts_of(self, values: list[Any]) -> Parts | None:
         if (parts := parts_of(values, self._services, self._size_max)) is None:

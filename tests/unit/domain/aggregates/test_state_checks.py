@@ -335,7 +335,7 @@ def test_an_attribute_that_another_constructor_sets_on_an_id_is_logged_but_not_t
 
 
 @pytest.mark.parametrize("force", [object.__setattr__, lambda target, name, new: vars(target).update({name: new})])
-def test_a_forced_change_that_the_code_does_not_show_warns_in_the_first_commands_of_a_class(force):
+def test_a_forced_change_that_the_code_does_not_show_warns(force):
     decider = Decider(Frozen(Frozen()), lambda new, state: new and force(state.value, "value", new), nothing)
     for _ in range(200):
         decider.events_of(None, decider.new_state())

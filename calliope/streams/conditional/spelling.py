@@ -1,4 +1,4 @@
-"""`Spelling`: reports a condition whose queries ask for the type of its new events, but cannot find them."""
+"""`Spelling`: reports queries whose tags differ from those that classes declare, or that their own write stores."""
 
 import logging
 import re
@@ -7,7 +7,10 @@ from difflib import get_close_matches
 from functools import lru_cache
 from weakref import WeakKeyDictionary
 
+from calliope.event import decorated_classes, tagged_classes
+from calliope.events.codec import Family, event_classes
 from calliope.events.recorded_event import RecordedEvent
+from calliope.events.tagging import templates_of
 from calliope.streams.conditional.query import Query
 
 _Shape = tuple[str | None, frozenset[str]]  # a type that a query names, and its kinds of tags
@@ -18,8 +21,15 @@ _NEVER_READ = (
     " query that selects the new event by the same kind of tag, or give them types without that one."
     " This is logged once"
 )
+_UNDECLARED = (
+    "%s asks for the tag %r. No class declares that kind of tag, and reads have never found it, but it resembles %r."
+    " So the query may overlook all events. Spell the tag as the class does. If it differs on purpose, declare it with"
+    " @event(tags=…), or give it a more distinct name. This is logged once"
+)
+_PREFIX = re.compile(r"[^:]*:|[^\W\d_]*[\W_]?")
 _logger = logging.getLogger(__name__)
 _reported = WeakKeyDictionary[object, set[str]]()
+_misspelt = WeakKeyDictionary[object, set[str]]()  # the prefixes that reads have reported
 
 
 class Spelling:
@@ -27,6 +37,8 @@ class Spelling:
 
     def __init__(self) -> None:
         self._found = set[_Shape]()  # of the queries that have found an event
+        self._settled = set[str]()  # the prefixes that resemble a declared one, and need no further report
+        self._meant = lru_cache(1_024)(_template_meant)  # for each journal, because the classes may change
 
     def note_read(self, queries: Sequence[Query], records: Sequence[RecordedEvent[object]]) -> None:
         """Note which queries have found events."""
@@ -34,6 +46,18 @@ class Spelling:
             tags = query.selection.tags
             names = {record.type for record in records if len(queries) == 1 or tags <= record.tags}
             self._found.update([_shape_of(query, name) for name in names])
+
+    def check_read(self, queries: Sequence[Query], records: Sequence[RecordedEvent[object]], tail: object) -> None:
+        """Log a kind of tag that only resembles a declared one, once, unless an event was given it by hand."""
+        for query in queries:
+            selection = query.selection
+            for tag in selection.tags:
+                prefix = _prefix_of(tag)
+                if prefix not in self._settled and (template := self._meant(prefix, selection.types, *query.classes)):
+                    self._settled.add(prefix)
+                    if not any(tag in record.tags for record in records):
+                        _misspelt.setdefault(tail, set()).add(prefix)
+                        _logger.warning(_UNDECLARED, query, tag, template)
 
     def check_written(self, queries: Sequence[Query], records: Sequence[RecordedEvent[object]], tail: object) -> None:
         """Log a type whose new events a query cannot find, once for the open journal that has this tail."""
@@ -46,9 +70,40 @@ class Spelling:
             if matching := [query for query in asking if query not in missing or _finds_any_type(query, records)]:
                 asking = [query for query in asking if _is_meant_for(query, tags) and not _has_other_role(query, tags)]
             proven = self._found | {_shape_of(query, name) for query in matching}
-            if blind := [query for query in asking if _shape_of(query, name) not in proven]:
+            blind, told = [query for query in asking if _shape_of(query, name) not in proven], _misspelt.get(tail, ())
+            if blind := [query for query in blind if not any(_prefix_of(tag) in told for tag in query.selection.tags)]:
                 reported.add(name)
                 _logger.warning(_NEVER_READ, name, sorted(tags), blind)
+
+
+def _prefix_of(tag: str) -> str:
+    """Return the kind of a tag with its separator: `course:` for `course:art`, and `seat-` for `seat-7`."""
+    return match[0] if (match := _PREFIX.match(tag)) else ""
+
+
+def _template_meant(prefix: str, names: frozenset[str], *classes: type) -> str | None:
+    """Return a template of a query's types that resembles a prefix; None if any class declares the prefix itself."""
+    own = _templates(names, classes) if names else _all_templates(len(tagged_classes))
+    if any(prefix.startswith(each) for each in own if each or names):  # `{tag}` can give its class any tag
+        return None
+    words = {each.lower().rstrip(":-_./= "): template for each, template in own.items() if each}
+    alike = get_close_matches(prefix.lower().rstrip(":-_./= "), words, cutoff=0.8)
+    return words[alike[0]] if alike and prefix not in _all_templates(len(tagged_classes)) else None
+
+
+@lru_cache(1)
+def _all_templates(_count: int) -> dict[str, str]:
+    return _by_prefix(filter(None, [each() for each in tagged_classes]))
+
+
+def _templates(names: Iterable[str], types: Iterable[type]) -> dict[str, str]:
+    """Return the templates that some types declare, by their prefixes."""
+    classes = Family([one for each in types for one in event_classes(each)]).classes
+    return _by_prefix([*classes, *[each for name in names for each in decorated_classes(name)]])
+
+
+def _by_prefix(classes: Iterable[type]) -> dict[str, str]:
+    return {_prefix_of(tag.partition("{")[0]): tag for each in classes for tag, _ in templates_of(each)}
 
 
 def _shape_of(query: Query, name: str) -> _Shape:

@@ -80,6 +80,7 @@ class Matcher:
         records, through, head = await self.matches(queries, start, count)
         found = await decoded(decoder, records)
         self.spelling.note_read(queries, found)
+        self.spelling.check_read(queries, found, self._reader.tail)
         bookmark = Bookmark.of(found[-1].position, found[-1]) if found else _bookmark_of(after, selections)
         asked = tuple([(each.tags, each.types) for each in selections])
         position = Position(through, bookmark, asked, self._id, setbacks)

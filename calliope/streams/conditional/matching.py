@@ -81,6 +81,7 @@ class Matcher:
         records, through, head = await self.matches(queries, start, count)
         found = await decoded(decoder, records)
         self.spelling.note_read(queries, found)
+        self.spelling.check_read(queries, found, self._reader.tail)
         if found:
             bookmark = await bookmark_of(self._reader, found[-1].position, found[-1])
         else:

@@ -114,3 +114,12 @@ async def test_a_payload_that_does_not_fit_is_an_error_across_streams_too(journa
         EventDecodingError, match="event 'order-paid' version 1 at position 1 of stream 'b' does not fit"
     ):
         await _data(journal)
+
+
+async def test_a_reader_that_meets_an_event_of_the_library_learns_how_to_leave_it_out(journal: Journal):
+    for stream_id in ("a", "b"):
+        await journal.event_stream(stream_id, Paid).persist(Paid(1))
+    await journal.delete_stream("a")
+    with pytest.raises(UnknownEventTypeError, match="is one of Calliope's own events; choose yours with types= or"):
+        await journal.records(event_type=Paid, skip_removed=True).run_collect()
+    assert len(await journal.records(types=Paid, event_type=Paid, skip_removed=True).run_collect()) == 1

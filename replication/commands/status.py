@@ -1,7 +1,8 @@
 """`calliope status`: shows the members, lag and keys of a running node, which it asks over the HTTP API."""
 
 from contextlib import suppress
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
 import aiohttp
@@ -21,6 +22,7 @@ from replication.commands.output import counted, echo, note, progress, safe
 from replication.complaints import printable
 from replication.core.exchange.transfers import Transfer
 from replication.core.snapshots.progress import SnapshotProgress
+from replication.records.form import PREFIX as RECORD_PREFIX
 
 ANSWER_SECONDS = 15.0
 """How long all answers of the node may take together."""
@@ -29,6 +31,14 @@ VALUE_CHARACTERS_MAX = 60
 """How many characters of a value to show."""
 
 KEYS_MAX = 1_000
+
+
+class _Wanted(NamedTuple):
+    """The keys to show. Each record is a key too, and on a terminal these would crowd out the application's own."""
+
+    limit: int
+    prefix: str
+    hides_records: bool
 
 
 @click.command("status")
@@ -63,17 +73,22 @@ def show_status(url: str, token_file: str | None, key_count: int, prefix: str, f
     with checked_arguments():
         checked = checked_url(url)
         headers = {} if token_file is None else {"Authorization": f"Bearer {_token_in(token_file)}"}
+    console = Console()
+    shows_tables = form == "text" and console.is_terminal
+    wanted = _Wanted(key_count, prefix, hides_records=shows_tables and not prefix.startswith(RECORD_PREFIX))
     progress.show("asking the node")
     try:
-        status = anyio.run(_ask, checked, headers, key_count, prefix)
+        status = anyio.run(_ask, checked, headers, wanted)
         lines = _lines(status)
     except (LookupError, TypeError, ValueError) as error:
         raise CalliopeError(f"{checked} is not a node: its answer has another form ({error!r:.100})") from None
     progress.hide()
     if form == "jsonl":
         echo(msgspec.json.encode(status))
-    elif (console := Console()).is_terminal:
+    elif shows_tables:
         _print_tables(console, status)
+        if status.get("has_records"):
+            console.print(Text(f"Records are not listed. The page at {safe(checked)}/ui shows them."))
     else:
         for line in lines:
             echo(line)
@@ -111,18 +126,18 @@ def _token_in(file: str) -> str:
         raise ValueError(f"{file} is not text in UTF-8; it must contain a token") from None
 
 
-async def _ask(url: str, headers: dict[str, str], key_count: int, prefix: str) -> dict[str, Any]:
+async def _ask(url: str, headers: dict[str, str], wanted: _Wanted) -> dict[str, Any]:
     try:
         with anyio.fail_after(ANSWER_SECONDS):
             async with aiohttp.ClientSession(headers=headers) as session:
-                return await _status(session, url, key_count, prefix)
+                return await _status(session, url, wanted)
     except TimeoutError:
         raise CalliopeError(f"{url} did not answer within {ANSWER_SECONDS:g} seconds") from None
     except (aiohttp.ClientError, ValueError, OSError) as error:
         raise CalliopeError(f"{url} does not answer: {str(error) or type(error).__name__}") from None
 
 
-async def _status(session: aiohttp.ClientSession, url: str, key_count: int, prefix: str) -> dict[str, Any]:
+async def _status(session: aiohttp.ClientSession, url: str, wanted: _Wanted) -> dict[str, Any]:
     health = await _answer(session, f"{url}/health")
     members = await _answer(session, f"{url}/members")
     if health["status"] == "failing":  # the other routes need the journal
@@ -130,15 +145,24 @@ async def _status(session: aiohttp.ClientSession, url: str, key_count: int, pref
     erasures: dict[str, Any] | None = None
     with suppress(_NotThereError):  # a node of an earlier release
         erasures = await _answer(session, f"{url}/erasures")
-    page: dict[str, Any] = {"keys": [], "next": None}
-    if key_count:
-        page = await _answer(session, f"{url}/keys", prefix=prefix, limit=str(key_count))
+    return {**health, "members": members["members"], "erasures": erasures, **await _keys(session, url, wanted)}
+
+
+async def _keys(session: aiohttp.ClientSession, url: str, wanted: _Wanted) -> dict[str, Any]:
+    if not wanted.limit:
+        return {"keys": [], "more_keys": False}
+    listed = partial(_answer, session, f"{url}/keys", prefix=wanted.prefix, limit=str(wanted.limit))
+    page = await listed()
+    names, remarks = page["keys"], {}
+    if wanted.hides_records and any(name.startswith(RECORD_PREFIX) for name in names):
+        page = await listed(after=f"{RECORD_PREFIX}\U0010ffff")
+        names = [name for name in names if name < RECORD_PREFIX] + page["keys"]
+        remarks["has_records"] = True
     keys = []
-    for key in page["keys"]:
+    for name in names[: wanted.limit]:
         with suppress(_NotThereError):  # the key was deleted meanwhile
-            keys.append(await _key(session, url, key))
-    more_keys = page["next"] is not None
-    return {**health, "members": members["members"], "erasures": erasures, "keys": keys, "more_keys": more_keys}
+            keys.append(await _key(session, url, name))
+    return {"keys": keys, "more_keys": page["next"] is not None or len(names) > wanted.limit, **remarks}
 
 
 async def _key(session: aiohttp.ClientSession, url: str, key: str) -> dict[str, Any]:

@@ -1,10 +1,11 @@
-"""Records on the web page of a journal that no node serves, in a real browser."""
+"""Records on the web page, in a real browser."""
 
 import anyio
 import pytest
 
 from calliope import Journal
-from replication.http_api.server import serving_journal
+from crdts import GCounter
+from replication.http_api.server import serving, serving_journal
 from tests.acceptance.browser import expect, opened_page
 from tests.unit.replication.records.devices import Inspection, alone
 
@@ -30,4 +31,18 @@ async def test_a_reader_gets_from_the_overview_to_the_fields_of_a_record(tmp_pat
         Journal.open(tmp_path / "journal.db", read_only=True) as journal,
         serving_journal(journal, "127.0.0.1:0") as url,
     ):
+        await anyio.to_thread.run_sync(look, url)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_records_do_not_crowd_out_the_keys_of_a_replica(tmp_path):
+    def look(url: str) -> None:
+        with opened_page(f"{url}/ui#/replicas", 60) as page:
+            expect(page.get_by_role("link", name="visits")).to_be_visible()
+            expect(page.locator("main")).not_to_contain_text("calliope:record:")
+
+    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0") as url:
+        await device.things.insert([Inspection(f"Mill {number}") for number in range(60)])
+        await device.node.replicator.update("visits", GCounter, lambda visits: visits.increment())
         await anyio.to_thread.run_sync(look, url)

@@ -11,7 +11,7 @@ const PAGE_KEYS = 50, COLUMNS_MAX = 8, TILES_MAX = 8, CELL_CHARACTERS = 120;
 /** How long the overview waits for a count. It shows the previous one meanwhile. */
 const COUNT_MILLISECONDS = 500;
 
-export const keyLink = (name, title = name) => html`<a href=${address(name.startsWith(PREFIX) ? "record" : "key", { name })}>${title}</a>`;
+const keyLink = (name, title = name) => html`<a href=${address(name.startsWith(PREFIX) ? "record" : "key", { name })}>${title}</a>`;
 
 const collectionLink = (name) => html`<a href=${address("collection", { name })}>${name}</a>`;
 
@@ -33,18 +33,31 @@ export async function mentionOfKeys() {
       tile(name, count.toLocaleString(), count === 1 ? "record" : "records", "", address("collection", { name })))}</div></section>`;
 }
 
-/** The collections, and the keys that are no records. */
-export async function recordsAndKeys(parameters, page) {
+/** The keys that are no records, with a search. `view` is the view that shows them. */
+export async function keyList(view, parameters, page) {
   const prefix = parameters.get("prefix") ?? "";
-  const [counts, { keys, next }] = await Promise.all([
-    ask("/ui/data/collections"),
-    ask("/ui/data/keys", { prefix, after: parameters.get("after"), limit: PAGE_KEYS }),
-  ]);
+  const { keys, next } = await ask("/ui/data/keys", { prefix, after: parameters.get("after"), limit: PAGE_KEYS });
   const find = (event) => {
     event.preventDefault();
-    location.hash = address("records", new FormData(event.target));
+    location.hash = address(view, new FormData(event.target));
   };
   const valueOf = (each) => (each.fields ? Object.fromEntries(each.fields.map(({ name, value }) => [name, value])) : each.value);
+  return html`<form @submit=${find}><label>Key begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
+    ${table(
+      [
+        ["Key", (each) => (page.about.replica_id ? keyLink(each.key) : each.key), "title"],
+        ["Type", (each) => each.type ?? ""],
+        ["Value", (each) => (each.error ? failure(each) : html`<code title=${json(valueOf(each)).slice(0, 2000)}>${brief(valueOf(each), 300)}</code>`)],
+      ],
+      keys,
+      { empty: "There are no such keys." },
+    )}
+    ${next ? html`<p><a href=${address(view, { prefix, after: next })}>More keys</a></p>` : nothing}`;
+}
+
+/** The collections, and the keys that are no records. */
+export async function recordsAndKeys(parameters, page) {
+  const [counts, keys] = await Promise.all([ask("/ui/data/collections"), keyList("records", parameters, page)]);
   return html`<h1>Records and keys</h1>
     <h2>Collections</h2>
     ${table(
@@ -57,17 +70,7 @@ export async function recordsAndKeys(parameters, page) {
     )}
     <h2>${counted(counts.keys, "key")}</h2>
     ${counts.document_keys ? html`<p class="quiet">Yjs documents have ${counted(counts.document_keys, "key")} besides, which the page does not list.</p>` : nothing}
-    <form @submit=${find}><label>Key begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
-    ${table(
-      [
-        ["Key", (each) => (page.about.replica_id ? keyLink(each.key) : each.key), "title"],
-        ["Type", (each) => each.type ?? ""],
-        ["Value", (each) => (each.error ? failure(each) : html`<code title=${json(valueOf(each)).slice(0, 2000)}>${brief(valueOf(each), 300)}</code>`)],
-      ],
-      keys,
-      { empty: "There are no such keys." },
-    )}
-    ${next ? html`<p><a href=${address("records", { prefix, after: next })}>More keys</a></p>` : nothing}`;
+    ${keys}`;
 }
 
 /** The value of a field: a text as it is, anything else as JSON. */

@@ -3,8 +3,8 @@
 import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
 import { drawing } from "./drawing.js";
-import { brief, counted, json, pill, table, time } from "./parts.js";
-import { keyLink } from "./records.js";
+import { brief, counted, pill, table, time } from "./parts.js";
+import { keyList } from "./records.js";
 
 /** How the clock of a connected member compares with the clock of this node. */
 function clockOf({ clock_ahead_seconds: ahead, clock_differs: differs }) {
@@ -26,16 +26,10 @@ function stateOf({ state, connected, duplicate_id: isDuplicate, sending, receivi
 
 /** The members of the cluster, what each has and lacks, and the keys. */
 export async function replicas(parameters, page) {
-  const prefix = parameters.get("prefix") ?? "";
-  const [{ members }, { keys, next }] = await Promise.all([page.about.prefix ? { members: [] } : ask("/members"), ask("/keys", { prefix, after: parameters.get("after"), limit: 50 })]);
-  const values = await Promise.all(keys.map((name) => ask("/key", { name }).catch((error) => ({ key: name, error: error.message }))));
+  const [{ members }, keys] = await Promise.all([page.about.prefix ? { members: [] } : ask("/members"), keyList("replicas", parameters, page)]);
   const newest = {};
   for (const member of members) for (const [log, number] of Object.entries(member.version)) newest[log] = Math.max(newest[log] ?? 0, number);
   const lacks = (member) => Object.entries(newest).filter(([log, number]) => (member.version[log] ?? 0) < number);
-  const find = (event) => {
-    event.preventDefault();
-    location.hash = `#/replicas?${new URLSearchParams(new FormData(event.target))}`;
-  };
   return html`<h1>Replicas</h1>
     ${table(
       [
@@ -50,17 +44,7 @@ export async function replicas(parameters, page) {
       { empty: "This token sees only its own keys, not the replicas." },
     )}
     <h2>Keys</h2>
-    <form @submit=${find}><label>Key begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
-    ${table(
-      [
-        ["Key", (each) => keyLink(each.key), "title"],
-        ["Type", (each) => each.type ?? ""],
-        ["Value", (each) => (each.error ? html`<span class="bad">${each.error}</span>` : html`<code title=${json(each.value).slice(0, 2000)}>${brief(each.value, 300)}</code>`)],
-      ],
-      values,
-      { empty: "There are no keys." },
-    )}
-    ${next ? html`<p><a href="#/replicas?${new URLSearchParams({ prefix, after: next })}">More keys</a></p>` : nothing}`;
+    ${keys}`;
 }
 
 /** One key: its value, and a space-time diagram of its newest changes. */

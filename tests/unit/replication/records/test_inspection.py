@@ -3,19 +3,22 @@
 from collections import Counter
 from contextlib import chdir
 from functools import partial
+from io import StringIO
 from pathlib import Path
 
 import aiohttp
 import anyio
 import pytest
 from click.testing import CliRunner
+from rich.console import Console
 
 from calliope import Journal
 from calliope.stores.replica_store import StoredState
 from crdts import GCounter, ORMap, ORSet
 from replication import Node
+from replication.commands import status
 from replication.commands.application import application
-from replication.http_api.server import serving_journal
+from replication.http_api.server import serving, serving_journal
 from replication.keys.states.record import decode_record, encode_record
 from replication.records.inspection import journal_keys
 from replication.records.inspection.counts import count_keys
@@ -194,3 +197,24 @@ async def test_the_page_lists_collections_records_and_keys_without_a_node(device
         }
         others = (await get("keys", prefix=key_of(""), after=first["next"]))["keys"]
         assert ["is no record" in each["error"] for each in others] == [True, True]
+
+
+async def test_records_do_not_crowd_out_keys_in_the_status_on_a_terminal(tmp_path, monkeypatch):
+    async def on_terminal(*options):
+        screen = StringIO()
+        with monkeypatch.context() as patch:
+            patch.setattr(status, "Console", lambda: Console(file=screen, force_terminal=True, width=200))
+            assert (await command(tmp_path, "status", url, *options)).exit_code == 0
+        return {word for word in (*keys, "calliope:record:", "more", "Records") if word in screen.getvalue()}
+
+    keys = ("basket", "cart", "wishes")
+    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0") as url:
+        await device.things.insert([Inspection("Mill"), Inspection("Lift"), Inspection("Pump")])
+        await add(device.node, *keys)
+
+        assert await on_terminal() == await on_terminal("--keys", "3") == {*keys, "Records"}
+        assert await on_terminal("--keys", "2") == {"basket", "cart", "more", "Records"}
+        assert await on_terminal("--prefix", "c") == {"cart", "Records"}
+        assert await on_terminal("--prefix", key_of("")) == {"calliope:record:"}
+        for options in ((), ("--format", "jsonl")):  # programs get every key
+            assert (await command(tmp_path, "status", url, *options)).stdout.count(key_of("")) == 3

@@ -45,8 +45,22 @@ _log = logging.getLogger("calliope.replication")
     help="A function that takes the Journal and returns a Repository. The page then shows the state of its aggregates"
     " after each event; repeatable.",
 )
-@click.option("--outbox", metavar="DATABASE", help="Show the rows of the outbox in this SQLite file or PostgreSQL URL.")
-@click.option("--outbox-table", default="calliope_outbox", show_default=True, metavar="NAME", help="Its table.")
+@click.option(
+    "--outbox",
+    "outboxes",
+    multiple=True,
+    metavar="DATABASE",
+    help="Show the rows of the outbox in this SQLite file or PostgreSQL URL; repeatable.",
+)
+@click.option(
+    "--outbox-table",
+    "tables",
+    multiple=True,
+    default=["calliope_outbox"],
+    show_default=True,
+    metavar="NAME",
+    help="Its table; repeatable. Each table is read in each DATABASE.",
+)
 @changes_option
 def serve_page(
     named: str | None,
@@ -59,8 +73,8 @@ def serve_page(
     http_rights_file: str | None = None,
     http_origins: tuple[str, ...] = (),
     http_access: str | None = None,
-    outbox: str | None = None,
-    outbox_table: str = "calliope_outbox",
+    outboxes: tuple[str, ...] = (),
+    tables: tuple[str, ...] = (),
 ) -> None:
     """Serve a web page that shows the events of JOURNAL, and what reacts to them, until Ctrl-C.
 
@@ -73,7 +87,7 @@ def serve_page(
         checked_place(http, access)
         makers = [function_named("--aggregates", function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)
-    settings = PageSettings(allow_changes, outboxes=[(outbox, outbox_table)] if outbox else [])
+    settings = PageSettings(allow_changes, outboxes=[(database, table) for database in outboxes for table in tables])
     log_to_terminal("WARNING")
     try:
         received_signal = anyio.run(_run, opened, http, access, makers, settings, (http_token_file, http_rights_file))

@@ -109,6 +109,20 @@ def test_the_page_of_a_journal_is_served_until_it_is_interrupted(party: Path) ->
     assert process.returncode == 0
 
 
+def test_the_page_shows_every_outbox_that_is_named(party: Path) -> None:
+    outboxes = [f"--outbox={party.with_name(name)}" for name in ("shop.db", "bank.db")]
+    arguments = ["ui", str(party), "--http", "127.0.0.1:0", *outboxes]
+    with subprocess.Popen([sys.executable, "-m", "replication.cli", *arguments], stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout is not None
+            url = process.stdout.readline().decode().removeprefix("The page is at ").strip()
+            with urllib.request.urlopen(f"{url}/data/outboxes", timeout=60) as answer:
+                shown = json.load(answer)["outboxes"]
+        finally:
+            process.terminate()
+    assert [each["table"] for each in shown] == ["calliope_outbox"] * 2
+
+
 def test_a_page_whose_address_is_in_use_names_the_option_that_changes_it(party: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"

@@ -137,7 +137,7 @@ def function_named(option: str, name: str) -> Any:
     try:
         found = getattr(import_module(module), function)
     except (ImportError, AttributeError, ValueError) as error:
-        raise ValueError(f"{option} must be MODULE:FUNCTION, as {name!r} is not: {error}") from error
+        raise ValueError(f"{option} must be MODULE:FUNCTION, but {name!r} cannot be imported: {error}") from error
     if not callable(found):
         raise TypeError(f"{option} must name a function, not {found!r:.100}")
     return found

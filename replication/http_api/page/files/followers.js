@@ -135,7 +135,7 @@ export async function jobs(page) {
         ["Job", (job) => html`<strong>${job.job_id}</strong><br><span class="quiet small">${job.scheduler}: ${job.task}</span>`, "title"],
         ["Schedule", (job) => job.schedule],
         ["Next run", (job) => (job.running ? html`runs since ${time(job.running)}` : job.problem ? html`<span class="bad">${job.problem}</span>` : time(job.next_run))],
-        ["Succeeded", (job) => job.succeeded, "number"],
+        ["Succeeded", (job) => job.succeeded],
         ["Failed", (job) => (job.failed ? html`<span class="bad">${job.failed}, the last with ${job.error}</span>` : 0)],
         ...(page.about.allow_changes ? [["", (job) => html`<button @click=${() => start(job)}>Run now</button>`]] : []),
       ],

@@ -5,7 +5,10 @@ from collections.abc import Awaitable, Collection, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar, cast
 
-from sqlalchemy import CursorResult, Executable, Table
+try:
+    from sqlalchemy import CursorResult, Executable, Table
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("views need SQLAlchemy: pip install 'calliope-streams[sql]'", name=error.name) from error
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 

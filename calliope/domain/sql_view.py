@@ -18,7 +18,11 @@ from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
 import anyio
-from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
+
+try:
+    from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("views need SQLAlchemy: pip install 'calliope-streams[sql]'", name=error.name) from error
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session

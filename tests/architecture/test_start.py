@@ -52,6 +52,16 @@ def test_a_public_module_can_be_the_first_import(module):
     assert printed_by(f"from {module} import *") == []
 
 
+@pytest.mark.parametrize("name", ["SqlView", "SqlTransaction"])
+def test_a_view_without_sqlalchemy_names_its_extra(name):
+    program = (
+        "import sys; sys.modules['sqlalchemy'] = None\n"
+        f"try: from calliope.domain import {name}\n"
+        "except ModuleNotFoundError as error: print(error)"
+    )
+    assert printed_by(program)[-1] == "'calliope-streams[sql]'"
+
+
 def test_a_package_has_its_modules_without_an_import():
     program = "import calliope; print(calliope.flow.Source.__name__, calliope.event.__name__, hasattr(calliope, 'x'))"
     assert printed_by(program) == ["Source", "event", "False"]

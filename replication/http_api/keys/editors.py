@@ -43,7 +43,10 @@ class Editors:
             raise RefusedRequestError(400, str(error)) from error
         # At its own limit, aiohttp closes with a code that makes the client send the message again.
         socket = web.WebSocketResponse(max_msg_size=2 * MESSAGE_BYTES_MAX, heartbeat=PING_SECONDS, compress=False)
-        await socket.prepare(request)
+        try:
+            await socket.prepare(request)
+        except ConnectionError:  # the client has left, and aiohttp has not cancelled this handler yet
+            raise asyncio.CancelledError from None
         # aiohttp cancels a handler when its client leaves, but the last messages must still be stored.
         await asyncio.shield(self._started(self._converse(request, socket, document)))
         return socket

@@ -1,6 +1,7 @@
 """Documents in the keys of nodes, through `/documents/{name}`."""
 
 import gzip
+import socket
 import sys
 from contextlib import asynccontextmanager
 
@@ -258,3 +259,17 @@ async def test_the_stored_sample_opens(sample, tmp_path):
         await append(documents, "!")
         assert (await documents.names(), await text_of(documents)) == (["plan"], "abcde!")
         assert await text_of(documents, "plan", (await documents.versions("plan"))[-1]) == "ab"
+
+
+async def test_an_editor_that_leaves_during_its_handshake_is_no_error(caplog):
+    async with Node.open("memory://", replica_id="a") as node, serving(node, "127.0.0.1:0") as url:
+        host, port = url.removeprefix("http://").split(":")
+        with socket.create_connection((host, int(port)), timeout=10) as client:  # the node sees all of this at once
+            client.sendall(
+                f"GET /documents/plan HTTP/1.1\r\nHost: {host}:{port}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+                "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n".encode()
+            )
+        async with remote_editor(f"{url}/documents/plan") as ada:
+            await append(NodeDocuments(node), "a")
+            await ada.until(lambda: ada.text == "a")
+    assert "Traceback" not in caplog.text

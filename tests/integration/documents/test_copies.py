@@ -178,3 +178,133 @@ async def test_reading_keys_that_have_two_orders_gets_one_warning(notes, caplog)
         doc["forms"] = Array([dict.fromkeys(keys), dict.fromkeys(reversed(keys))])
     assert (await notes.read("plan")).get("forms", type=Array).to_py() == [dict.fromkeys(keys)] * 2
     assert caplog.text.count("Python reads all of them in one") == 1
+
+
+async def with_tasks(notes):
+    async with notes.edit("plan") as doc:
+        doc["form"] = Map({"tasks": Array([Map({"title": "b"}), Map({"title": "a"})]), "note": Text("abc")})
+        doc["page"] = XmlFragment([XmlElement("p", {}, ["one"]), XmlElement("p", {}, ["two"])])
+
+
+def sort_tasks(form, page):
+    tasks = sorted(form["tasks"], key=lambda each: each["title"])
+    form["tasks"].clear()
+    form["tasks"].extend([Map(each.to_py()) for each in tasks])
+
+
+def rename(form, page):
+    note = form["note"]
+    del form["note"]
+    form["text"] = Text(str(note))
+
+
+def refill(form, page):
+    note = form["note"]
+    form.doc.get("form", type=Map)["note"] = Text()
+    form["note"].insert(0, str(note).upper())
+
+
+def change_after_the_parent_is_replaced(form, page):
+    task = form["tasks"][-1]
+    form["tasks"] = Array([Map({"title": "c"})])
+    task["done"] = True
+
+
+def change_what_was_just_inserted(form, page):
+    form["tasks"].insert(0, task := Map())
+    del form["tasks"][0]
+    task["done"] = True
+
+
+def move_a_paragraph(form, page):
+    text = page.children[0].children[0]
+    del page.children[0]
+    page.children.append(XmlElement("p", {}, [str(text)]))
+
+
+def change_after_an_import(form, page):
+    note, other = form["note"], Doc()
+    other.apply_update(form.doc.get_update())
+    del other.get("form", type=Map)["note"]
+    form.doc.apply_update(other.get_update())
+    note.insert(0, "x")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        sort_tasks,
+        rename,
+        refill,
+        change_after_the_parent_is_replaced,
+        change_what_was_just_inserted,
+        move_a_paragraph,
+        change_after_an_import,
+    ],
+)
+async def test_the_use_of_a_removed_type_stores_nothing(notes, change):
+    await with_tasks(notes)
+    before = await last_change(notes)
+    with pytest.raises(DocumentError, match="was removed from the document"):
+        async with notes.edit("plan") as doc:
+            change(doc.get("form", type=Map), doc.get("page", type=XmlFragment))
+    assert await last_change(notes) == before
+
+
+async def test_an_emptied_type_stays_usable_while_its_neighbours_are_removed(notes):
+    await with_tasks(notes)
+    async with notes.edit("plan") as doc:
+        form, page = doc.get("form", type=Map), doc.get("page", type=XmlFragment)
+        task, note, text = form["tasks"][1], form["note"], page.children[1].children[0]
+        for same in form["tasks"][1], form["note"], page.children[1].children[0]:
+            same.clear()
+        del form["tasks"][0], page.children[0]
+        task["title"] = "c"
+        note.insert(0, "d")
+        text.insert(0, "e")
+    doc = await notes.read("plan")
+    assert doc.get("form", type=Map).to_py() == {"tasks": [{"title": "c"}], "note": "d"}
+    assert str(doc.get("page", type=XmlFragment)) == "<p>e</p>"
+
+
+async def test_a_change_to_a_removed_type_of_a_copy_reaches_no_other_type(notes):
+    await with_tasks(notes)
+    for _ in range(20):  # pycrdt would write to freed memory, with any result
+        copy = await notes.read("plan")
+        form = copy.get("form", type=Map)
+        task = form["tasks"][0]
+        del form["tasks"], form["note"]
+        form["other"] = Map({str(index): Map() for index in range(9)})
+        task["done"] = True
+        (other := Doc()).apply_update(update := copy.get_update())
+        assert other.get("form", type=Map).to_py() == {"other": {str(index): {} for index in range(9)}}
+        assert b"abc" not in update
+
+
+async def test_an_assignment_to_a_root_that_replaces_nothing_is_reported(notes, caplog):
+    async with notes.edit("plan") as doc:
+        doc["text"] = Text("a")
+        doc["text"] += "b"
+        doc["text"] = Text()
+        doc["form"] = Map({"city": "Oslo"})
+        doc["form"] = Map({"city": "Rome"})
+    assert (await text_of(notes), caplog.text) == ("ab", "")
+    with pytest.raises(DocumentError, match="already in a document"):
+        async with notes.edit("plan") as doc:
+            doc["text"] = Doc({"text": Text("xy")})["text"]
+    async with notes.edit("plan") as doc:
+        doc["text"] = Text("c")
+    assert "keeps the old content" in caplog.text
+
+
+async def test_an_observer_reads_types_while_others_are_removed(notes):
+    await with_tasks(notes)
+    seen = []
+    async with notes.edit("plan") as doc:
+        tasks, page = doc.get("form", type=Map)["tasks"], doc.get("page", type=XmlFragment)
+        tasks.append(task := Map())
+        empty = page.children.append(XmlElement("p"))
+        tasks.observe(lambda _: seen.append((tasks.to_py(), len(task), len(empty.children))))
+        del tasks[0]
+        del tasks[0]
+    assert seen == [([{"title": "a"}, {}], 0, 0), ([{}], 0, 0)]

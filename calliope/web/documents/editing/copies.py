@@ -11,10 +11,12 @@ before.
 import json
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import wraps
 from typing import Any
 
 from calliope.web.documents.editing.originals import Originals
+from calliope.web.documents.editing.removals import WatchedDoc, size_of
 from calliope.web.documents.errors import DamagedError, DocumentError
 from calliope.web.documents.inventory import items_in
 from calliope.web.documents.outlines import outlined
@@ -30,7 +32,9 @@ class Copy(Doc[Any]):
     """A `Doc` with the content of some updates. Its values keep the order of their keys, and all digits."""
 
     def __init__(self, stored: Sequence[bytes], client_id: int | None = None) -> None:
-        super().__init__(client_id=client_id)
+        # Without `skip_gc`, pycrdt frees a removed type although Python still has it. A change to it then writes
+        # an item with a random parent, and the document can never be read again.
+        super().__init__(client_id=client_id, skip_gc=True)
         self.originals = Originals()
         self._stored = stored
         self._imported: list[bytes] = []
@@ -47,19 +51,34 @@ class Copy(Doc[Any]):
         self.originals.add_written(value)
 
     def get_update(self, state: bytes | None = None) -> bytes:
-        """See `Doc`. Values have the bytes with which they came."""
-        known, exported = [*self._stored, *self._imported], super().get_update(state)
-        try:
+        """See `Doc`. Values have the bytes with which they came, and deleted content is left out."""
+        known = [*self._stored, *self._imported]
+        with suppress(DamagedError):  # the program has added something that only pycrdt reads
             added = super().get_update(items_in(known).state_vector())
-            if not any(outlined(each).values for each in [*known, added]):
-                return exported
-            return missing([compacted(*known, self.originals.put_back(added))], state or b"\0")
-        except DamagedError:  # the program has added something that only pycrdt reads
-            return exported
+            if any(outlined(each).values for each in [*known, added]):
+                return missing([compacted(*known, self.originals.put_back(added))], state or b"\0")
+        collecting = Doc[Any]()
+        collecting.apply_update(super().get_update())
+        return collecting.get_update(state)
 
 
-class CheckedCopy(Copy):
+class CheckedCopy(Copy, WatchedDoc):
     """A `Copy` whose types raise `DocumentError` before a change that pycrdt would get wrong."""
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        """See `Doc`. pycrdt never replaces a root: it adds the content of a new type, and nothing of another."""
+        if not hasattr(value, "is_integrated") or not (value.is_integrated or value.prelim):
+            super().__setitem__(key, value)
+            return
+        root = self.get(key, type=type(value))
+        if value.is_integrated:  # `doc[key] += …` assigns the root itself
+            if size_of(value) and (value.doc is not self or size_of(value) != size_of(root)):
+                _set(self, key, value)
+        elif size_of(root) and not (isinstance(root, Map) and set(root.keys()) <= set(value.prelim)):
+            _log.warning(
+                "an assignment to doc[%.100r] keeps the old content beside the new one; call clear() on it first", key
+            )
+        super().__setitem__(key, value)
 
 
 def _insert(text: Text, index: int, value: Any, attrs: Any = None) -> None:

@@ -70,6 +70,7 @@ class Draft(CheckedCopy):
             self._record(update)
         self._imported.append(update)
         self.originals.add(update)
+        self.removals += 1
         super().apply_update(with_halves_replaced([update])[0])
         del self._made[count:]
 

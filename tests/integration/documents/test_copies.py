@@ -4,7 +4,7 @@ import weakref
 from uuid import uuid4
 
 import pytest
-from pycrdt import Array, Doc, Map, Text, XmlElement, XmlFragment
+from pycrdt import Array, Doc, Map, Text, XmlElement, XmlFragment, XmlText
 
 from calliope import Journal
 from calliope.web.documents import DocumentError, Documents
@@ -308,3 +308,36 @@ async def test_an_observer_reads_types_while_others_are_removed(notes):
         del tasks[0]
         del tasks[0]
     assert seen == [([{"title": "a"}, {}], 0, 0), ([{}], 0, 0)]
+
+
+async def test_a_root_is_not_assigned_to_another_of_the_same_length(notes):
+    async with notes.edit("plan") as doc:
+        doc["old"], doc["new"] = Text("ab"), Text("cd")
+    with pytest.raises(DocumentError, match="already in a document"):
+        async with notes.edit("plan") as doc:
+            doc["new"] = doc.get("old", type=Text)
+
+
+ROOTS = {
+    "text": (Text, lambda root: root.insert(0, "abc")),
+    "picture": (Text, lambda root: root.insert_embed(0, {"image": "a.png"})),
+    "numbers": (Array, lambda root: root.extend([1, 2])),
+    "words": (Array, lambda root: root.append("abc")),
+    "tasks": (Array, lambda root: root.append(Map({"title": "a"}))),
+    "form": (Map, lambda root: root.update({"city": "Oslo"})),
+    "page": (XmlFragment, lambda root: root.children.append(XmlElement("p", {}, [XmlText("one")]))),
+}
+
+
+@pytest.mark.parametrize("opened", [Text, Array, Map, XmlFragment])
+@pytest.mark.parametrize("content", ROOTS)
+async def test_a_root_that_is_opened_as_another_type_gets_one_warning(notes, caplog, content, opened):
+    key, (kind, fill) = uuid4().hex, ROOTS[content]
+    async with notes.edit("plan") as doc:
+        fill(doc.get(key, type=kind))
+    async with notes.edit("plan") as doc:
+        doc.get(key, type=opened)
+        assert type(doc[key]) is opened
+    assert len(caplog.messages) == (opened is not kind)
+    (await notes.read("plan")).get(key, type=opened)
+    assert [f"type={kind.__name__})" in message for message in caplog.messages] == [True] * (opened is not kind)

@@ -17,6 +17,7 @@ from typing import Any
 
 from calliope.web.documents.editing.originals import Originals
 from calliope.web.documents.editing.removals import WatchedDoc, size_of
+from calliope.web.documents.editing.roots import check_root
 from calliope.web.documents.errors import DamagedError, DocumentError
 from calliope.web.documents.inventory import items_in
 from calliope.web.documents.outlines import outlined
@@ -38,9 +39,17 @@ class Copy(Doc[Any]):
         self.originals = Originals()
         self._stored = stored
         self._imported: list[bytes] = []
+        self._opened: set[tuple[str, type]] = set()
         load(self, stored)
         for update in stored:
             self.originals.add(update)
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        """See `Doc`, whose `get` ends here too. The log warns of a type that does not fit the root's content."""
+        super().__setitem__(key, value)
+        if (key, type(value)) not in self._opened:
+            self._opened.add((key, type(value)))
+            check_root(self, key, value)
 
     def original_of(self, value: Any) -> Any:
         """Return what Python gets for a value that pycrdt has read from a map, an array or an attribute."""
@@ -72,7 +81,9 @@ class CheckedCopy(Copy, WatchedDoc):
             return
         root = self.get(key, type=type(value))
         if value.is_integrated:  # `doc[key] += …` assigns the root itself
-            if size_of(value) and (value.doc is not self or size_of(value) != size_of(root)):
+            path = getattr(value, "path", None)  # the roots of `items` and `values` have none
+            is_another = isinstance(path, str | tuple) and path != key
+            if size_of(value) and (value.doc is not self or is_another or size_of(value) != size_of(root)):
                 _set(self, key, value)
         elif size_of(root) and not (isinstance(root, Map) and set(root.keys()) <= set(value.prelim)):
             _log.warning(

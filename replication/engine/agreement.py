@@ -10,7 +10,7 @@ from replication.core.agreement import Replicas
 from replication.core.effects import Effects
 from replication.core.quorums.quorum import required
 from replication.core.replica import ReplicaCore
-from replication.engine.shortfall import Unanswered, reasons_for
+from replication.engine.shortfall import Unanswered, isolation, reasons_for
 from replication.errors import QuorumTimeoutError, ReplicaRemovedError
 
 REFUSALS_MAX = 256
@@ -51,6 +51,11 @@ class CoreAgreement:
     def stable(self) -> VersionVector:
         """The stable version: every future operation will have seen it."""
         return self._core.stable
+
+    @property
+    def isolation(self) -> str:
+        """The report that no member is connected, with the reasons; empty if one is."""
+        return isolation(self._core, self._clock(), self.unanswered())
 
     async def acknowledged(self, log_id: str, number: int, replicas: Replicas, timeout: float) -> None:
         """Return when that many replicas hold an entry durably; see `Agreement`.

@@ -13,6 +13,8 @@ from replication.errors import PeerRefusedError
 Unanswered = Mapping[str, Exception | None]
 """Addresses at which no replica answers, each with the error of the last attempt to connect if one has ended."""
 
+_ABSENT = "is not connected with this replica"
+
 _RECOVERING = "lost its disk or was restored, and counts for a majority only after it has caught up with one"
 
 
@@ -25,6 +27,9 @@ def reasons_for(
     unanswered: Unanswered,
 ) -> list[str]:
     """Return why a wait for other replicas has not ended.
+
+    Members that are merely absent come last. A message has only the first reasons, and a hub's device is never
+    connected with the other devices.
 
     Args:
         core: knows the members.
@@ -48,11 +53,21 @@ def reasons_for(
         strangers = [f"{peer} was refused: {why}" for peer, why in refusals.items() if peer not in members]
         reasons = [f"too few members: this replica knows {known}", *strangers, *reasons]
     addresses = {member.address for member in others}
+    needs_any = is_short or _is_cut_off(core, others)
     for address, error in unanswered.items():
         # A missing member may be behind an address under another name, so a refusal always matters.
-        if address not in addresses and (is_short or isinstance(error, PeerRefusedError)):
+        if address not in addresses and (needs_any or isinstance(error, PeerRefusedError)):
             reasons.append(f"{address} {_failure(error)}")
-    return [printable(reason, 300) for reason in reasons]
+    return [printable(reason, 300) for reason in sorted(reasons, key=lambda reason: _ABSENT in reason)]
+
+
+def isolation(core: ReplicaCore, now: float, unanswered: Unanswered) -> str:
+    """Return that no member is connected, and why; empty if one is."""
+    if not _is_cut_off(core, [member for member in core.members(now)[1:] if member.state != "removed"]):
+        return ""
+    addresses = sorted(unanswered, key=lambda address: not isinstance(unanswered[address], PeerRefusedError))
+    failures = "; ".join(printable(f"{each} {_failure(unanswered[each])}", 300) for each in addresses[:3])
+    return "it is connected with no member" + (f": {failures}" if failures else "")
 
 
 def doubt_report(doubted: Doubted, own_id: str) -> str:
@@ -79,6 +94,10 @@ def doubt_report(doubted: Doubted, own_id: str) -> str:
     )
 
 
+def _is_cut_off(core: ReplicaCore, others: Collection[MemberReport]) -> bool:
+    return not any(core.is_linked(member.replica_id) for member in others)
+
+
 def _own_reason(core: ReplicaCore) -> str:
     what = "the entries that they hold" if core.snapshot_progress is None else "a snapshot"
     return f"this replica is catching up: it has not received and stored {what} yet"
@@ -96,7 +115,7 @@ def _reason(core: ReplicaCore, member: MemberReport, refusals: Mapping[str, str]
         heard = (
             f"was last heard {member.age_seconds:.0f} seconds ago" if member.protocol_version else "has not been heard"
         )
-        return f"is not connected with this replica, and {heard}"
+        return f"{_ABSENT}, and {heard}"
     if member.state != "alive":
         return f"is connected, but has been silent for {member.age_seconds:.0f} seconds"
     if not member.vector.descends(core.floor):

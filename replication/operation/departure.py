@@ -167,6 +167,9 @@ class Departure:
         core = self._core
         if not core.is_removed:
             entries = f"no member that stays confirmed them within {timeout:g} seconds"
+            if isolation := self._engine.agreement.isolation:  # abandoning the keys would not help, and could lose them
+                missing = f", nor {keys.missing_count:,} of its keys of personal data" if keys.missing_count else ""
+                return f"{entries}{self._lacking()}{missing}; {isolation}"
             return f"{entries}{self._lacking()}" if abandon_keys or not keys.shortfall else keys.shortfall
         if not core.has_left:
             return "it was removed before this handover"
@@ -185,7 +188,9 @@ class Departure:
         return [each for each in self._engine.members()[1:] if each.state != "removed"]
 
     def _lacking(self) -> str:
-        nearest = min(self._members(), key=lambda member: member.lag, default=None)
+        members = self._members()
+        connected = [member for member in members if self._core.is_linked(member.replica_id)]
+        nearest = min(connected or members, key=lambda member: member.lag, default=None)
         if nearest is None or not nearest.lag:
             return ""
         return f" ({nearest.replica_id!r} is not known to hold {nearest.lag:,} of its log entries)"

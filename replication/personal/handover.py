@@ -51,6 +51,11 @@ class KeyHandover:
         self._missing: set[bytes] = set()
 
     @property
+    def missing_count(self) -> int:
+        """How many keys were not handed over at the last `look`."""
+        return len(self._missing)
+
+    @property
     def shortfall(self) -> str:
         """Which keys were not handed over at the last `look`, why, and what to do; empty if all were."""
         if not self._missing:

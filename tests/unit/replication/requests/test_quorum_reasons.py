@@ -6,7 +6,8 @@ import pytest
 from calliope import UntypedEvent
 from calliope.errors import StorageFullError
 from crdts import GCounter
-from replication import Node, QuorumTimeoutError
+from replication import HandoverError, Node, QuorumTimeoutError
+from replication.spaces import Hub
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api, node_of
 
 pytestmark = pytest.mark.anyio
@@ -71,6 +72,36 @@ async def test_a_refusal_is_named():
     ):
         error = await error_with(f"{a.address} was refused", lambda: write(b, 2, 0.02))
     assert "cluster" in error.reasons[1]
+
+
+@pytest.mark.slow
+async def test_a_device_among_many_names_what_is_wrong_with_its_hub(tmp_path):
+    async with Hub.open(tmp_path / "hub", listen="127.0.0.1:0") as hub:
+        await hub.registry.add_space("acme")
+
+        async def device(name):
+            secret = await hub.registry.add_device("acme", name)
+            return Node.open("memory://", cluster="acme", replica_id=name, secret=secret, peers=[hub.address])
+
+        for name in "abcde":
+            async with await device(name) as other:
+                await write(other, 2)
+        async with await device("last") as last:
+            await last.sync()
+            await hub.registry.new_secret("acme", "last")
+            error = await error_with("the secrets differ", lambda: write(last, 2, 0.05))
+            assert len(error.reasons) > 5
+            with pytest.raises(HandoverError, match=r"connected with no member: .* the secrets differ"):
+                await last.leave(0)
+
+
+@pytest.mark.slow
+async def test_a_node_without_any_connection_names_the_addresses_that_fail():
+    async with MemoryNetwork() as network, node_of(network, "device", ("proxy",)) as device:
+        async with node_of(network, "server", ("device",)):
+            await write(device, 2)
+        error = await error_with("proxy has not answered", lambda: write(device, 2, 0.02))
+    assert error.reasons[-1].startswith("server is not connected")
 
 
 async def test_a_member_that_does_not_store_is_slow(monkeypatch):

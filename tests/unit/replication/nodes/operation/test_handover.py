@@ -126,3 +126,13 @@ async def test_keys_that_a_member_of_this_release_confirms_cause_no_warning(clus
     a, _ = await tablets(cluster, "ab")
     await a.leave()
     assert "has confirmed" not in caplog.text
+
+
+@in_virtual_time
+async def test_a_node_that_reaches_no_member_says_so_and_does_not_suggest_to_abandon_keys(cluster):
+    a, _ = await tablets(cluster, "ab")
+    cluster.part("a", ["relay", "b"])
+    await anyio.sleep(30)
+    with pytest.raises(HandoverError, match=r"1 of its keys .*connected with no member: .*has not answered") as raised:
+        await a.leave()
+    assert "abandon" not in str(raised.value)

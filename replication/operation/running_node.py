@@ -124,7 +124,7 @@ class RunningNode:
         store = cast(ReplicaStore, self.journal.store)
         # First, because keys that are sent meanwhile are then found in the log.
         exchange = self._key_exchange if STREAM_ID.startswith(prefix) else None
-        owes_keys = exchange is not None and await exchange.may_owe(is_behind=self._confirmations.is_behind)
+        owes_keys = exchange is not None and await exchange.has_unsent_keys()
         found = await unsynced(store, self._whole_log, self._confirmations, prefix)
         if owes_keys:
             found.events.setdefault(STREAM_ID, [])

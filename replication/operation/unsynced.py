@@ -38,7 +38,8 @@ class Unsynced:
     Attributes:
         keys: the keys that were changed or deleted, or given another time to expire.
         events: the ids of the replicated events, by stream. Streams that Calliope writes itself are among them.
-            `calliope:keys` is there while another replica has to be sent keys of personal data that were made here.
+            `calliope:keys` is there while another replica has to be sent keys of personal data that were made here,
+            and while only this replica has such a key. `sync` cannot end that without another member with keys.
         is_complete: False if some of the changes are no longer in the log. A deleted key or a new time to expire may
             then be missing in `keys`. That needs megabytes of changes, and a restored member or none at all.
     """

@@ -50,18 +50,18 @@ class KeyExchange:
         """Return whether erasures wait for a replica. A moved journal brings such replicas, which are no members."""
         return replica_id in self._shared.ledger.undone
 
-    async def may_owe(self, *, is_behind: bool) -> bool:
-        """Return whether another replica still has to be sent keys that this one has made.
-
-        Args:
-            is_behind: whether entries of a member are missing here. Its first request for keys may be among them.
-        """
+    async def has_unsent_keys(self) -> bool:
+        """Return whether a key here has gone to no other member, or one that was made here is owed to a replica."""
         await self._shared.catch_up()
         ledger, own = self._shared.ledger, self._replica_id
         others = [receiver for receiver in ledger.receivers if receiver.replica_id != own]
-        if not others:
-            return is_behind and any(key.maker == own for key in ledger.keys.values())
-        return any(ledger.keys[key_id].maker == own for receiver in others for key_id in self._owed_to(receiver))
+        if any(ledger.keys[key_id].maker == own for receiver in others for key_id in self._owed_to(receiver)):
+            return True
+        # A member has no receiver if it has no store of keys, or has yet to carry out a notice. Nothing is owed to it.
+        removed = {member.replica_id for member in self._members() if member.state == "removed"}
+        holders = ledger.undone.keys() - ledger.removed - removed - {own, *self._core.inherited.former}
+        only_here = ledger.keys.keys() - ledger.missing - ledger.given_to(holders)
+        return not only_here <= self._shared.erasures.recorded
 
     async def run(self) -> None:
         """Run until cancelled. While the store of keys fails, the node still replicates events."""

@@ -277,6 +277,52 @@ async def test_a_confirmed_event_is_not_synced_while_its_encryption_key_has_to_b
     assert not await device.unsynced()
 
 
+async def enrol(node, person):
+    stream = node.journal.replicated_event_stream("people", Enrolled, replica_id=node.replica_id, follows="journal")
+    await stream.persist(Enrolled(person, "Ana"))
+    await node.sync()
+
+
+ONLY_KEYS = {"calliope:keys": []}
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_encryption_key_is_unsynced_while_no_other_member_has_a_store_of_keys(cluster):
+    await cluster.start("hub")
+    first = await cluster.start("first", "hub", keys=True)
+    await enrol(first, "1")
+    assert (await first.unsynced()).events == ONLY_KEYS
+    assert not await first.unsynced("people")
+    second = await cluster.start("second", "hub", keys=True)
+    await anyio.sleep(30)
+    assert not await first.unsynced()
+    assert not await second.unsynced()
+    await first.leave()
+    await anyio.sleep(30)
+    assert (await second.unsynced()).events == ONLY_KEYS
+    await second.journal.forget("1")
+    await anyio.sleep(30)
+    assert not await second.unsynced()
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_encryption_key_is_unsynced_while_an_erasure_has_ended_the_receiver_of_the_other_member(cluster):
+    await cluster.start("hub")
+    device, _ = [await cluster.start(name, "hub", keys=True) for name in ("device", "other")]
+    await anyio.sleep(30)
+    await enrol(device, "1")
+    cluster.part(["other"], ["hub", "device"])
+    await device.journal.forget("1")
+    await enrol(device, "2")
+    await anyio.sleep(30)
+    assert (await device.unsynced()).events == ONLY_KEYS
+    cluster.network.heal()
+    await anyio.sleep(60)
+    assert not await device.unsynced()
+
+
 @pytest.mark.slow
 @in_virtual_time
 async def test_sync_returns_at_once_before_anything_was_written(cluster):

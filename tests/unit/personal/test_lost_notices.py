@@ -1,0 +1,41 @@
+"""A node warns if its restore has taken back an erasure that no other replica had heard of."""
+
+from shutil import rmtree
+
+import anyio
+import pytest
+
+from calliope.copying import back_up, restore
+from replication.personal import lost_notices
+from replication.transports.memory import MemoryNetwork
+from tests.unit.personal.people import ADA, Registered
+from tests.unit.personal.replicas import PATIENCE, Cluster, emails, people
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+async def test_the_warning_has_a_remedy_that_reaches_the_other_replica(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(lost_notices, "LOOK_SECONDS", 0.01)
+    async with MemoryNetwork() as network:
+        cluster = Cluster(tmp_path, network)
+        async with cluster.node("a") as a, cluster.node("b", "a") as b:
+            await people(a).persist(Registered("ada", ADA))
+            assert await emails(b, 1) == [ADA]
+        await back_up(cluster.file("a", "journal"), tmp_path / "backup")
+        async with cluster.journal("a") as journal:
+            await journal.forget("ada")
+        rmtree(cluster.file("a", "journal").parent)
+        await restore(tmp_path / "backup", cluster.file("a", "journal"))
+        async with cluster.node("a") as a, cluster.node("b", "a") as b:
+            with anyio.fail_after(PATIENCE):
+                while "other replicas keep (1)" not in caplog.text:  # noqa: ASYNC110 - a log has no event
+                    await anyio.sleep(0.01)
+            assert await emails(b, 1) == [ADA]
+            await a.journal.forget("ada")
+            await a.wait_until_forgotten("ada", timeout=PATIENCE)
+            assert await emails(b, 1) != [ADA]

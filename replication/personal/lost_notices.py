@@ -2,7 +2,7 @@
 
 The store of keys is not restored, so this replica still reads the person as forgotten. But the notice was in the
 journal, so the others keep the key. No new notice is written: it would also erase a person who has returned, and a key
-that was given up looks the same.
+that was given up looks the same. Every node looks, because a plain copy of the files leaves no note of a restore.
 """
 
 import logging
@@ -27,9 +27,9 @@ async def warn_of_lost_notices(shared: SharedKeys, core: ReplicaCore, engine: En
         found = shared.ledger.keys.keys() & shared.erasures.recorded if is_level else set[bytes]()
         if lost := found & before:
             logger.warning(
-                "this journal was restored, and has destroyed keys of personal data that other replicas keep (%d):"
-                " forget again each person whom you forgot after the backup. If you gave these keys up, nothing is"
-                " wrong",
+                "this replica has destroyed keys of personal data that other replicas keep (%d). If its journal was"
+                " restored, forget again each person whom you forgot after the backup. If you gave these keys up,"
+                " nothing is wrong",
                 len(lost),
             )
             return

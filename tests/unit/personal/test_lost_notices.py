@@ -1,6 +1,6 @@
 """A node warns if its restore has taken back an erasure that no other replica had heard of."""
 
-from shutil import rmtree
+from shutil import copytree, rmtree
 
 import anyio
 import pytest
@@ -19,7 +19,8 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-async def test_the_warning_has_a_remedy_that_reaches_the_other_replica(tmp_path, caplog, monkeypatch):
+@pytest.mark.parametrize("is_plain_copy", [False, True])
+async def test_the_warning_has_a_remedy_that_reaches_the_other_replica(tmp_path, caplog, monkeypatch, is_plain_copy):
     monkeypatch.setattr(lost_notices, "LOOK_SECONDS", 0.01)
     async with MemoryNetwork() as network:
         cluster = Cluster(tmp_path, network)
@@ -27,10 +28,15 @@ async def test_the_warning_has_a_remedy_that_reaches_the_other_replica(tmp_path,
             await people(a).persist(Registered("ada", ADA))
             assert await emails(b, 1) == [ADA]
         await back_up(cluster.file("a", "journal"), tmp_path / "backup")
+        folder = cluster.file("a", "journal").parent
+        copytree(folder, tmp_path / "copy")
         async with cluster.journal("a") as journal:
             await journal.forget("ada")
-        rmtree(cluster.file("a", "journal").parent)
-        await restore(tmp_path / "backup", cluster.file("a", "journal"))
+        rmtree(folder)
+        if is_plain_copy:
+            copytree(tmp_path / "copy", folder)
+        else:
+            await restore(tmp_path / "backup", cluster.file("a", "journal"))
         async with cluster.node("a") as a, cluster.node("b", "a") as b:
             with anyio.fail_after(PATIENCE):
                 while "other replicas keep (1)" not in caplog.text:  # noqa: ASYNC110 - a log has no event

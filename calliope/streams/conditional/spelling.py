@@ -15,6 +15,9 @@ from calliope.streams.conditional.query import Query
 
 _Shape = tuple[str | None, frozenset[str]]  # a type that a query names, and its kinds of tags
 
+SHAPES_MAX = 1_024
+"""The number of remembered shapes. Tags that begin with an id, such as `{user}:login`, have any number of them."""
+
 _NEVER_READ = (
     "a decision stored a %s with the tags %s. Its queries %s ask for that type under other tags, and have never found"
     " one, so it may overlook all of them. Spell the tags as the event does. If they differ on purpose, add a"
@@ -27,6 +30,7 @@ _UNDECLARED = (
     " @event(tags=…), or give it a more distinct name. This is logged once"
 )
 _PREFIX = re.compile(r"[^:]*:|[^\W\d_]*[\W_]?")
+_NUMBER = re.compile(r"\d+")
 _logger = logging.getLogger(__name__)
 _reported = WeakKeyDictionary[object, set[str]]()
 _misspelt = WeakKeyDictionary[object, set[str]]()  # the prefixes that reads have reported
@@ -42,6 +46,8 @@ class Spelling:
 
     def note_read(self, queries: Sequence[Query], records: Sequence[RecordedEvent[object]]) -> None:
         """Note which queries have found events."""
+        if len(self._found) > SHAPES_MAX:  # as after a restart: the next reads find them again
+            self._found.clear()
         for query in queries if records else ():
             tags = query.selection.tags
             names = {record.type for record in records if len(queries) == 1 or tags <= record.tags}
@@ -53,6 +59,8 @@ class Spelling:
             selection = query.selection
             for tag in selection.tags:
                 prefix = _prefix_of(tag)
+                if prefix[-1:].isalpha() and not tag[len(prefix) :].isdigit():  # a plain word, or the start of an id
+                    continue
                 if prefix not in self._settled and (template := self._meant(prefix, selection.types, *query.classes)):
                     self._settled.add(prefix)
                     if not any(tag in record.tags for record in records):
@@ -69,16 +77,20 @@ class Spelling:
             asking = [query for query in queries if name in query.selection.types or not query.selection.types]
             if matching := [query for query in asking if query not in missing or _finds_any_type(query, records)]:
                 asking = [query for query in asking if _is_meant_for(query, tags) and not _has_other_role(query, tags)]
-            proven = self._found | {_shape_of(query, name) for query in matching}
-            blind, told = [query for query in asking if _shape_of(query, name) not in proven], _misspelt.get(tail, ())
+            proven, told = {_shape_of(query, name) for query in matching}, _misspelt.get(tail, ())
+            unproven = {_shape_of(query, name) for query in asking} - proven - self._found
+            blind = [query for query in asking if _shape_of(query, name) in unproven]
             if blind := [query for query in blind if not any(_prefix_of(tag) in told for tag in query.selection.tags)]:
                 reported.add(name)
                 _logger.warning(_NEVER_READ, name, sorted(tags), blind)
 
 
 def _prefix_of(tag: str) -> str:
-    """Return the kind of a tag with its separator: `course:` for `course:art`, and `seat-` for `seat-7`."""
-    return match[0] if (match := _PREFIX.match(tag)) else ""
+    """Return the kind of a tag with its separator: `course:` for `course:art`, and `seat-` for `seat-7`.
+
+    Every number in it becomes 0, because a number is an id or counts, as in `address2:`, and is no part of a spelling.
+    """
+    return _NUMBER.sub("0", match[0]) if (match := _PREFIX.match(tag)) else ""
 
 
 def _template_meant(prefix: str, names: frozenset[str], *classes: type) -> str | None:

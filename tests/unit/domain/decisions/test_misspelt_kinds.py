@@ -1,11 +1,14 @@
 """A read reports a kind of tag that only resembles a declared one."""
 
+import tracemalloc
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
 from calliope import Journal, Query, event
 from calliope.domain import Decider, Decisions
+from calliope.streams.conditional.spelling import Spelling
 
 pytestmark = pytest.mark.anyio
 
@@ -25,7 +28,8 @@ class Joined:
 @pytest.mark.parametrize("types", [Closed, "misspelt.closed", ()])
 @pytest.mark.parametrize(
     ("tag", "count"),
-    [("lectur:", 1), ("Lecture:", 1), ("lecture-", 1), ("aula:", 1), ("lecture:", 0), ("aula-", 0), ("tenant:", 0)],
+    [(tag, 1) for tag in ("lectur:", "Lecture:", "lecture-", "lecture", "aula:")]
+    + [(tag, 0) for tag in ("lecture:", "aula-", "tenant:")],
 )
 async def test_a_plain_read_is_logged_once(caplog, types, tag, count):
     async with Journal.open("memory://") as journal:
@@ -49,3 +53,36 @@ async def test_a_similar_tag_that_was_given_by_hand_and_found_is_not_logged(capl
         for number in (1, 2):
             await journal.read(Query(tags=f"lectures:{number}", types=Closed))
     assert not caplog.messages
+
+
+@event("misspelt.faced", tags=["facade:{number}", "address1:{number}"])
+@dataclass
+class Faced:
+    number: int
+
+
+@pytest.mark.parametrize("tag", ["facade49-b164-4759-a954-61d9d46b35ff", "facades", "address2:1"])
+async def test_an_id_a_word_or_another_number_is_no_misspelt_kind(caplog, tag):
+    async with Journal.open("memory://") as journal:
+        await journal.read(Query(tags=tag))
+    assert not caplog.messages
+
+
+async def test_a_kind_with_a_number_is_not_logged_for_each_number(caplog):
+    async with Journal.open("memory://") as journal:
+        for number in range(20):
+            await journal.read(Query(tags=f"lecture{number}:open", types=Closed))
+    assert len(caplog.messages) == 1
+
+
+def test_tags_that_begin_with_an_id_take_bounded_memory():
+    spelling = Spelling()
+    tracemalloc.start()
+    try:
+        before = tracemalloc.get_traced_memory()[0]
+        for number in range(10_000):
+            query = Query(tags=f"{number:x}:login")
+            spelling.note_read([query], [SimpleNamespace(type="LoggedIn")])
+        assert tracemalloc.get_traced_memory()[0] - before < 1_000_000
+    finally:
+        tracemalloc.stop()

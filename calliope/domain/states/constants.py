@@ -52,6 +52,8 @@ def defaults_of(value_class: Any) -> Defaults | None:
 def _is_default(base: type, name: str, value: Any) -> bool:
     if name.endswith("_") or name.isupper() or name == "_field_defaults":
         return False
+    if str(base.__module__).startswith("pydantic."):  # its classes of URLs keep their constraints in this way
+        return False
     if type(value) not in _STANDARD and (field_names(type(value)) is None or not is_mutable(value)):
         return False
     try:

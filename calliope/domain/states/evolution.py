@@ -188,12 +188,17 @@ class Evolution(Generic[State, Event]):
         """
         return self._copy(state, {}) if needs_copy(state) else state
 
-    def lent(self, state: State, seal: Seal | None) -> State:
-        """Check and return an immutable state that a caller gets without a copy."""
-        if self._watch is not None:
-            self._watch.turn_to(seal, is_lent=True)
-            self._watch.check(seal)
-        return state
+    def lends_itself(self, state: State, seal: Seal | None) -> bool:
+        """Return whether a caller gets a state without a copy. Such a state is checked."""
+        if self._watch is None:
+            return not needs_copy(state)
+        is_known = self._watch.is_immutable(state, seal)  # `needs_copy` takes ten times as long as a check
+        if not is_known and needs_copy(state):
+            return False
+        self._watch.turn_to(seal, is_lent=True)
+        self._watch.check(seal)
+        # The check may have found a forced change.
+        return not is_known or self._watch.is_immutable(state, seal) or not needs_copy(state)
 
     def fork(self, state: State) -> State:
         """Return a copy for `evolve` to continue with. It keeps the constants, which `evolve` may compare with `is`."""

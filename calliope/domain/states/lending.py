@@ -18,7 +18,7 @@ from weakref import ref
 
 from calliope.domain.states.evolution import Evolution
 from calliope.domain.states.parts import OBJECT_COST, size_of
-from calliope.domain.unshared import is_mutable, is_small_and_immutable, needs_copy, parts_in, unshared_event
+from calliope.domain.unshared import is_mutable, is_small_and_immutable, parts_in, unshared_event
 
 State = TypeVar("State")
 Event = TypeVar("Event")
@@ -82,9 +82,9 @@ class Loan(Generic[State]):
 
     def copy(self) -> State:
         """Return the copy, or the state itself if it is immutable. Any thread may call this."""
-        if not needs_copy(self._state):
-            return self._trail.evolution.lent(self._state, self._seal)
         trail = self._trail
+        if trail.evolution.lends_itself(self._state, self._seal):
+            return self._state
         if not is_mutable(self._state):
             trail.evolution.check(self._seal)
             return trail.evolution.copy(self._state)

@@ -201,9 +201,15 @@ def is_record(value_class: type) -> bool:
 
 
 def changed_names(value_class: type, before: dict[str, Any], after: dict[str, Any]) -> list[str]:
-    """Return the names of the attributes that differ. The first value of a cached property does not count."""
+    """Return the names of the attributes that differ, except a cached hash and the first value of a cached property."""
     names = list(after.keys() - before.keys() - cached_names_of(value_class))
-    return names + [name for name, member in before.items() if name not in after or after[name] is not member]
+    names += [name for name, member in before.items() if name not in after or after[name] is not member]
+    return [name for name in names if not _is_cached_hash(str(name), after.get(name))]
+
+
+def _is_cached_hash(name: str, value: Any) -> bool:
+    """Go by the name, as attrs, msgspec and frozendict choose it: `hash` would run code of the program."""
+    return name.startswith("_") and name.rstrip("_").endswith("hash") and issubclass(type(value), int)
 
 
 def are_same(first: Collection[Any], second: Collection[Any]) -> bool:

@@ -71,7 +71,7 @@ class Seal:
             if changed := list(_comparison_for(form)(rows)):
                 for part, *values in changed:
                     names = changed_names(form[0], dict(zip(form[1:], values, strict=True)), attributes_of(part))
-                    changes += [(part, name) for name in names if name != "_attrs_cached_hash"]
+                    changes += [(part, name) for name in names]
                 self._renew(form, changed)
         return changes
 

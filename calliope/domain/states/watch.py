@@ -135,6 +135,11 @@ class Watch:
         """Whether each call searches the whole state."""
         return not self._are_frozen
 
+    def is_immutable(self, state: Any, seal: Seal | None) -> bool:
+        """Return whether a seal shows that a state is immutable. Once force was used, it may have added anything."""
+        is_sealed = seal is not None and seal.state is state
+        return is_sealed and self._are_frozen and self._reports.topics.isdisjoint(("cache", "forced"))
+
     def admit(self, state: Any) -> None:
         """Note a state that `evolve` has not returned."""
         if self._are_frozen and new_frozen_parts(state, None) is None:

@@ -1,5 +1,6 @@
 """A change that is forced on a frozen state is reported, whatever its size and whenever it happens."""
 
+import sys
 from dataclasses import dataclass, replace
 from typing import Any
 from weakref import ref
@@ -12,6 +13,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Decider, Process, ProcessManager, Repository, SharedStateWarning
+from calliope.domain.unshared import members_of
 
 pytestmark = pytest.mark.anyio
 force = object.__setattr__
@@ -34,6 +36,18 @@ class OfAttrs:
 
 class Struct(msgspec.Struct, frozen=True, gc=False):
     number: int
+
+
+class HashedStruct(msgspec.Struct, frozen=True, cache_hash=True):
+    number: int
+
+
+@dataclass(frozen=True)
+class HashedByHand:
+    number: int
+
+    def __hash__(self):
+        return vars(self).setdefault("_hash", hash(self.number))
 
 
 class Model(pydantic.BaseModel, frozen=True):
@@ -154,6 +168,43 @@ async def test_a_private_cache_is_logged_and_hides_no_later_change(journal, capl
     force(state.rows[0], "number", 2)
     with warns():
         await repository.execute("a", 1)
+
+
+@pytest.mark.parametrize("holder", [tuple, list])
+@pytest.mark.parametrize("row_class", [OfAttrs, HashedStruct, HashedByHand])
+async def test_a_cached_hash_is_no_change(journal, caplog, holder, row_class):
+    decider = Decider(holder(), lambda _, rows: Row(len(set(rows))), lambda rows, _: holder([*rows, row_class(1)]))
+    repository = Repository(journal, decider, Row)
+    for _ in range(3):
+        await repository.execute("a", 1)
+    assert not caplog.messages
+
+
+async def test_a_url_of_pydantic_is_not_taken_for_a_common_object(journal, caplog):
+    decider = Decider((), lambda *_: Row(1), lambda urls, _: (*urls, pydantic.HttpUrl("https://example.org")))
+    repository = Repository(journal, decider, Row)
+    for _ in range(2):
+        await repository.execute("a", 1)
+    assert not caplog.messages
+
+
+async def test_reading_a_frozen_state_does_not_search_it(journal):
+    done, called = await Repository(journal, tables(), Row).execute("a", 300), []
+    earlier = sys.getprofile()
+    sys.setprofile(lambda frame, *_: called.append(frame.f_code))
+    try:
+        assert len(done.state.rows) == 300
+    finally:
+        sys.setprofile(earlier)
+    assert called.count(members_of.__code__) < 30
+
+
+async def test_a_result_gets_a_copy_of_a_mutable_cache_that_decide_has_forced_in(journal):
+    repository = Repository(journal, tables(), Row)
+    await repository.execute("a", 1)
+    await repository.execute("a", lambda table: force(table.rows[0], "_index", {}))
+    (await repository.load("a")).state.rows[0]._index["key"] = 1
+    assert (await repository.load("a")).state.rows[0]._index == {}
 
 
 async def test_evolve_may_force_a_part_of_a_state_that_results_copy(journal):

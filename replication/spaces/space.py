@@ -333,9 +333,8 @@ class OpenSpace:
 
     async def _note_restore(self) -> None:
         if self.row.stamp != PLACED:  # otherwise the command has said what there is to do
-            _log.warning(
-                "after a restore or copy of the space %s, check its devices: %s", self.row.name, REGISTRY_REMEDY
-            )
+            remedy = REGISTRY_REMEDY + (", and forget again each person forgotten since" if self._rules.keys else "")
+            _log.warning("after a restore or copy of the space %s, check its devices: %s", self.row.name, remedy)
         await self._tables.transaction(lambda connection: unsettle_members(connection, self.row.id))
 
     async def _until_idle(self) -> bool:

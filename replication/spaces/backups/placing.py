@@ -3,7 +3,8 @@
 1. Check the saved files, and copy them to `incoming`. The space is still served.
 2. Pause the space in the registry, and wait until the hub has closed it.
 3. Move its files to `replaced`, and the new ones to their place.
-4. End the pause.
+4. Copy the erasures that only the replaced journal has.
+5. End the pause.
 
 After a kill the space is unchanged or paused, and the same call completes the work. No step deletes a file of a space.
 """
@@ -26,6 +27,7 @@ from calliope.errors import CalliopeError
 from replication.errors import SpaceError
 from replication.spaces.backups import rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy
+from replication.spaces.backups.erasures import keep_erasures
 from replication.spaces.backups.manifest import FILES, KEYS, SavedSpace, backups_in, check, read_manifest, sync_folders
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.registry import Registry, checked_name
@@ -247,6 +249,7 @@ async def _place(
             await restore(source.journal, incoming / "space" / JOURNAL)
         await registry.announce(pause)
         kept = await to_thread.run_sync(_swap, hub, space.id)
+        await keep_erasures(hub, space.id, space.name)
     finally:
         shutil.rmtree(incoming, ignore_errors=True)
     if not await registry.tables.transaction(

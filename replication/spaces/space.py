@@ -25,6 +25,7 @@ from replication.core.holdings import fingerprint
 from replication.core.settings import Settings
 from replication.node import Node
 from replication.spaces.backups.copies import Copies
+from replication.spaces.backups.lost_keys import check_keys
 from replication.spaces.due import next_expiry, next_work
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
@@ -270,7 +271,10 @@ class OpenSpace:
         query = "UPDATE spaces SET due = 0 WHERE id = ? AND NOT is_deleted"
         if not await self._tables.transaction(lambda connection: connection.execute(query, (self.row.id,)).rowcount):
             return inf
-        async with await anyio.to_thread.run_sync(self._made_node) as self.node:
+        node = await anyio.to_thread.run_sync(self._made_node)
+        if self._rules.keys:
+            await check_keys(self._folder, self.row)
+        async with node as self.node:
             keys = [self._folder.keys(self.row.id)] if self._rules.keys else []
             paths = self._folder.journal(self.row.id), *keys
             self._files = [OpenFile(path, is_sqlite_only=False) for path in paths]

@@ -28,6 +28,7 @@ from replication.errors import SpaceError
 from replication.spaces.backups import rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy
 from replication.spaces.backups.erasures import keep_erasures
+from replication.spaces.backups.lost_keys import fitting_keys
 from replication.spaces.backups.manifest import FILES, KEYS, SavedSpace, backups_in, check, read_manifest, sync_folders
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.registry import Registry, checked_name
@@ -64,8 +65,8 @@ async def restore_space(
         registry: that of the hub.
         backup: one backup that `back_up_hub` wrote. It is only read.
         space: the space.
-        keys: the folder that `back_up_hub` got as `keys`. Lost keys come from the newest backup in it, unless this
-            names one of those backups.
+        keys: the folder that `back_up_hub` got as `keys`. Lost keys come from the newest backup in it that has
+            them, unless this names one of those backups.
         without_keys: accept that the space gets nothing from that folder.
 
     Raises:
@@ -210,7 +211,9 @@ class _Backup:
         files = (private.get(self.manifest.name, newest) if content.has_keys else part) if content.has_files else None
         if self.manifest.name and files not in (None, part, private.get(self.manifest.name)):
             _log.warning("the application's files of %s come from another backup: %s", space.name, files)
-        return _Source(part if content.has_journal else None, files, newest if lacks_keys else None)
+        # After a loss, the hub's store and the newest backups can be those of a new store.
+        keys = newest and fitting_keys(file, list(private.values()), private.get(self.manifest.name, newest))
+        return _Source(part if content.has_journal else None, files, keys)
 
 
 async def _restore(registry: Registry, backup: _Backup, space: SavedSpace, *, has_moved: bool) -> Path | None:

@@ -23,6 +23,7 @@ from calliope.errors import CalliopeError
 from replication.errors import SpaceError
 from replication.spaces.backups import live_files, rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy, warn_of_moved
+from replication.spaces.backups.lost_keys import check_keys
 from replication.spaces.backups.manifest import (
     FILES,
     KEYS,
@@ -203,6 +204,8 @@ class _Saver:
         content = await to_thread.run_sync(_content, hub, row)
         if content == Content():
             return content
+        if "keys" in self._targets:
+            await check_keys(hub, row)
         stamp = await to_thread.run_sync(_stamp, hub, space_id)
         kinds = [kind for kind in self._targets if kind == "spaces" or content.has_keys]
         parts = {kind: self._targets[kind] / kind / space_id for kind in kinds}

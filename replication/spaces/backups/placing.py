@@ -3,7 +3,8 @@
 1. Check the saved files, and copy them to `incoming`. The space is still served.
 2. Pause the space in the registry, and wait until the hub has closed it.
 3. Move its files to `replaced`, and the new ones to their place.
-4. End the pause.
+4. Copy the erasures that only the replaced journal has.
+5. End the pause.
 
 After a kill the space is unchanged or paused, and the same call completes the work. No step deletes a file of a space.
 """
@@ -26,6 +27,8 @@ from calliope.errors import CalliopeError
 from replication.errors import SpaceError
 from replication.spaces.backups import rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy
+from replication.spaces.backups.erasures import keep_erasures
+from replication.spaces.backups.lost_keys import fitting_keys
 from replication.spaces.backups.manifest import FILES, KEYS, SavedSpace, backups_in, check, read_manifest, sync_folders
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.registry import Registry, checked_name
@@ -62,8 +65,8 @@ async def restore_space(
         registry: that of the hub.
         backup: one backup that `back_up_hub` wrote. It is only read.
         space: the space.
-        keys: the folder that `back_up_hub` got as `keys`. Lost keys come from the newest backup in it, unless this
-            names one of those backups.
+        keys: the folder that `back_up_hub` got as `keys`. Lost keys come from the newest backup in it that has
+            them, unless this names one of those backups.
         without_keys: accept that the space gets nothing from that folder.
 
     Raises:
@@ -208,7 +211,9 @@ class _Backup:
         files = (private.get(self.manifest.name, newest) if content.has_keys else part) if content.has_files else None
         if self.manifest.name and files not in (None, part, private.get(self.manifest.name)):
             _log.warning("the application's files of %s come from another backup: %s", space.name, files)
-        return _Source(part if content.has_journal else None, files, newest if lacks_keys else None)
+        # After a loss, the hub's store and the newest backups can be those of a new store.
+        keys = newest and fitting_keys(file, list(private.values()), private.get(self.manifest.name, newest))
+        return _Source(part if content.has_journal else None, files, keys)
 
 
 async def _restore(registry: Registry, backup: _Backup, space: SavedSpace, *, has_moved: bool) -> Path | None:
@@ -247,6 +252,7 @@ async def _place(
             await restore(source.journal, incoming / "space" / JOURNAL)
         await registry.announce(pause)
         kept = await to_thread.run_sync(_swap, hub, space.id)
+        await keep_erasures(hub, space.id, space.name)
     finally:
         shutil.rmtree(incoming, ignore_errors=True)
     if not await registry.tables.transaction(

@@ -155,8 +155,9 @@ class Health:
         for name in sorted(full - self._full):
             _log.warning("the space %s is full; delete keys in it, or raise its limit", name)
         self._full = full
+        full_count = len(sizes) if any(map(is_disk_full, self._folders())) else len(full)
         return [
-            _gauge("full_spaces", "Spaces that have reached their size limit.", len(full)),
+            _gauge("full_spaces", "Spaces that have reached their size limit; all if the disk is full.", full_count),
             _gauge("journal_bytes", "The size of the files of all journals.", sum(sizes)),
             _gauge("largest_journal_bytes", "The size of the files of the largest journal.", max(sizes, default=0)),
         ]

@@ -27,6 +27,7 @@ from calliope.errors import CalliopeError
 from replication.errors import SpaceError
 from replication.spaces.backups import rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy
+from replication.spaces.backups.departed import warn_of_departed
 from replication.spaces.backups.erasures import keep_erasures
 from replication.spaces.backups.lost_keys import fitting_keys
 from replication.spaces.backups.manifest import FILES, KEYS, SavedSpace, backups_in, check, read_manifest, sync_folders
@@ -116,6 +117,9 @@ async def restore_hub(
         has_added, wanted = await registry.tables.transaction(add_lost)
         if has_added:
             _log.warning("%s", REGISTRY_REMEDY)
+        left_out = {each.name for each in saved.manifest.spaces if not each.is_deleted}
+        if left_out := left_out - {each.name for each, _ in wanted}:
+            _log.warning("these spaces were deleted or have moved, and stay so: %.500s", ", ".join(sorted(left_out)))
         for space, has_moved in wanted:
             try:
                 await _restore(registry, saved, space, has_moved=has_moved)
@@ -253,6 +257,8 @@ async def _place(
         await registry.announce(pause)
         kept = await to_thread.run_sync(_swap, hub, space.id)
         await keep_erasures(hub, space.id, space.name)
+        if not source.is_move:
+            await warn_of_departed(registry, space.id, space.name)
     finally:
         shutil.rmtree(incoming, ignore_errors=True)
     if not await registry.tables.transaction(

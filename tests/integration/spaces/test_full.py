@@ -125,6 +125,7 @@ async def test_the_rest_of_the_disk_is_kept_for_deletions_and_revocations(tmp_pa
             monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=2**40, free=100 * 2**20))
             assert (await asked(f"{url}/spaces/acme/keys/items", token, ADD))[0] == 507
             assert [(await asked(f"{url}/{probe}"))[0] for probe in ("health", "ready")] == [200, 503]
+            assert "calliope_hub_full_spaces 1\n" in (await asked(f"{url}/metrics"))[1]
             await node.replicator.delete("items", replicas=2, timeout=PATIENCE)
             await add(node, "tea")
             await told(caplog, "the disk of the hub is full")

@@ -74,7 +74,7 @@ def show_status(url: str, token_file: str | None, key_count: int, prefix: str, f
         checked = checked_url(url)
         headers = {} if token_file is None else {"Authorization": f"Bearer {_token_in(token_file)}"}
     console = Console()
-    shows_tables = form == "text" and console.is_terminal
+    shows_tables = form != "jsonl" and console.is_terminal  # click 8.1 passes None, because --json shares the name
     wanted = _Wanted(key_count, prefix, hides_records=shows_tables and not prefix.startswith(RECORD_PREFIX))
     progress.show("asking the node")
     try:

@@ -4,7 +4,7 @@ import weakref
 from uuid import uuid4
 
 import pytest
-from pycrdt import Array, Doc, Map, Text, XmlElement, XmlFragment, XmlText
+from pycrdt import Array, Doc, Map, Text, UndoManager, XmlElement, XmlFragment, XmlText
 
 from calliope import Journal
 from calliope.web.documents import DocumentError, Documents
@@ -222,6 +222,28 @@ def move_a_paragraph(form, page):
     page.children.append(XmlElement("p", {}, [str(text)]))
 
 
+def move_an_embed(form, page):
+    form["note"].insert_embed(0, Map({"image": "a.png"}), attrs={"wide": True})
+    picture = form["note"].diff()[0][0]
+    form["note"][:1] = "x"
+    form["note"].insert_embed(2, Map(picture.to_py()))
+
+
+def move_an_embed_of_xml(form, page):
+    text = page.children[0].children[0]
+    text.insert_embed(0, XmlText())
+    text.insert_embed(0, link := XmlText("here"))
+    del text[0]
+    text.insert(2, str(link))
+
+
+def copy_after_an_undo(form, page):
+    history = UndoManager(scopes=[form])
+    form["draft"] = draft = Text("abc")
+    history.undo()
+    form["kept"] = str(draft)
+
+
 def change_after_an_import(form, page):
     note, other = form["note"], Doc()
     other.apply_update(form.doc.get_update())
@@ -239,6 +261,9 @@ def change_after_an_import(form, page):
         change_after_the_parent_is_replaced,
         change_what_was_just_inserted,
         move_a_paragraph,
+        move_an_embed,
+        move_an_embed_of_xml,
+        copy_after_an_undo,
         change_after_an_import,
     ],
 )
@@ -265,6 +290,21 @@ async def test_an_emptied_type_stays_usable_while_its_neighbours_are_removed(not
     doc = await notes.read("plan")
     assert doc.get("form", type=Map).to_py() == {"tasks": [{"title": "c"}], "note": "d"}
     assert str(doc.get("page", type=XmlFragment)) == "<p>e</p>"
+
+
+async def test_an_empty_embed_that_may_have_been_removed_gets_a_warning(notes, caplog):
+    async with notes.edit("plan") as doc:
+        text = doc.get("text", type=Text)
+        text += "ab"
+        for each in (filled := Map({"n": 1}), empty := Map()):
+            text.insert_embed(2, each)
+        del text[0]
+        filled["n"] = 2
+        assert not caplog.text
+        empty["n"] = 3
+    assert "may have been removed" in caplog.text
+    pieces = (await notes.read("plan")).get("text", type=Text).diff()
+    assert [piece["n"] for piece, _ in pieces[1:]] == [3, 2]
 
 
 async def test_a_change_to_a_removed_type_of_a_copy_reaches_no_other_type(notes):

@@ -4,6 +4,7 @@ Such a type reads as empty and drops what is written to it. So a program that mo
 ones. pycrdt cannot say whether a type is removed, so each type remembers its parent and its place there.
 """
 
+import logging
 from collections.abc import Callable
 from functools import wraps
 from typing import Any, TypeGuard
@@ -11,10 +12,12 @@ from typing import Any, TypeGuard
 from calliope.web.documents.errors import DocumentError
 
 # isort: split
-from pycrdt import Array, Doc, Map, ReadTransaction, StickyIndex, Text, XmlElement, XmlFragment, XmlText
+from pycrdt import Array, Doc, Map, ReadTransaction, StickyIndex, Text, UndoManager, XmlElement, XmlFragment, XmlText
 
 _TYPES = Array, Map, Text, XmlElement, XmlFragment, XmlText
 _Children = type(XmlFragment().children)
+
+_log = logging.getLogger("calliope.web.documents")
 
 
 class WatchedDoc(Doc[Any]):
@@ -81,19 +84,35 @@ def _is_in_place(shared: Any) -> bool:
     if isinstance(parent, Array):
         index = StickyIndex.decode(shared.path[1], parent).get_index()
         return index < len(parent) and parent.sticky_index(index).encode() == bytes(shared.path[1])
+    if isinstance(parent, Text | XmlText):
+        return _may_be_embedded(shared, parent)
     if not isinstance(parent := getattr(shared, "parent", None), XmlElement | XmlFragment):
         return True
     with parent.doc.transaction() as transaction:  # `parent.children` would wrap each sibling
         return shared.integrated in parent.integrated.children(transaction._txn)  # noqa: SLF001 - pycrdt's own call
 
 
+def _may_be_embedded(shared: Any, text: Text | XmlText) -> bool:
+    """Return whether a text has an empty embed of this class. pycrdt can only tell those of XML apart."""
+    alike = [piece for piece, _ in text.diff() if type(piece) is type(shared)]
+    if isinstance(shared, XmlElement | XmlFragment | XmlText):
+        return any(piece.integrated == shared.integrated for piece in alike)
+    if has_empty := not all(map(size_of, alike)):
+        _log.warning(
+            "an embedded %s is empty after a deletion, so it may have been removed with its content. Read an embed"
+            " before you remove it; to change one that stays, get it again with diff()",
+            type(shared).__name__,
+        )
+    return has_empty
+
+
 def _found(value: Any, parent: Any = None, key: Any = None) -> Any:
-    """Note that a value is in its document now. Only a child of a map or an array needs its parent and key."""
+    """Note that a value is in its document now. A child of XML needs no parent, and an embed no key."""
     if isinstance(value, _TYPES) and _is_watching(doc := value.doc):
-        vars(value).update(checked_at=doc.removals, holder=None, path=object())
+        vars(value).update(checked_at=doc.removals, holder=parent, path=object())
         if isinstance(parent, Map | Array):
             place = key if isinstance(parent, Map) else parent.sticky_index(key % len(parent)).encode()
-            vars(value).update(holder=parent, path=(_path_of(parent), place))
+            vars(value)["path"] = _path_of(parent), place
     return value
 
 
@@ -103,6 +122,27 @@ def _get(method: Callable[..., Any], parent: Any, key: Any) -> Any:
 
 def _iterate(method: Callable[..., Any], children: Any) -> Any:
     return iter([_found(each) for each in method(children)])
+
+
+def _diff(method: Callable[..., Any], text: Any) -> Any:
+    return [(_found(piece, text), formats) for piece, formats in method(text)]
+
+
+def _embed(method: Callable[..., Any], text: Any, index: int, value: Any, attrs: Any = None) -> None:
+    method(text, index, value, attrs)
+    _found(value, text)
+
+
+def _track(method: Callable[..., Any], manager: Any, scope: Any) -> None:
+    method(manager, scope)
+    if isinstance(scope.doc, WatchedDoc):
+        vars(manager).setdefault("watched", []).append(scope.doc)
+
+
+def _undo(method: Callable[..., Any], manager: Any) -> Any:
+    for doc in vars(manager).get("watched", ()):
+        doc.removals += 1
+    return method(manager)
 
 
 def _set(method: Callable[..., Any], parent: Any, key: Any, value: Any) -> None:
@@ -134,7 +174,7 @@ def _integrated(method: Callable[..., Any], shared: Any) -> Any:
 
 
 def _around(method: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable[..., Any]:
-    return wraps(method)(lambda *arguments: wrapper(method, *arguments))
+    return wraps(method)(lambda *arguments, **named: wrapper(method, *arguments, **named))
 
 
 def _wrap(types: tuple[Any, ...], name: str, wrapper: Callable[..., Any]) -> None:
@@ -147,6 +187,12 @@ def _wrap(types: tuple[Any, ...], name: str, wrapper: Callable[..., Any]) -> Non
 _wrap((Array, Map, _Children), "__getitem__", _get)
 _wrap((_Children,), "__iter__", _iterate)
 _wrap((Array, Map), "_set", _set)
-_wrap((Array, Map, _Children), "__delitem__", _remove)
+_wrap((Array, Map, Text, XmlText, _Children), "__delitem__", _remove)
+_wrap((Text,), "__setitem__", _remove)
+_wrap((Text, XmlText), "diff", _diff)
+_wrap((Text, XmlText), "insert_embed", _embed)
+_wrap((UndoManager,), "expand_scope", _track)
+_wrap((UndoManager,), "undo", _undo)
+_wrap((UndoManager,), "redo", _undo)
 _wrap(_TYPES, "_integrate", _integrate)
 _wrap(_TYPES, "integrated", _integrated)  # each use of a type passes here

@@ -226,4 +226,8 @@ class EventStore(Protocol):
 
 async def head_of(store: EventStore) -> int:
     """Return the journal's current highest position, even if another process has written since."""
-    return (await store.read_all(Selection(skip_removed=True), after=store.tail.position, limit=1)).head
+    while True:
+        setbacks = len(store.tail.setbacks)
+        page = await store.read_all(Selection(skip_removed=True), after=store.tail.position, limit=1)
+        if setbacks == len(store.tail.setbacks):  # otherwise the page may have begun beyond the end
+            return page.head

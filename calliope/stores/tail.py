@@ -18,6 +18,7 @@ from operator import attrgetter
 import anyio
 
 from calliope.errors import JournalClosedError
+from calliope.runtime.setbacks import Setbacks
 from calliope.stores.record import NO_ATTRIBUTES, Selection, StoredRecord, memory_of
 
 __all__ = ["TAIL_BYTES_MAX", "TAIL_RECORDS_MAX", "Tail"]
@@ -50,7 +51,7 @@ class Tail:
     def __init__(self, position: int = 0, when_awaited: Callable[[], None] = lambda: None) -> None:
         self._when_awaited = when_awaited
         self.position = position
-        self.setbacks: list[int] = []
+        self.setbacks = Setbacks()
         self._start = position
         self._batches: deque[_Batch] = deque()
         self._by_stream: dict[str, list[StoredRecord]] = {}
@@ -103,7 +104,7 @@ class Tail:
     def go_back(self, position: int) -> None:
         """Tell readers that the journal lost everything above a position; they may have read beyond the tail."""
         self._continue_after(position)
-        self.setbacks.append(position)  # last: a thread that sees the setback must also see the new position
+        self.setbacks.add(position)  # last: a thread that sees the setback must also see the new position
 
     def _continue_after(self, position: int) -> None:
         self._batches.clear()

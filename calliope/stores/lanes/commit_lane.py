@@ -60,6 +60,7 @@ class Pending(msgspec.Struct, Generic[Request, Reply], eq=False):
     waiter: Waiter
     reply: Reply | None = None
     error: Exception | None = None
+    setbacks: int | None = None  # see `Setbacks.known_to_caller`
 
 
 class CommitLane(Generic[Request, Reply, Outcome]):
@@ -105,7 +106,7 @@ class CommitLane(Generic[Request, Reply, Outcome]):
         self._loop = EventLoop()
         threading.Thread(target=self._work, name="calliope-commit-lane", daemon=True).start()
 
-    async def submit(self, request: Request) -> Reply:
+    async def submit(self, request: Request, setbacks: int | None = None) -> Reply:
         """Commit a request and return its reply.
 
         Cancellation stops the wait; the request is written anyway.
@@ -122,7 +123,7 @@ class CommitLane(Generic[Request, Reply, Outcome]):
             if self._failure is not None:
                 raise self._stopped("nothing was written")
             raise JournalClosedError("the journal is closed; nothing was written")
-        pending: Pending[Request, Reply] = Pending(request, self._loop.new_waiter())
+        pending: Pending[Request, Reply] = Pending(request, self._loop.new_waiter(), None, None, setbacks)
         self._gathering.append(pending)
         if not self._committing and not self._handing_over:
             self._hand_over_soon()

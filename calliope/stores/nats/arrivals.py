@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from calliope.errors import CalliopeError, CorruptJournalError
+from calliope.runtime.setbacks import REFUSED, SetbackError
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
@@ -45,12 +46,13 @@ class Advance:
 
     Attributes:
         records: new consecutive records, in order.
-        jumped_to: if set, the position before `records`; the records up to it were not read. If it is lower than the
-            last published position, the server has lost everything above it.
+        jumped_to: if set, the position before `records`; the records up to it were not read.
+        is_setback: whether the server has lost everything above `jumped_to`.
     """
 
     records: list[StoredRecord]
     jumped_to: int | None = None
+    is_setback: bool = False
 
 
 class Reading(Protocol):
@@ -92,8 +94,9 @@ class Arrivals:
         self.position = 0
         self.setbacks = 0
         self._history = NatsHistory(log, self.rows)
-        self._compared = 0
-        self._comparing = asyncio.Lock()
+        self._compared = 0  # the number of the connection that was checked
+        self._last_compared = 0  # the last message that was published at that check
+        self._comparing, self._making_sure = asyncio.Lock(), asyncio.Lock()
         self._reading = reading
         self._say = say
         self._thread = thread
@@ -116,13 +119,15 @@ class Arrivals:
 
     def stored(self, sequence: int, records: list[StoredRecord]) -> None:
         """Accept a message that this process has written."""
-        if sequence > self.sequence:
+        if sequence <= self._last_compared:  # the stream was restored, or only the acknowledgement is late
+            self._compared = 0
+        elif sequence > self.sequence:
             self._arrived[sequence] = records
             self._advance_soon()
 
     def finish_after(self, sequence: int, call: Call) -> None:
         """Let a caller resume when everything up to a message is published."""
-        if sequence <= self.sequence:
+        if sequence <= self.sequence and not self._is_unsure:
             self._crossing.finish(call)
         else:
             self._waiting.append((sequence, call))
@@ -145,6 +150,24 @@ class Arrivals:
         if sequence_of(position) > self.sequence:
             await self._look_once()
 
+    def is_as_after(self, setbacks: int) -> bool:
+        """Return whether the server is known to have had exactly so many setbacks."""
+        return setbacks == self.setbacks and not self._is_unsure
+
+    async def make_sure(self) -> None:
+        """Return when a new connection was checked for lost messages."""
+        if self._is_unsure:
+            async with self._making_sure:
+                if self._is_unsure:
+                    with suppress(CalliopeError, NoAnswerError):  # the next read or write raises the same error
+                        await self._compare()
+
+    async def check_setbacks(self, known: int | None) -> None:
+        """Raise `SetbackError` if the server has had more setbacks than a writer knows."""
+        await self.make_sure()
+        if known not in (None, self.setbacks):
+            raise SetbackError(REFUSED)
+
     def look(self) -> None:
         """Look for messages of other processes."""
         if self._looking:
@@ -155,7 +178,7 @@ class Arrivals:
 
     @property
     def _is_unsure(self) -> bool:
-        """Whether there is a new connection, so the server may have lost messages."""
+        """Whether the server may have lost messages: there is a new connection, or a sign of a restore."""
         return self._compared != self._log.connection.number
 
     def _advance_soon(self) -> None:
@@ -196,7 +219,7 @@ class Arrivals:
             self._crossing.tell(Advance([], jumped_to=self.position))
             self._wake()
 
-    def _go_back(self, sequence: int) -> None:
+    def _go_back(self, sequence: int, position: int) -> None:
         """Continue after an earlier message, because the server has lost those that followed it."""
         _logger.warning(
             "%s has lost the acknowledged messages %d to %d, as after a power failure; new messages reuse their numbers"
@@ -206,9 +229,10 @@ class Arrivals:
             self.sequence,
         )
         self.setbacks += 1
-        self.sequence, self.position = sequence, position_of(sequence + 1) - 1
+        self.sequence, self.position = sequence, position
         self._arrived = {}
-        self._crossing.tell(Advance([], jumped_to=self.position))
+        self._log.removed.forget()
+        self._crossing.tell(Advance([], jumped_to=self.position, is_setback=True))
         waiting, self._waiting = self._waiting, []
         for _, call in waiting:
             self._crossing.finish(call)
@@ -273,7 +297,9 @@ class Arrivals:
         try:
             if self._is_unsure:
                 await self._compare()
-            last = await self._log.last(self._subjects.events)
+            last, is_changed = await self._history.last_and_is_changed()
+            if is_changed:
+                self._compared = 0
             if self._is_unsure:
                 self._look_again = True
             elif last is not None and last.sequence > self.sequence:
@@ -292,11 +318,21 @@ class Arrivals:
             async with self._comparing:
                 last, stayed = await self._history.compare(self.sequence)
                 if stayed is not None:
-                    self._go_back(stayed)
+                    self._go_back(stayed, await self._last_position_of(stayed))
+                self._last_compared = self.sequence
                 return last
         finally:  # also after an error, because callers wait for the publication
             self._compared = self._log.connection.number
             self._advance_soon()
+
+    async def _last_position_of(self, sequence: int) -> int:
+        """Return where a message ends. Views save the head, so it must be the one that other processes find."""
+        if not sequence:
+            return 0
+        with suppress(CalliopeError, NoAnswerError):  # the setback must be announced in any case
+            if (raw := await self._log.at(sequence)) is not None:
+                return raw.checked().last_position
+        return position_of(sequence + 1) - 1
 
     async def _take(self, last: Raw) -> None:
         records = self._records_of(last)

@@ -4,8 +4,10 @@ After a power failure, a nats-server lacks the messages that it had not synced, 
 other processes have written, comparing numbers detects nothing. So every second this class notes the last message and
 the time when the server stored it, and after that the content of each message. After a new connection or an election of
 a new leader, these notes tell whether the old messages still exist, and which was the last to survive.
+A restore of the stream ends no connection, so each note is also checked before the next one replaces it.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import datetime
 
@@ -70,6 +72,14 @@ class NatsHistory:
         if last.sequence > self._noted.sequence:
             self._noted = Place(last.sequence, last.time)
 
+    async def last_and_is_changed(self) -> tuple[Raw | None, bool]:
+        """Return the last message, and whether the noted one seems lost. `compare` can tell for sure."""
+        noted, events = self._noted, self._events
+        last, raw = await asyncio.gather(events.last(events.everything), events.at(max(noted.sequence, 1)))
+        if not noted.sequence:
+            return last, False
+        return last, last is None or last.sequence < noted.sequence or (raw is not None and raw.time != noted.time)
+
     async def compare(self, known: int) -> tuple[int, int | None]:
         """Compare with the server. Return its last message and, if messages were lost, the last one that survived.
 
@@ -80,12 +90,11 @@ class NatsHistory:
         while number != self._events.connection.number:  # otherwise the answer may be from before a restart
             number, info = self._events.connection.number, await self._events.info()
         state, source, stayed = info.state, (number, info.cluster.leader), None
-        if source != self._source or state.last_seq < known:
-            last = min(known, state.last_seq)
-            if await holds(self._events, state, self._noted):
-                stayed = await self._last_unchanged(last)
-            else:
-                stayed = await last_that(self._is_older, 0, last)
+        last = min(known, state.last_seq)
+        if not await holds(self._events, state, self._noted):
+            stayed = await last_that(self._is_older, 0, last)
+        elif source != self._source or state.last_seq < known:
+            stayed = await self._last_unchanged(last)
         self._source, self._noted = source, end_of(state)
         self._since = {sequence: content for sequence, content in self._since.items() if sequence > state.last_seq}
         return state.last_seq, stayed if stayed is not None and stayed < known else None

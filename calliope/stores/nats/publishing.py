@@ -15,7 +15,7 @@ import msgspec
 from nats.aio.msg import Msg
 
 from calliope.errors import StorageError
-from calliope.stores.nats.client.connection import NatsConnection, Published
+from calliope.stores.nats.client.connection import Check, NatsConnection, Published
 from calliope.stores.nats.client.errors import WRONG_LAST_SEQUENCE, ServerError, refusal
 from calliope.stores.nats.log import EXPECTED_LAST
 from calliope.stores.retry import Pauses
@@ -67,6 +67,7 @@ class Publisher:
         pauses: Pauses | None = None,
         *,
         among: str = "",
+        check: Check | None = None,
     ) -> int | None:
         """Publish messages, all or nothing. Return the last one's sequence number, or None if the expectation is wrong.
 
@@ -78,6 +79,7 @@ class Publisher:
             expected: the sequence number of the last message on the first one's subject (0: there is none), or None.
             pauses: how long to try.
             among: a filter; then `expected` is the last message on any matching subject.
+            check: may prevent each attempt with its error. An earlier attempt may have been stored.
 
         Raises:
             StorageFullError, StorageError: the server rejected the messages; nothing was written.
@@ -87,10 +89,16 @@ class Publisher:
         if among:
             first[_AMONG] = among
         headers = [first, *({} for _ in messages[1:])]
-        return await self._publish([(*message, each) for message, each in zip(messages, headers, strict=True)], pauses)
+        whole = [(*message, each) for message, each in zip(messages, headers, strict=True)]
+        return await self._publish(whole, pauses, check)
 
     async def publish_together(
-        self, messages: Sequence[tuple[str, bytes, int | None]], pauses: Pauses | None, *, after: int | None = None
+        self,
+        messages: Sequence[tuple[str, bytes, int | None]],
+        pauses: Pauses | None,
+        *,
+        after: int | None = None,
+        check: Check | None = None,
     ) -> int | None:
         """Publish messages, all or nothing, as `publish` does. Each has an expectation for its own subject.
 
@@ -99,10 +107,11 @@ class Publisher:
         headers = [{} if expected is None else {EXPECTED_LAST: str(expected)} for _, _, expected in messages]
         if after is not None:
             headers[0][_LAST_OF_STREAM] = str(after)
-        return await self._publish([(*each[:2], own) for each, own in zip(messages, headers, strict=True)], pauses)
+        whole = [(*each[:2], own) for each, own in zip(messages, headers, strict=True)]
+        return await self._publish(whole, pauses, check)
 
     async def _publish(
-        self, messages: Sequence[tuple[str, bytes, dict[str, str]]], pauses: Pauses | None
+        self, messages: Sequence[tuple[str, bytes, dict[str, str]]], pauses: Pauses | None, check: Check | None
     ) -> int | None:
         shown = self.connection.address.shown
         if len(messages) > BATCH_MESSAGES_MAX:
@@ -116,7 +125,7 @@ class Publisher:
         try:
             while True:
                 asked = _with_headers(messages)
-                answer = _decode((await self.connection.ask(*asked, pauses=pauses)).data)
+                answer = _decode((await self.connection.ask(*asked, pauses=pauses, check=check)).data)
                 if answer.error is None:
                     return answer.seq
                 if answer.error.err_code in WRONG_LAST_SEQUENCE:

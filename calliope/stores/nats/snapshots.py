@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import msgspec
 
 from calliope.errors import CorruptJournalError, StorageError
-from calliope.stores.nats.client.connection import NatsConnection
+from calliope.stores.nats.client.connection import Check, NatsConnection
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.streams import notes_of, subjects_of
@@ -77,7 +77,7 @@ class NatsSnapshots:
         self._notes = notes
         self._subjects = subjects
 
-    async def save(self, snapshot: StoredSnapshot) -> None:
+    async def save(self, snapshot: StoredSnapshot, check: Check | None = None) -> None:
         """Save a snapshot; see `EventStore.save_snapshot`."""
         before = await self._kept(snapshot.snapshot_id, snapshot.sequence_number)
         payload, save = snapshot.payload or b"", secrets.token_hex(8)
@@ -94,7 +94,7 @@ class NatsSnapshots:
             len(parts) if len(parts) > 1 else 0,
             b"" if len(parts) > 1 else payload,
         )
-        await self._publish(self._subject(snapshot.snapshot_id, snapshot.sequence_number), _encode(stored))
+        await self._publish(self._subject(snapshot.snapshot_id, snapshot.sequence_number), _encode(stored), check)
         if before is not None and before.stored is not None and before.stored.parts:
             await self._purge(
                 self._subject(snapshot.snapshot_id, snapshot.sequence_number, f"c.{before.stored.save}.*")
@@ -185,8 +185,8 @@ class NatsSnapshots:
     def _part(self, snapshot_id: str, sequence_number: int, save: str, number: int) -> str:
         return self._subject(snapshot_id, sequence_number, f"c.{save}.{number}")
 
-    async def _publish(self, subject: str, payload: bytes) -> None:
-        if await self._publisher.publish([(subject, payload)], None) is None:
+    async def _publish(self, subject: str, payload: bytes, check: Check | None = None) -> None:
+        if await self._publisher.publish([(subject, payload)], None, check=check) is None:
             raise StorageError(f"{self._connection.address.shown} rejected a snapshot; it was not saved")
 
     async def _purge(self, subject: str) -> None:

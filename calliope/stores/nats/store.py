@@ -28,6 +28,7 @@ A user that only uses the journal NAME needs permission to publish to `calliope.
 import os
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import anyio
@@ -167,8 +168,9 @@ class NatsStore(NatsReplica):
         self._check_usable()
         if request.starts_after:
             check_start(request)
-        append = self._writer.append
-        return cast(Coroutine[Any, Any, list[StoredRecord]], self._crossing.call(lambda call: append(request, call)))
+        append, setbacks = self._writer.append, self.tail.setbacks.known_to_caller()
+        appending = self._crossing.call(lambda call: append(request, call, setbacks))
+        return cast(Coroutine[Any, Any, list[StoredRecord]], appending)
 
     async def append_in_order(self, requests: Sequence[AppendRequest]) -> bool:
         """Try to write requests at once and in their order; return whether the journal has all of them.
@@ -201,12 +203,14 @@ class NatsStore(NatsReplica):
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """Return records of one stream; see `EventStore.read_stream`."""
         return await self._run(
-            lambda: self._known(self._reader.stream_page(stream_id, after, limit, kind)), reading=True
+            lambda: self._known(lambda: self._reader.stream_page(stream_id, after, limit, kind)), reading=True
         )
 
     async def read_all(self, selection: Selection, *, after: int, limit: int) -> Page:
         """Return records of all streams; see `EventStore.read_all`."""
-        return await self._search(selection, lambda: self._known(self._reader.all_page(selection, after, limit)))
+        return await self._search(
+            selection, lambda: self._known(lambda: self._reader.all_page(selection, after, limit))
+        )
 
     async def read_backwards(self, selection: Selection, *, before: int, limit: int) -> BackwardPage:
         """Return records, the newest first; see `SearchingStore.read_backwards`."""
@@ -246,7 +250,8 @@ class NatsStore(NatsReplica):
 
     async def save_snapshot(self, snapshot: StoredSnapshot) -> None:
         """Save a snapshot durably; see `EventStore.save_snapshot`."""
-        await self._run(lambda: self._snapshots.save(snapshot))
+        check = partial(self._arrivals.check_setbacks, self.tail.setbacks.known_to_caller())
+        await self._run(lambda: self._snapshots.save(snapshot, check))
 
     async def load_snapshot(self, snapshot_id: str, *, through: int) -> StoredSnapshot | None:
         """Return the newest snapshot; see `EventStore.load_snapshot`."""
@@ -330,9 +335,12 @@ class NatsStore(NatsReplica):
             if result is not None:
                 return result
 
-    async def _known(self, reading: Coroutine[Any, Any, Page]) -> Page:
-        """Return a page, after making sure that live readers will learn of the events that follow it."""
-        page = await reading
+    async def _known(self, read: Callable[[], Coroutine[Any, Any, Page]]) -> Page:
+        """Return a page, after making sure that live readers will learn of a loss, and of the events that follow."""
+        setbacks, page = self._arrivals.setbacks, await read()
+        await self._arrivals.make_sure()
+        if setbacks != self._arrivals.setbacks:  # its head and its start came from memory
+            return await self._known(read)
         if page.complete:
             await self._arrivals.learn_of(page.through)
         return page
@@ -348,7 +356,7 @@ class NatsStore(NatsReplica):
 
     def _announce(self, advance: Advance) -> None:
         if advance.jumped_to is not None:
-            self.tail.reset(advance.jumped_to)
+            (self.tail.go_back if advance.is_setback else self.tail.reset)(advance.jumped_to)
         self.tail.publish(advance.records)
 
     def _check_usable(self) -> None:

@@ -12,15 +12,19 @@ of processes number their events together, and nothing is written twice:
 
 A request is rejected because of its expected version only if the stream's end was read or written after the request
 arrived.
+
+After a setback, another message can have the number that a writer expects. So the end is then read again.
 """
 
 import asyncio
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, count, islice
 
 from calliope.errors import CalliopeError, JournalBusyError, StorageError
+from calliope.runtime.setbacks import SetbackError
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims, StaleEndError
 from calliope.stores.nats.client.errors import NoAnswerError, translated
@@ -50,6 +54,7 @@ class Pending:
 
     request: AppendRequest
     call: Call
+    setbacks: int | None = None  # see `Setbacks.known_to_caller`
 
 
 @dataclass(slots=True)
@@ -111,20 +116,21 @@ class NatsWriter:
         self._prefix = secrets.token_bytes(WRITER_BYTES)
         self._writings = count()
 
-    def append(self, request: AppendRequest, call: Call) -> None:
+    def append(self, request: AppendRequest, call: Call, setbacks: int | None = None) -> None:
         """Start to write a request. Its caller resumes when the events are stored and published to readers."""
         lane = self._lanes.get(request.stream_id)
         if lane is None:
             if len(self._lanes) >= STREAMS_REMEMBERED_MAX:
                 self._forget_oldest()
             lane = self._lanes[request.stream_id] = _StreamLane(self, request.stream_id)
-        lane.put(Pending(request, call))
+        lane.put(Pending(request, call, setbacks))
 
     async def append_in_order(self, requests: Sequence[AppendRequest]) -> bool:
         """Write requests as one atomic batch; see `NatsStore.append_in_order`.
 
         This bypasses the lanes. They notice its messages as they notice those of another process.
         """
+        check = partial(self.arrivals.check_setbacks, self.arrivals.setbacks)
         ends = await together(self.end_of(each.stream_id) for each in requests)
         if any(end.kind != "plain" for end in ends):
             return False
@@ -144,7 +150,7 @@ class NatsWriter:
             if not all(composition.is_one_message for _, composition, _ in lacking):
                 return False
             messages = [(subject, each.messages()[0], expected) for subject, each, expected in lacking]
-            last = await self.publisher.publish_together(messages, None)
+            last = await self.publisher.publish_together(messages, None, check=check)
         except (StaleEndError, StorageError):  # a server may refuse a batch, and still accept each of its messages
             return False
         if last is None:
@@ -209,7 +215,7 @@ class _StreamLane:
         busy: whether a message is on its way.
     """
 
-    __slots__ = ("_arrived", "_confirmed", "_end", "_stream_id", "_subject", "_tried", "_writer", "busy")
+    __slots__ = ("_arrived", "_confirmed", "_end", "_setbacks", "_stream_id", "_subject", "_tried", "_writer", "busy")
 
     def __init__(self, writer: NatsWriter, stream_id: str) -> None:
         self._writer = writer
@@ -218,6 +224,7 @@ class _StreamLane:
         self._arrived: list[Pending] = []
         self._tried: _Tried | None = None
         self._end: End | None = None
+        self._setbacks = 0  # how many the server had when the end was read
         self._confirmed = False
         self.busy = False
 
@@ -235,6 +242,8 @@ class _StreamLane:
         """
         end = self._end
         if end is None or not end.sequence or any(pending.request.event_id is not None for pending in self._arrived):
+            return None
+        if not self._writer.arrivals.is_as_after(self._setbacks):
             return None
         composition, chosen, others = self._composed(self._arrived, end)
         if not chosen or not composition.is_one_message:
@@ -285,11 +294,12 @@ class _StreamLane:
 
     async def _round(self, left: list[Pending], pauses: Pauses) -> list[Pending]:
         """Write as many requests as fit into one message; return the others."""
-        if self._end is None:
+        if self._end is None or self._setbacks != self._writer.arrivals.setbacks:
+            self._setbacks = self._writer.arrivals.setbacks
             self._end, self._confirmed = await self._writer.end_of(self._stream_id), True
         composition, chosen, others = self._composed(left, self._end)
         if not chosen:
-            if not self._confirmed:
+            if not self._confirmed or self._setbacks != self._writer.arrivals.setbacks:
                 self._end = None
                 return left
             for pending in others:
@@ -346,6 +356,7 @@ class _StreamLane:
         for pending in left:
             request = pending.request
             may_follow = request.kind == end.kind == "plain" and request.expected_version in (None, composition.version)
+            may_follow = may_follow and pending.setbacks in (None, self._setbacks)
             if request.starts_after and may_follow and not composition.version:
                 composition = Composition(self._stream_id, request.starts_after, composition.writing)
             if full or not may_follow or request.event_id in named:
@@ -380,15 +391,19 @@ class _StreamLane:
     async def _published(self, composition: Composition, end: End, pauses: Pauses) -> int | None:
         """Publish a message; return its sequence number, or None if another process was faster."""
         writer, messages = self._writer, [(self._subject, message) for message in composition.messages()]
+        check = partial(writer.arrivals.check_setbacks, self._setbacks)
         while True:
-            sequence = await writer.publisher.publish(messages, end.sequence, pauses)
+            try:
+                sequence = await writer.publisher.publish(messages, end.sequence, pauses, check=check)
+            except SetbackError:
+                sequence = None  # an earlier attempt may have survived
             if sequence is not None:
                 return sequence
             raw = await writer.log.next(self._subject, end.sequence + 1)
             if raw is not None:
                 own = raw.checked().body.writing == composition.writing
                 return raw.sequence + len(messages) - 1 if own else None
-            if await self._is_gone(end, pauses):
+            if self._setbacks != writer.arrivals.setbacks or await self._is_gone(end, pauses):
                 return None
             if pauses.over:
                 raise NoAnswerError("another message is under way", was_sent=True)
@@ -423,6 +438,7 @@ class _StreamLane:
     async def _refuse(self, pending: Pending, end: End) -> None:
         request = pending.request
         try:
+            await self._writer.arrivals.check_setbacks(pending.setbacks)
             if request.event_id is not None and request.kind == "plain":
                 records = await self._writer.claims.find(request.stream_id, request.event_id)
                 if records is not None:

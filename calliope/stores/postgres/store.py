@@ -123,12 +123,13 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         self._check_usable()
         if request.starts_after:
             check_start(request)
-        return self._lane.submit(request)  # type: ignore[return-value] # the reply to an append is a list of records
+        setbacks = self.tail.setbacks.known_to_caller()
+        return self._lane.submit(request, setbacks)  # type: ignore[return-value] # the reply is a list of records
 
     async def append_jointly(self, request: JointAppend) -> list[list[StoredRecord]]:
         """Write to several streams, or on a condition; see `ConditionalStore.append_jointly`."""
         self._check_usable()
-        return cast(list[list[StoredRecord]], await self._lane.submit(request))
+        return cast(list[list[StoredRecord]], await self._lane.submit(request, self.tail.setbacks.known_to_caller()))
 
     async def take_id(self, journal_id: str) -> None:
         """Replace the id of an empty journal; see `RestorableStore.take_id`."""
@@ -148,7 +149,9 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
 
     async def save_snapshot(self, snapshot: StoredSnapshot) -> None:
         """Save a snapshot durably; see `EventStore.save_snapshot`."""
-        await self._write(SaveSnapshot(snapshot_row(snapshot), len(snapshot.payload or b"")))
+        self._check_usable()
+        request = SaveSnapshot(snapshot_row(snapshot), len(snapshot.payload or b""))
+        await self._lane.submit(request, self.tail.setbacks.known_to_caller())
 
     async def delete_snapshots(self, snapshot_id: str, *, keep: int) -> int:
         """Delete older snapshots; see `EventStore.delete_snapshots`."""

@@ -18,7 +18,7 @@ All of this runs in the event loop of the store's own thread, because nats-py su
 import asyncio
 import ssl
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -31,6 +31,7 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 
 from calliope.errors import JournalFormatError, StorageError
+from calliope.runtime.setbacks import SetbackError
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.answer import Answer
 from calliope.stores.nats.client.errors import NoAnswerError
@@ -88,6 +89,9 @@ _NO_GREETING = "no server greeted in time"
 
 Done = Callable[[Msg | None], None]
 """Gets the answer to a message, or None if there was none."""
+
+Check = Callable[[], Awaitable[None]]
+"""Is called when there is a connection, before each attempt to send. It may raise `SetbackError`."""
 
 Published = tuple[str, bytes, dict[str, str] | None]
 """Subject, payload and headers of a message."""
@@ -163,14 +167,14 @@ class NatsConnection:
             with suppress(nats.errors.Error):  # the client was closed meanwhile; the next one will subscribe too
                 await client.subscribe(subject, cb=self._was_heard)
 
-    async def ask(self, *messages: Published, pauses: Pauses | None = None) -> Msg:
+    async def ask(self, *messages: Published, pauses: Pauses | None = None, check: Check | None = None) -> Msg:
         """Publish messages until a server answers the last one; return the answer.
 
         Raises:
             NoAnswerError: no server answered in time.
             JournalFormatError: the user may not publish to the subject.
         """
-        return (await self._asked(messages, Answer(), pauses))[-1]
+        return (await self._asked(messages, Answer(), pauses, check))[-1]
 
     async def ask_for_many(self, message: Published, ends: Callable[[Msg], bool]) -> list[Msg]:
         """Publish a message until it gets an answer of many messages; return them.
@@ -248,15 +252,19 @@ class NatsConnection:
             with suppress(nats.errors.Error):
                 await client.publish(subject, self._own)
 
-    async def _asked(self, messages: tuple[Published, ...], answer: "Answer", pauses: Pauses | None) -> list[Msg]:
+    async def _asked(
+        self, messages: tuple[Published, ...], answer: "Answer", pauses: Pauses | None, check: Check | None = None
+    ) -> list[Msg]:
         pauses = pauses or Pauses(self.address.timeout_seconds)
         was_sent = nobody_listens = takes_turns = False
         while True:
             try:
                 client = await self._connected(pauses)
+                if check is not None:
+                    await check()
                 was_sent = True
                 return await (self._attempt_in_turn if takes_turns else self._attempt)(client, messages, answer, pauses)
-            except nats.errors.MaxPayloadError:
+            except (nats.errors.MaxPayloadError, SetbackError):
                 raise
             except (nats.errors.Error, StorageError, OSError) as error:  # this includes TimeoutError
                 reason = str(error) or "no answer"

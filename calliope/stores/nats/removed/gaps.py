@@ -55,6 +55,10 @@ class RemovedMessages:
             first = following
         return None
 
+    def forget(self) -> None:
+        """Drop the cache, because the server may have lost removals."""
+        self._cache.clear()
+
     async def include(self, sequence: int) -> bool:
         """Return whether a message was removed."""
         return await self.first_kept(sequence, sequence) is None

@@ -9,7 +9,7 @@ id with `pg_backend_pid()` reveals the pooler, whichever session answers. It doe
 
 A pooler also hides a crash or a failover from its idle clients, but the store looks for lost commits only on new
 connections (`history.py`). So each transaction reads which server answers. If that has changed, the connection closes
-before it commits or returns anything.
+before it commits or returns anything. `pg_restore --clean` ends no connection either, so `check_table` does the same.
 """
 
 from collections.abc import Iterator, Mapping
@@ -37,9 +37,11 @@ class ConfiguredConnection(AnsweringConnection):
 
     Attributes:
         keeps_session: whether all transactions run in one session, as LISTEN and session locks require.
+        table: the oid that `check_table` has seen; 0 before its first call.
     """
 
     keeps_session = True
+    table = 0
     _begin = b"BEGIN"
     _local_settings: bytes | None = None
     _server: object = None
@@ -115,6 +117,13 @@ class ConfiguredConnection(AnsweringConnection):
             if settings is not None:
                 self._check_server(self.execute(settings))
             yield transaction
+
+    def check_table(self, oid: int) -> None:
+        """Close the connection and raise its error if the store's main table is no longer the same one."""
+        if self.table not in (0, oid):
+            self.close()
+            raise psycopg.OperationalError("the tables were replaced, as by a restore")
+        self.table = oid
 
     def execute_without_transaction(self, statement: Composable) -> None:
         """Execute a statement such as VACUUM. Behind a pooler it lacks our settings, so it must name the schema."""

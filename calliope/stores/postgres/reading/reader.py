@@ -48,7 +48,8 @@ class PostgresReader:
 
     def head(self) -> int:
         """Return the highest position, or 0 if there are no events."""
-        ((head,),) = self._rows("SELECT head FROM journal", {})
+        ((head, table),) = self._rows("SELECT head, tableoid FROM journal", {})
+        self.connection.check_table(table)
         return cast(int, head)
 
     def stream_page(self, stream_id: str, after: int, limit: int, kind: StreamKind | None = None) -> Page:

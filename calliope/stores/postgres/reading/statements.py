@@ -92,8 +92,8 @@ def _paged(rows: str, order: str, edge: str = "head", is_id_unused: str = "false
     """
     return (
         "SELECT CASE WHEN coalesce(page.bytes_before, 0) = 0"
-        f" THEN ARRAY[page.found, {edge}, head, format, ({is_id_unused})::integer] END,"
-        f" {_COLUMNS}, page.stream_id FROM (SELECT head, format FROM journal LIMIT 1) AS state"
+        f" THEN ARRAY[page.found, {edge}, head, format, ({is_id_unused})::integer, state.oid] END,"
+        f" {_COLUMNS}, page.stream_id FROM (SELECT head, format, tableoid::bigint AS oid FROM journal LIMIT 1) AS state"
         f" LEFT JOIN (SELECT *, count(*) OVER () AS found,"
         f" sum(octet_length(payload)) OVER (ORDER BY {order}) - octet_length(payload) AS bytes_before"
         f" FROM ({rows}) AS wanted) AS page"
@@ -181,7 +181,8 @@ def _rows(selection: Selection, table: str, conditions: str, order: str, *, are_
 
 def _found(connection: Connection, statement: str, asked: dict[str, Any]) -> Found:
     result = fetched(connection, statement, asked)
-    count, edge, head, form, is_id_unused = result[0][0]
+    count, edge, head, form, is_id_unused, table = result[0][0]
+    connection.check_table(table)
     if count is None:
         count, result = 0, []
     rows = [

@@ -32,7 +32,7 @@ Batch = Sequence[Pending[Any, object]]
 FENCE = "UPDATE journal SET streams = streams + 1"
 """Invalidates a statement of `write_at_once` that has not arrived yet. Execute it while holding the journal's lock."""
 
-_MOVED = "moved AS (UPDATE journal SET head = %s WHERE head = %s AND streams = %s RETURNING head)"
+_MOVED = "moved AS (UPDATE journal SET head = %s WHERE head = %s AND streams = %s AND tableoid = %s RETURNING head)"
 _NOTED = (
     "noted AS (INSERT INTO writer SELECT %s, %s, now() FROM moved"
     " ON CONFLICT (writer_id) DO UPDATE SET batch = excluded.batch, committed = excluded.committed"
@@ -103,7 +103,8 @@ def write_at_once(
     keys, tags = staged.new_keys, staged.tags
     columns = [list(column) for rows in (keys, tags) for column in zip(*rows, strict=True)]
     news = channel, f"{noted[0]} {staged.head}"
-    parameters = (staged.head, known_head, staged.stream_count, *noted, *staged.event_columns(), *columns, *news)
+    end = known_head, staged.stream_count, connection.table
+    parameters = (staged.head, *end, *noted, *staged.event_columns(), *columns, *news)
     try:
         cursor = connection.execute(_STATEMENTS[bool(keys), bool(tags)], parameters, prepare=True)
     except UniqueViolation:  # the journal already contains an event id of this batch

@@ -46,7 +46,7 @@ from calliope.stores.rows.restoring import Restore, stage_restored
 from calliope.stores.rows.staging import stage_plain
 from calliope.stores.versioned import replica_of
 
-LOCK_JOURNAL = "SELECT head, streams, types FROM journal FOR UPDATE"
+LOCK_JOURNAL = "SELECT head, streams, types, tableoid FROM journal FOR UPDATE"
 
 _NOTE_BATCH = (
     "INSERT INTO writer VALUES (%s, %s, now())"
@@ -141,7 +141,8 @@ class Transactions:
             self._streams.forget_streams()
         self._streams.forget_oldest()
         wanted = Wanted(batch, self.log, is_node=self.authorship.raise_mark is not None)
-        ((head, stream_count, type_count),) = wanted.ask(connection, LOCK_JOURNAL, self._streams)
+        ((head, stream_count, type_count, table),) = wanted.ask(connection, LOCK_JOURNAL, self._streams)
+        connection.check_table(table)
         if head < self.head:
             raise CorruptJournalError(f"position {self.head} was acknowledged, but the journal ends at {head}")
         advance = Advance([])

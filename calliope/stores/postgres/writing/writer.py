@@ -15,6 +15,7 @@ from contextlib import suppress
 import psycopg
 
 from calliope.errors import StorageError
+from calliope.runtime.setbacks import REFUSED, SetbackError
 from calliope.stores.postgres.advance import Advance
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_about_content, is_lost, is_read_only, may_pass, translated
@@ -197,6 +198,8 @@ class PostgresWriter:
         if self._in_doubt is not None and self._was_committed(connection):
             return self._in_doubt
         self._in_doubt = None
+        if losses := len(self.history.losses):
+            batch = _without_outdated(batch, losses)
         transactions, noted = self._transactions, (self.writer_id, self._batch)
         foreseen = transactions.foreseen(connection, batch)
         if foreseen is not None:
@@ -209,3 +212,14 @@ class PostgresWriter:
         self._in_doubt = staged
         transactions.finish(connection, staged, noted)
         return staged
+
+
+def _without_outdated(batch: Requests, losses: int) -> Requests:
+    """Refuse the requests that rely on what was read before the last loss; return the others."""
+    left = []
+    for pending in batch:
+        if pending.setbacks in (None, losses):
+            left.append(pending)
+        else:
+            pending.reply, pending.error = None, SetbackError(REFUSED)
+    return left

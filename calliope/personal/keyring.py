@@ -10,7 +10,7 @@ is left for the event loop, such as for a command of a process, fails at once if
 
 import os
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Sized
 from functools import partial
 from importlib import import_module
 from typing import Any, TypeVar
@@ -60,6 +60,7 @@ class Keyring:
     Attributes:
         read_only: as given.
         arrivals: the keys that come from other replicas; None if the journal cannot be a replica.
+        setbacks: those of the journal. Its server may have lost keys together with events.
     """
 
     def __init__(
@@ -72,6 +73,8 @@ class Keyring:
     ) -> None:
         self.read_only = read_only
         self.arrivals: Arrivals | None = None
+        self.setbacks: Sized = ()
+        self._losses = 0
         self._cipher = with_extra("calliope.personal.cipher", "personal")
         self._open_store = open_store
         self._is_owner = is_owner
@@ -130,6 +133,7 @@ class Keyring:
                 if self._is_due(CHECK_SECONDS / 2):
                     now = self._now()
                     self._note(now, await run_sync(self._store.destroyed_count))
+        self._check_server()
 
     @property
     def may_wait(self) -> bool:
@@ -304,6 +308,13 @@ class Keyring:
         if self._is_due(CHECK_SECONDS):
             now = self._now()
             self._note(now, _on_event_loop(self._store.destroyed_count))
+        self._check_server()
+
+    def _check_server(self) -> None:
+        """Drop the keys at hand if a server may have lost them. A new event must not depend on such a key."""
+        if (losses := len(self.setbacks) + getattr(self._opened, "disconnections", 0)) != self._losses:
+            self._losses = losses
+            self.clear()
 
     def _check_file(self) -> None:
         """Make sure that a file still has the keys at hand: nothing new may depend on a key that is only in memory."""

@@ -23,7 +23,7 @@ from calliope.personal.key_store import KEY_ID_BYTES, ON_EVENT_LOOP, SECRET_BYTE
 from calliope.runtime.forks import fork_count
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_read_only, translated
-from calliope.stores.postgres.client.rows import Connection
+from calliope.stores.postgres.client.rows import Connection, fetched
 from calliope.stores.postgres.published import add_replica_identities
 from calliope.stores.postgres.reading.readers import may_repeat
 from calliope.stores.postgres.schema import lock_schema
@@ -69,6 +69,8 @@ WHERE pg_class.oid = 'key'::regclass AND attname IN ('subject', 'secret') AND at
 """
 """Returns a row if ANALYZE samples subjects or secrets. It says whether this session may change that."""
 
+_DESTROYED = "SELECT count(*), 'key'::regclass::oid FROM key WHERE secret IS NULL"
+
 _ADD = """
 INSERT INTO key SELECT * FROM unnest(%s::bytea[], %s::text[], %s::bytea[]) ON CONFLICT (subject) DO NOTHING
 """
@@ -93,10 +95,14 @@ class PostgresKeys:
         ValueError: the URL is invalid.
         StorageError: the server cannot be reached.
         KeyStoreError: the schema cannot be used.
+
+    Attributes:
+        disconnections: how often a connection has ended. The next server may lack the newest keys.
     """
 
     def __init__(self, url: str) -> None:
         self._address = replace(PostgresAddress.parse(url, schema=SCHEMA), statement_timeout=STATEMENT_SECONDS)
+        self.disconnections = 0
         self._lock = threading.Lock()
         self._forks = fork_count()
         self._connection: Connection | None = None
@@ -148,8 +154,13 @@ class PostgresKeys:
 
     def destroyed_count(self) -> int:
         """Return how many keys were destroyed."""
-        [(count,)] = self._rows("SELECT count(*) FROM key WHERE secret IS NULL")
-        return int(count)
+
+        def count(connection: Connection) -> int:
+            [(destroyed, table)] = fetched(connection, _DESTROYED, {})
+            connection.check_table(table)
+            return int(destroyed)
+
+        return self._run(count)
 
     def destroyed_ids(self) -> Collection[bytes]:
         """Return the ids of all destroyed keys."""
@@ -239,4 +250,5 @@ class PostgresKeys:
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None
         if connection is not None:
+            self.disconnections += 1
             connection.close()

@@ -25,6 +25,7 @@ async def open_keys(
     node_id: str,
 ) -> tuple[Erasures, SharedKeys | None]:
     """Open the keyring and complete interrupted erasures. There are shared keys if the store can be a replica."""
+    keyring.setbacks = store.tail.setbacks
     await to_thread.run_sync(keyring.open)
     erasures = Erasures(keyring, Forgotten(store, lambda stream_id: event_stream(stream_id, KeysDestroyed)))
     await erasures.heed()

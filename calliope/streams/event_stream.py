@@ -102,14 +102,23 @@ class EventStream(Generic[E]):
         Cancellation stops the wait, not the write: the events are then written as a whole or not at all. To find out
         which, persist again with the same event id.
         """
-        if self._codec.keyring is not None:
-            await self._codec.keyring.prepare(subjects_in(event_or_events))
+        append = self._append if self._codec.keyring is None else self._append_encrypted
         if Recording.recorder is None:  # even an empty span makes each call a few percent slower
-            records = await self._append(event_or_events, expected_version, tags, metadata, event_id, unless)
+            records = await append(event_or_events, expected_version, tags, metadata, event_id, unless)
         else:
             with persist_span(self.stream_id, event_or_events):
-                records = await self._append(event_or_events, expected_version, tags, metadata, event_id, unless)
+                records = await append(event_or_events, expected_version, tags, metadata, event_id, unless)
         return PersistReply(records, self._records.decode)
+
+    def _append_encrypted(self, events: E | Sequence[E], *options: Any) -> Awaitable[list[StoredRecord]]:
+        """Encrypt again if a setback comes before the write, because it may have taken the keys."""
+
+        async def append() -> list[StoredRecord]:
+            assert self._codec.keyring is not None
+            await self._codec.keyring.prepare(subjects_in(events))
+            return await self._append(events, *options)
+
+        return self._store.tail.setbacks.retry(append)
 
     def _append(
         self,

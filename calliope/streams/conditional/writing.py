@@ -83,10 +83,14 @@ class JointWriter:
             if change.store is not self._store:
                 raise ValueError(f"the change of {change.stream_id!r} belongs to another journal; nothing was written")
         check_count(changes)
-        if self._keyring is not None:
-            await self._keyring.prepare(subject for change in changes for subject in subjects_in(change.events))
-        with persist_span(changes[0].stream_id, changes[0].events):
-            reply = await self.append(encoded_together(changes), unless)
+
+        async def append() -> list[list[StoredRecord]]:
+            if self._keyring is not None:
+                await self._keyring.prepare(subject for change in changes for subject in subjects_in(change.events))
+            return await self.append(encoded_together(changes), unless)
+
+        with persist_span(changes[0].stream_id, changes[0].events):  # a setback may take the keys of a waiting request
+            reply = await (append() if self._keyring is None else self._store.tail.setbacks.retry(append))
         return [PersistReply(records, change.record_of) for change, records in zip(changes, reply, strict=True)]
 
     def append(self, parts: Sequence[AppendRequest], unless: Condition | None) -> Awaitable[list[list[StoredRecord]]]:

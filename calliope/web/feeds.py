@@ -30,6 +30,7 @@ from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.streams.epochs import Epochs, with_epochs
 from calliope.streams.event_stream import EventStream
+from calliope.streams.reopening import reopened_at_setbacks
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.web.feed_ids import REPLACED, Numbered, id_at, reader_of, warn_of_bare_id, why_stale
 from calliope.web.protocol import header
@@ -140,23 +141,24 @@ def feed(
             return Bookmark(found)
         return Bookmark.of(found, record) if epochs is None else epochs.bookmark(found, record)
 
-    def message(element: T, found: Bookmark) -> bytes:
-        return f"id: {found}\n".encode() + _message(data(element))
-
-    async def looked_up(events: Numbered, pair: tuple[T, Epochs]) -> bytes:
-        found = id_of(*pair)
-        return message(pair[0], await id_at(events, found.number) if found.is_bare else found)
+    def with_ids(events: Numbered, after: int) -> Source[tuple[T, Bookmark]]:
+        pairs = with_epochs(reader_of(events), query(after), _record_in).map(lambda pair: (pair[0], id_of(*pair)))
+        return pairs if number is None else pairs.map_async(partial(_looked_up, events), 1)
 
     if events is None:
-        messages = _continued(query, start, id_of).map(lambda element: message(element, id_of(element)))
+        first, setbacks = _continued(query, start, id_of).map(lambda element: (element, id_of(element))), 0
     else:
-        pairs = with_epochs(reader_of(events), query(start.number), _record_in)
-        if number is None:
-            messages = pairs.map(lambda pair: message(pair[0], id_of(*pair)))
-        else:
-            messages = pairs.map_async(partial(looked_up, events), 1)
-    heads = Source.single(start).map_async(partial(_checked_start, events, asked.number), 1)
-    bodies = heads.flat_map(lambda head: body(f"id: {head}\n\n".encode(), messages))
+        first, setbacks = with_ids(events, start.number), len(reader_of(events).tail.setbacks)
+
+    def body_after(head: Bookmark) -> Source[bytes]:
+        pairs = first
+        if events is not None:
+            again = partial(_after_setback, events, with_ids, head)
+            pairs = reopened_at_setbacks(reader_of(events).tail, first, again, setbacks)
+        messages = pairs.map(lambda pair: f"id: {pair[1]}\n".encode() + _message(data(pair[0])))
+        return body(f"id: {head}\n\n".encode(), messages)
+
+    bodies = Source.single(start).map_async(partial(_checked_start, events, asked.number), 1).flat_map(body_after)
     # A failure names the id too: a client may forget its id when it receives an event before any id.
     return _response(request, bodies.recover(lambda error: [f"id: {start}\n\n".encode(), *_failure(error)]))
 
@@ -200,6 +202,22 @@ async def _checked_start(events: Numbered | None, after: int, start: Bookmark) -
     if (not start.is_bare or start.number > after) and (reason := await why_stale(events, start)):
         raise _StaleIdError(f"Last-Event-ID {start} {reason}")
     return await id_at(events, start.number) if start.is_bare else start
+
+
+async def _looked_up(events: Numbered, pair: tuple[T, Bookmark]) -> tuple[T, Bookmark]:
+    return (pair[0], await id_at(events, pair[1].number)) if pair[1].is_bare else pair
+
+
+async def _after_setback(
+    events: Numbered,
+    with_ids: Callable[[Numbered, int], Source[tuple[T, Bookmark]]],
+    start: Bookmark,
+    last: tuple[T, Bookmark] | None,
+    _position: int,
+) -> Source[tuple[T, Bookmark]]:
+    """Treat a connected client like one that reconnects."""
+    seen = await _checked_start(events, 0, start if last is None else last[1])
+    return with_ids(events, seen.number)
 
 
 def _continued(query: Callable[[int], Source[T]], start: Bookmark, id_of: Callable[[T], Bookmark]) -> Source[T]:

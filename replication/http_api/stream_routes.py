@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from operator import itemgetter
-from typing import Any
+from typing import Any, NoReturn
 
 from aiohttp import web
 
@@ -26,6 +26,7 @@ from calliope.stores.record import Selection, StreamKind
 from calliope.streams.epochs import Epochs, with_epochs
 from calliope.streams.following import Follows
 from calliope.streams.reading import UNDECODED, live_source, stored_source
+from calliope.streams.reopening import reopened_at_setbacks
 from calliope.web.feed_ids import REPLACED, Numbered, id_at, last_number, warn_of_bare_id, why_stale
 from crdts import VersionVector
 from replication.http_api import shapes
@@ -293,7 +294,15 @@ async def _feed_of(
     """Send records. Name the start first if a client that reconnects before its first event needs more than the URL."""
     is_checked = flag_in(request, "checked_ids")
     source = _with_ids(request, records, number_of)
+    if is_checked:  # a client with bare numbers could miss events if it reconnected, so its live query goes back
+        source = reopened_at_setbacks(request.app[NODE].journal.store.tail, source, _end_at_setback)
     return await feed(request, source, start if is_checked or request.query.get("after") == "now" else None)
+
+
+async def _end_at_setback(_last: object, position: int) -> NoReturn:
+    raise RefusedRequestError(
+        409, f"the journal has lost the events after position {position}; open the feed again with your last id"
+    )
 
 
 def _with_ids(

@@ -22,7 +22,7 @@ class _Kept(Generic[State, Event]):
 
     __slots__ = ("aggregate", "generation", "lock", "used_at", "users")
 
-    def __init__(self, aggregate: Aggregate[State, Event], generation: int) -> None:
+    def __init__(self, aggregate: Aggregate[State, Event], generation: object) -> None:
         self.aggregate = aggregate
         self.generation = generation
         self.lock = anyio.Lock(fast_acquire=True)
@@ -41,7 +41,7 @@ class AggregateCache(Generic[State, Event]):
         idle_seconds: how long an unused aggregate is kept. This is checked at every use of the cache and by
             `forget_idle`.
         clock: returns the time.
-        generation: returns a number; when it changes, aggregates in memory are outdated.
+        generation: returns a value; when it changes, aggregates in memory are outdated.
         refresh: does what `generation` would otherwise have to wait for.
     """
 
@@ -51,7 +51,7 @@ class AggregateCache(Generic[State, Event]):
         aggregates_max: int,
         idle_seconds: float,
         clock: Clock,
-        generation: Callable[[], int] = int,
+        generation: Callable[[], object] = int,
         refresh: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._refresh = refresh

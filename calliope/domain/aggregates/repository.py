@@ -5,7 +5,7 @@ from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 from typing import Any, Generic, TypeVar
 from uuid import UUID
@@ -38,6 +38,7 @@ from calliope.limits import STREAM_ID_BYTES_MAX, checked_number, checked_text
 from calliope.retention.closed import is_closed
 from calliope.runtime.background_tasks import owned
 from calliope.runtime.instants import microseconds_of
+from calliope.runtime.setbacks import Setbacks
 from calliope.runtime.tracing import span
 from calliope.stores.conditions import ConditionalStore
 from calliope.stores.versioned import checked_replica_id
@@ -126,10 +127,15 @@ class Repository(Generic[State, Command, Event]):
             self._shared_snapshots = SharedSnapshots(
                 journal, decider, conflict_policy, event_type, state_type, snapshot_every
             )
-        generation = int if journal.keyring is None else journal.keyring.generation
+        of_keys = int if journal.keyring is None else journal.keyring.generation
         refresh = None if journal.keyring is None else journal.keyring.refresh
         self._cache = AggregateCache(
-            self._new_aggregate, cached_aggregates_max, idle_seconds, clock, generation, refresh
+            self._new_aggregate,
+            cached_aggregates_max,
+            idle_seconds,
+            clock,
+            lambda: (of_keys(), len(journal.store.tail.setbacks)),
+            refresh,
         )
 
     async def execute(
@@ -181,29 +187,32 @@ class Repository(Generic[State, Command, Event]):
         """
         instruction = Instruction.of(self._stream_id(stream_id), command_id, metadata, deadline, expected_version)
         with span("execute", stream_id=instruction.stream_id, command=type(command).__name__):
-            ticket = self._ticket(command, instruction) if self._cache.is_lent(instruction.stream_id) else None
-            try:
-                async with self._cache.lent(instruction.stream_id) as aggregate:
-                    try:
-                        executed = None if ticket is None else await self._executed_together(aggregate, ticket)
-                        executed = executed or await self._executed(aggregate, command, instruction)
-                    except Exception as error:
-                        await self._check_not_stored(aggregate, instruction, error)
-                        raise
-                    if self._snapshot_every and aggregate.version - aggregate.snapshot_version >= self._snapshot_every:
-                        await self._save_snapshot(aggregate)
-            except Exception:
-                # Lending can fail, because it asks the store of keys, after another task has stored this command.
-                if ticket is not None and ticket.batch is not None:
-                    ticket.is_withdrawn = True  # if this batch meets a conflict, the next one must not store it
-                    await ticket.batch.wait()
-                if ticket is None or not isinstance(ticket.outcome, Executed):
-                    note_failure_in(instruction.stream_id)
+            return await self._setbacks.retry(partial(self._execute, command, instruction))
+
+    async def _execute(self, command: Command, instruction: Instruction) -> Executed[State, Event]:
+        ticket = self._ticket(command, instruction) if self._cache.is_lent(instruction.stream_id) else None
+        try:
+            async with self._cache.lent(instruction.stream_id) as aggregate:
+                try:
+                    executed = None if ticket is None else await self._executed_together(aggregate, ticket)
+                    executed = executed or await self._executed(aggregate, command, instruction)
+                except Exception as error:
+                    await self._check_not_stored(aggregate, instruction, error)
                     raise
-                return ticket.outcome
-            finally:
-                if ticket is not None:
-                    self._withdraw(ticket)
+                if self._snapshot_every and aggregate.version - aggregate.snapshot_version >= self._snapshot_every:
+                    await self._save_snapshot(aggregate)
+        except Exception:
+            # Lending can fail, because it asks the store of keys, after another task has stored this command.
+            if ticket is not None and ticket.batch is not None:
+                ticket.is_withdrawn = True  # if this batch meets a conflict, the next one must not store it
+                await ticket.batch.wait()
+            if ticket is None or not isinstance(ticket.outcome, Executed):
+                note_failure_in(instruction.stream_id)
+                raise
+            return ticket.outcome
+        finally:
+            if ticket is not None:
+                self._withdraw(ticket)
         return executed
 
     async def load(
@@ -226,7 +235,10 @@ class Repository(Generic[State, Command, Event]):
         """
         if position is not None or at is not None:
             return await self._earlier(self._stream_id(stream_id), position, at)
-        async with self._cache.lent(self._stream_id(stream_id)) as aggregate:
+        return await self._setbacks.retry(partial(self._load, self._stream_id(stream_id)))
+
+    async def _load(self, stream_id: str) -> Loaded[State]:
+        async with self._cache.lent(stream_id) as aggregate:
             await self._make_current(aggregate)
             return Loaded(when_read(aggregate.lend()), aggregate.version)
 
@@ -266,6 +278,10 @@ class Repository(Generic[State, Command, Event]):
         if self.replica_id is None:
             return await states.plain(stream_id, Moment(position))
         return await states.replicated(stream_id, position, self.replica_id, self._conflict_policy)
+
+    @property
+    def _setbacks(self) -> Setbacks:
+        return self._journal.store.tail.setbacks
 
     @cached_property
     def _joint_store(self) -> ConditionalStore | None:
@@ -330,6 +346,7 @@ class Repository(Generic[State, Command, Event]):
             elif is_current:
                 return await self._without_events(aggregate, instruction, refusal)
             await aggregate.catch_up()
+            self._setbacks.check()
             is_current = True
 
     async def _stored(
@@ -370,6 +387,7 @@ class Repository(Generic[State, Command, Event]):
         self, aggregate: Aggregate[State, Event], earlier: tuple[Event, ...], position: int
     ) -> Executed[State, Event]:
         await aggregate.catch_up()
+        self._setbacks.check()
         return Executed(earlier, when_read(aggregate.lend()), aggregate.version, position, duplicate=True)
 
     async def _make_current(self, aggregate: Aggregate[State, Event]) -> None:
@@ -377,6 +395,7 @@ class Repository(Generic[State, Command, Event]):
             await aggregate.catch_up()
         else:
             await aggregate.load(self._state_type)
+        self._setbacks.check()
 
     async def _save_snapshot(self, aggregate: Aggregate[State, Event]) -> None:
         aggregate.snapshot_version = aggregate.version  # even if saving fails, to delay the next attempt
@@ -396,7 +415,7 @@ class Repository(Generic[State, Command, Event]):
             )
         except Exception as error:
             message = f"the snapshot of {aggregate.stream_id!r} at {aggregate.version} could not be saved: {error}"
-            warnings.warn(message, UnsavedSnapshotWarning, stacklevel=3)
+            warnings.warn(message, UnsavedSnapshotWarning, stacklevel=5)
 
     def _new_aggregate(self, stream_id: str) -> Aggregate[State, Event]:
         journal, replica_id = self._journal, self.replica_id

@@ -25,6 +25,7 @@ from calliope.errors import ExpectedVersionError, StorageError
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import subjects_in
 from calliope.runtime.background_tasks import detached
+from calliope.runtime.setbacks import SetbackError
 from calliope.stores.conditions import ConditionalStore, JointAppend
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord
@@ -181,7 +182,11 @@ class Batch(Generic[State, Event]):
         try:
             self._answer(await self._store.append_jointly(JointAppend(self._parts)))
             failure = None
-        except (ExpectedVersionError, ValueError):  # a conflict, or a known command id; nothing was stored
+        except (
+            ExpectedVersionError,
+            SetbackError,
+            ValueError,
+        ):  # a conflict, or a known command id; nothing was stored
             failure = None
         except Exception as error:
             failure = error

@@ -31,6 +31,7 @@ from calliope.flow import Source
 from calliope.flow.arguments import check_callable
 from calliope.journal import Journal
 from calliope.limits import checked_number, checked_text
+from calliope.streams.reopening import reopened_at_setbacks
 
 NAME_BYTES_MAX = 200
 """The longest name of a derived stream, in UTF-8 bytes."""
@@ -95,12 +96,30 @@ class DerivedStream:
         checked_number("after", after)
         if until is not None:
             checked_number("until", until)
-        return Source.from_inlet(lambda: DerivedInlet(self._index, self._stored, after, until))
+        return self._numbered(self._stored, after, until)
 
     def live_query(self, after: int = 0) -> Source[DerivedRecord[Any]]:
         """Yield the records of `query`, then new records as they are committed, forever."""
         checked_number("after", after)
-        return Source.from_inlet(lambda: DerivedInlet(self._index, self._live, after, None))
+        return self._numbered(self._live, after, None)
+
+    def _numbered(
+        self, records_after: Callable[[int], Source[RecordedEvent[Any]]], after: int, until: int | None
+    ) -> Source[DerivedRecord[Any]]:
+        """Number records. After a setback, new ones get the numbers of the lost ones, as in any other stream."""
+
+        def source(number: int) -> Source[DerivedRecord[Any]]:
+            return Source.from_inlet(lambda: DerivedInlet(self._index, records_after, number, until))
+
+        async def again(last: DerivedRecord[Any] | None, position: int) -> Source[DerivedRecord[Any]]:
+            number = after if last is None else last.sequence_number
+            mark = await self._index.nearest(number)
+            while mark.position > position:
+                mark = await self._index.nearest(mark.number - 1)
+            left = self._chosen(self._journal.records(mark.position, until=position, **self._conditions))
+            return source(await left.take(number - mark.number).run_fold(mark.number, lambda count, _: count + 1))
+
+        return Source.from_inlet(lambda: reopened_at_setbacks(self._journal.store.tail, source(after), again).open())
 
     def _stored(self, after: int) -> Source[RecordedEvent[Any]]:
         return self._chosen(self._journal.records(after, **self._conditions))

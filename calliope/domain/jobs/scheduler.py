@@ -34,7 +34,7 @@ from calliope.domain.jobs.schedule import Every, Once, Schedule
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.jobs.work import JobRun, JobWork
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, restarting, run_work, stoppable
 from calliope.domain.reacting.workers import announced
 from calliope.errors import ExpectedVersionError
 from calliope.flow import Backoff, Clock
@@ -210,11 +210,12 @@ class Scheduler:
         Leaving the block starts no further runs and waits for those under way, at most `stop_seconds`. Leaving it by an
         error cancels them.
         """
-        return stoppable(self._run, self._stop_seconds, when_begun=False)
+        work = restarting(self._journal, self._run)
+        return stoppable(work, self._stop_seconds, when_begun=False)
 
     async def run(self) -> None:
         """Run jobs until cancelled. Runs under way are then cancelled, and begun again by the next scheduler."""
-        await run_work(self._run)
+        await run_work(restarting(self._journal, self._run))
 
     async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         async with announced(self._journal, "job", self.name):

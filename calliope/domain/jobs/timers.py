@@ -62,14 +62,6 @@ class Timers:
         self._agenda: Agenda[str] = Agenda(wall_clock, clock)
         self._set: dict[str, RecordedEvent[Any]] = {}
         self._outages = Outages(f"timers {name!r}", clock.sleep, is_outage=is_journal_away)
-        self._following = Following(
-            journal,
-            self._streams.name,
-            self._streams.live_records,
-            self._note,
-            lambda: self._set,
-            outages=self._outages,
-        )
 
     async def set(
         self,
@@ -129,12 +121,21 @@ class Timers:
 
     async def run(self) -> None:
         """Fire timers until cancelled. A timer that is due then has fired, or fires in the next run."""
+        await self._journal.store.tail.setbacks.restart(self._run)
+
+    async def _run(self) -> None:
+        while self._set:  # those of the last run may be lost
+            self._agenda.discard(self._set.popitem()[0])
+        streams = self._streams
+        following = Following(
+            self._journal, streams.name, streams.live_records, self._note, lambda: self._set, outages=self._outages
+        )
         with single_error():
             async with announced(self._journal, "timer", self.name), anyio.create_task_group() as tasks:
-                for timer_id in await self._outages.through(self._following.load):
+                for timer_id in await self._outages.through(following.load):
                     await self._outages.through(partial(self._take_up, timer_id))
                 tasks.start_soon(self._fire_when_due)
-                await self._following.run()
+                await following.run()
 
     async def _take_up(self, timer_id: str) -> None:
         last = (await self._streams.state(timer_id)).last

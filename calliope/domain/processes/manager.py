@@ -65,7 +65,7 @@ from calliope.domain.reacting.delivering import Deliver, Delivery
 from calliope.domain.reacting.outages import Outages, is_outage
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.start import After, checked_after
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, restarting, run_work, stoppable
 from calliope.domain.reacting.workers import announced
 from calliope.domain.rejection import Rejection
 from calliope.events.codec import NO_TYPE, followed_classes
@@ -250,7 +250,8 @@ class ProcessManager(Generic[State, Event]):
         Leaving the block waits for the commands under way, at most `stop_seconds`. Leaving it with an error cancels
         them.
         """
-        return stoppable(self._run, self._stop_seconds, when_begun=self._parts.after == "now")
+        work = restarting(self._parts.journal, self._run)
+        return stoppable(work, self._stop_seconds, when_begun=self._parts.after == "now")
 
     async def run(self) -> None:
         """Run the processes until cancelled.
@@ -258,7 +259,7 @@ class ProcessManager(Generic[State, Event]):
         After a cancellation, a command that was under way may or may not have been executed. The next manager that runs
         delivers it again. An event may or may not have been received; the next manager recognises it if it was.
         """
-        await run_work(self._run)
+        await run_work(restarting(self._parts.journal, self._run))
 
     async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         async with announced(self._parts.journal, "process", self._parts.name):

@@ -1,6 +1,6 @@
 """`PartitionedRun`: the runs of all partitions of one projection in this process. `ProjectionPlaces`: their offsets."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Any, Generic, TypeVar, cast
@@ -109,25 +109,11 @@ class PartitionedRun(Generic[View]):
 
     async def run(self) -> None:
         """Run this process' share of the partitions until stopped."""
-        self._begin()
-        try:
-            await self._stop.unless_requested(partial(self._first.outages.through, self._establish))
-            self.begun.set()
-            await run_share(self._division, self._run_one, self._stop, self._first.outages, self._first.clock)
-        finally:
-            self._end()
+        await self._work(self._run)
 
     async def catch_up(self) -> None:
         """Handle the events that are stored now, in all partitions that no other process runs."""
-        self._begin()
-        try:
-            through = partial(self._first.outages.through, ends_outage=False)  # neither call uses the view
-            await self._stop.unless_requested(partial(through, self._establish))
-            head = await self._stop.unless_requested(partial(through, self._first.journal.head))
-            if head is not None:
-                await _catch_up(self._runs, head, self._stop)
-        finally:
-            self._end()
+        await self._work(self._catch_up)
 
     async def stop(self) -> None:
         """Stop after the current events, and return when the run has ended."""
@@ -151,6 +137,18 @@ class PartitionedRun(Generic[View]):
                 for run in self._runs:
                     tasks.start_soon(wait, run)
 
+    async def _run(self) -> None:
+        await self._stop.unless_requested(partial(self._first.outages.through, self._establish))
+        self.begun.set()
+        await run_share(self._division, self._run_one, self._stop, self._first.outages, self._first.clock)
+
+    async def _catch_up(self) -> None:
+        through = partial(self._first.outages.through, ends_outage=False)  # neither call uses the view
+        await self._stop.unless_requested(partial(through, self._establish))
+        head = await self._stop.unless_requested(partial(through, self._first.journal.head))
+        if head is not None:
+            await _catch_up(self._runs, head, self._stop)
+
     async def _establish(self) -> None:
         await self._division.establish(self._places)
         if self._first.after != 0 and not await self._places.position(self._first.partition):
@@ -159,14 +157,15 @@ class PartitionedRun(Generic[View]):
     async def _run_one(self, partition: Partition, stop: Stop) -> None:
         await self._runs[partition.index].run(stop)
 
-    def _begin(self) -> None:
+    async def _work(self, work: Callable[[], Awaitable[None]]) -> None:
         if self.is_running:
             raise ProjectionError(self._first.partition.whole, ALREADY_RUNNING)
         self.is_running, self._stop, self._ended = True, Stop(), anyio.Event()
-
-    def _end(self) -> None:
-        self.is_running, self.begun = False, anyio.Event()
-        self._ended.set()
+        try:
+            await self._first.journal.store.tail.setbacks.restart(work)
+        finally:
+            self.is_running, self.begun = False, anyio.Event()
+            self._ended.set()
 
 
 async def _catch_up(runs: Sequence[ProjectionRun[Any]], until: int, stop: Stop) -> None:

@@ -4,7 +4,7 @@ Invariant: while a view is in use, the reached position never decreases.
 Invariant: no task polls; each update wakes the tasks whose position was reached.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
@@ -56,23 +56,22 @@ class Progress:
 
     Args:
         name: the projection.
+        setbacks: counts those of the journal. After a new one, the position is unknown until `start_at`.
 
     Attributes:
-        seen: the last position that was handled, with everything before it.
         state: what the projection is doing.
-        parked: the event at which it has stopped.
-        is_live: whether it has handled everything that was stored when it started.
         is_fed: whether a run has opened the view for events, and is not parked.
         needs: changes whenever the view may need other work than before: a rebuild, or an erasure of its files.
         replay_at: the position of the last replay that has begun in a view without rollback. Until that position is
             reached, the view may lack events of one stream.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, setbacks: Callable[[], int] = int) -> None:
         self._name = name
         self._waiting: dict[anyio.Event, int] = {}
-        self.seen = 0
-        self.is_live = False
+        self._setbacks, self._setbacks_known = setbacks, 0
+        self._seen = 0
+        self._is_live = False
         self.is_fed = False
         self.needs = Changes()
         self.replay_at = 0
@@ -80,16 +79,41 @@ class Progress:
         self._order_wanted = Changes()
         self._moves = Changes()
         self.state = ProjectionState.STOPPED
-        self.parked: Parked | None = None
+        self._parked: Parked | None = None
+
+    @property
+    def seen(self) -> int:
+        """The last position that was handled, with everything before it."""
+        return self._seen if self._is_current else 0
+
+    @property
+    def parked(self) -> Parked | None:
+        """The event at which it has stopped."""
+        return self._parked if self._parked and self._is_current else None
+
+    @property
+    def is_live(self) -> bool:
+        """Whether it has handled everything that was stored when it started."""
+        return self._is_live and self._is_current
+
+    @property
+    def _is_current(self) -> bool:
+        return self._setbacks() == self._setbacks_known
 
     def start_at(self, position: int) -> None:
         """Set the position to that of the view. It may be lower than before, because the view may be another one."""
-        self.seen = position
+        self._seen, self._setbacks_known = position, self._setbacks()
         self.reach(position)
+
+    def forget(self) -> None:
+        """Note that nothing is known of the view until it is opened."""
+        self._parked = None
+        self._is_live = self.is_fed = False
+        self.start_at(0)
 
     def reach(self, position: int) -> None:
         """Increase the position, and wake the tasks that wait for it."""
-        self.seen = max(self.seen, position)
+        self._seen = max(self._seen, position)
         self._moves.announce()
         for woken, wanted in self._waiting.items():
             if wanted <= self.seen:
@@ -117,16 +141,16 @@ class Progress:
 
     def park(self, parked: Parked) -> None:
         """Note that the projection is parked. Tasks that wait for this event or a later one get the reason."""
-        self.parked = parked
-        self.is_live = self.is_fed = False
+        self._parked = parked
+        self._is_live = self.is_fed = False
         self.state = ProjectionState.PARKED
         self.needs.announce()
         self._wake_all()
 
     def begin(self) -> None:
         """Note that the projection handles stored events."""
-        self.parked = None
-        self.is_live = False
+        self._parked = None
+        self._is_live = False
         self.state = ProjectionState.RUNNING
 
     def feed(self) -> None:
@@ -137,12 +161,12 @@ class Progress:
 
     def stand_back(self) -> None:
         """Note that newer code has built the view."""
-        self.is_live = self.is_fed = False
+        self._is_live = self.is_fed = False
         self.state = ProjectionState.OUTDATED
 
     def go_live(self) -> None:
         """Note that the projection has handled everything that was stored."""
-        self.is_live = True
+        self._is_live = True
         self.state = ProjectionState.IDLE
         self._wake_all()
 
@@ -160,8 +184,8 @@ class Progress:
 
     def stop(self) -> None:
         """Note that the projection has stopped, and end all waits."""
-        self.parked = None
-        self.is_live = self.is_fed = False
+        self._parked = None
+        self._is_live = self.is_fed = False
         self.state = ProjectionState.STOPPED
         self._wake_all()
 

@@ -79,6 +79,7 @@ class FollowerLog:
         self._kind = kind
         self._stream_id = f"{_PREFIXES[kind]}{name}"
         self._seen = 0
+        self._setbacks_known = 0
         self._left_out: list[Parked] = []
         self._decisions: dict[int, str] = {}  # the ids of the records that decided last about an event
 
@@ -108,9 +109,17 @@ class FollowerLog:
         return logs
 
     async def load(self) -> None:
-        """Read the records since the last call."""
+        """Read the records since the last call; after a setback, all of them."""
+        setbacks = self._journal.store.tail.setbacks
+        if (known := len(setbacks)) != self._setbacks_known:
+            self._setbacks_known, self._seen, self.started_at = known, 0, None
+            for facts in (self.known, self.parked, self.skipped, self._left_out, self._decisions):
+                facts.clear()
         async for record in self._stream.records(self._seen):
-            self._note(record)
+            if known == len(setbacks):
+                self._note(record)
+        if known != len(setbacks):
+            await self.load()
 
     async def start_at(self, position: int) -> int:
         """Record the position after which the follower starts; return the first one ever recorded, which counts."""

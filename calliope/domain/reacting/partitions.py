@@ -14,6 +14,7 @@ import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal, Protocol
 from zlib import crc32
 
@@ -146,6 +147,9 @@ class Division:
         Raises:
             PartitionsError: a process runs the follower with the stored number.
         """
+        await self._journal.store.tail.setbacks.restart(partial(self._change, places))
+
+    async def _change(self, places: Places) -> None:
         async with self._changing() as stored:
             if (stored or 1) == self._count:
                 return

@@ -2,11 +2,13 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
 
+from calliope.journal import Journal
 from calliope.runtime.background_tasks import owned, single_error
 
 T = TypeVar("T")
@@ -54,6 +56,11 @@ async def run_work(work: Work, stop: Stop | None = None, begun: anyio.Event | No
     with single_error():
         async with anyio.create_task_group() as tasks:
             await work(stop or Stop(), begun or anyio.Event(), tasks)
+
+
+def restarting(journal: Journal, work: Work) -> Work:
+    """Return work that is cancelled at each setback of its journal, with all its tasks, and then begins again."""
+    return lambda stop, begun, _tasks: journal.store.tail.setbacks.restart(partial(run_work, work, stop, begun))
 
 
 @asynccontextmanager

@@ -37,7 +37,7 @@ from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.partitions import Division, Partition
 from calliope.domain.reacting.sharing import run_share
 from calliope.domain.reacting.start import After, checked_after, first_position
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, run_work, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, restarting, run_work, stoppable
 from calliope.domain.reacting.workers import announced
 from calliope.domain.receptors.commands import ReceptorCommands
 from calliope.domain.receptors.events import ReceptorParked
@@ -152,11 +152,12 @@ class Receptor(Generic[Event]):
 
         Leaving the block waits for running commands, at most `stop_seconds`; leaving it with an error cancels them.
         """
-        return stoppable(self._run, self._stop_seconds, when_begun=self._after == "now")
+        work = restarting(self._journal, self._run)
+        return stoppable(work, self._stop_seconds, when_begun=self._after == "now")
 
     async def run(self) -> None:
         """Run until cancelled. Commands that were running are then delivered again by the next run."""
-        await run_work(self._run)
+        await run_work(restarting(self._journal, self._run))
 
     async def repartition(self) -> None:
         """Change the stored number of partitions to that of this receptor. Stop all its programs first.

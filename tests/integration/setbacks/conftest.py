@@ -1,0 +1,72 @@
+"""Real servers that go back to a copy of their files while programs keep running."""
+
+import shutil
+import subprocess
+from dataclasses import dataclass
+
+import anyio
+import pytest
+
+from calliope import Journal
+from tests import nats, postgres
+
+
+@dataclass
+class Servers:
+    """A server, and a spare one that holds its copy. Events in the spare seem to come from a faster process."""
+
+    main: nats.OwnServer | postgres.OwnServer
+    spare: nats.OwnServer | postgres.OwnServer
+
+    def open(self, server=None):
+        server = server or self.main
+        if isinstance(server, nats.OwnServer):
+            return Journal.open(nats.url_of_journal(server.url, "shop"))
+        return Journal.open(server.url, durability="relaxed")
+
+    def open_copy(self):
+        return self.open(self.spare)
+
+    async def back_up(self):
+        await self._copy(self.main, self.spare)
+
+    async def go_back(self, while_down=None):
+        await self._copy(self.spare, self.main, while_down)
+
+    async def _copy(self, source, target, while_down=None):
+        for server in (source, target):
+            await anyio.to_thread.run_sync(stop, server)
+        if while_down is not None:
+            await while_down()
+        replace_files(source, target)
+        for server in (source, target):
+            await anyio.to_thread.run_sync(server.start)
+
+
+def stop(server):
+    if isinstance(server, nats.OwnServer):
+        server.stop()
+    else:
+        server._run("pg_ctl", "stop", "--mode=fast")
+
+
+def replace_files(source, target):
+    if isinstance(source, nats.OwnServer):
+        shutil.rmtree(target.data)
+        shutil.copytree(source.data, target.data)
+        return
+    settings = (target.folder / "postgresql.conf").read_text()
+    shutil.rmtree(target.folder)
+    subprocess.run(["cp", "-a", source.folder, target.folder], check=True)  # keeps the owner
+    (target.folder / "postgresql.conf").write_text(settings + "fsync = off\n")
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+@pytest.fixture(params=[postgres, nats], ids=["postgres", "nats"])
+def servers(request):
+    with request.param.own_server() as main, request.param.own_server() as spare:
+        yield Servers(main, spare)

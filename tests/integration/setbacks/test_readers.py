@@ -1,0 +1,64 @@
+"""Feeds and derived streams that stay open while the server of their journal goes back."""
+
+from contextlib import aclosing
+
+import anyio
+import pytest
+
+from calliope.domain import DerivedStream
+from calliope.web import feed
+from tests.integration.backups.shop import Bought, buy
+from tests.integration.web.test_feeds import request
+
+pytestmark = pytest.mark.anyio
+
+
+async def next_message(body):
+    with anyio.fail_after(60):
+        while "data:" not in (message := (await anext(body)).decode()):
+            pass
+    return message
+
+
+@pytest.mark.parametrize("new", [[], ["jam", "rice"]], ids=["shorter", "longer"])
+async def test_an_open_feed_fails_only_if_its_client_has_seen_a_lost_event(servers, new):
+    async with servers.open() as journal:
+        await buy(journal, "tea")
+        await servers.back_up()
+        async with servers.open_copy() as copy:
+            await buy(copy, *new)
+        await buy(journal, "lost")
+        kept = journal.event_stream("order-tea", Bought)
+        async with (
+            aclosing(feed(request(), journal.live_records).body_iterator) as of_journal,
+            aclosing(feed(request(), DerivedStream(journal, "all").live_query).body_iterator) as of_derived,
+            aclosing(feed(request(), kept.live_records).body_iterator) as of_kept,
+        ):
+            for body in (of_journal, of_derived, of_kept):
+                assert "tea" in await next_message(body)
+            for body in (of_journal, of_derived):
+                assert "lost" in await next_message(body)
+            await servers.go_back()
+            for body in (of_journal, of_derived):
+                message = await next_message(body)
+                assert message.startswith("event: failure")
+                assert "the journal was restored" in message
+            await kept.persist(Bought("more"))
+            assert "more" in await next_message(of_kept)
+
+
+async def test_a_derived_stream_gives_new_events_their_true_numbers(servers):
+    async with servers.open() as journal:
+        await buy(journal, "tea", "milk", "oil")
+        await servers.back_up()
+        async with servers.open_copy() as copy:
+            await buy(copy, "jam", "rice", "salt")
+            await DerivedStream(copy, "all", types=Bought, interval=2).query(until=4).run_drain()  # sets marks
+        await buy(journal, "lost", "gone")
+        derived = DerivedStream(journal, "all", types=Bought, interval=2)
+        async with aclosing(aiter(derived.live_query().map(lambda at: (at.sequence_number, at.data.item)))) as live:
+            with anyio.fail_after(120):
+                assert [await anext(live) for _ in range(5)][-1] == (5, "gone")
+                await servers.go_back()
+                assert [await anext(live) for _ in range(3)] == [(4, "jam"), (5, "rice"), (6, "salt")]
+        assert await derived.query(after=6).run_collect() == []

@@ -1,0 +1,167 @@
+"""Views that keep running while the server of their journal, or their own database, goes back."""
+
+from contextlib import AsyncExitStack
+
+import anyio
+import pytest
+
+from calliope import Journal
+from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffsets, Projection
+from calliope.domain.sql_view import SqlView
+from tests import postgres
+from tests.integration.backups.shop import Bought, buy
+from tests.outboxes import until
+
+pytestmark = pytest.mark.anyio
+
+TABLE = "CREATE TABLE IF NOT EXISTS item (position BIGINT, name TEXT)"
+
+
+def listing(journal, target, name="items", **options):
+    projection = Projection(name, journal, target, **options)
+
+    @projection.on(Bought)
+    def add(record, view):
+        if record.data.item == "bad":
+            raise ValueError("no such item")
+        if isinstance(view, list):
+            view.append(record.data.item)
+        else:
+            view.write("INSERT INTO item VALUES (:position, :name)", position=record.position, name=record.data.item)
+
+    return projection
+
+
+async def items_of(projection, position):
+    await projection.wait_for(position, timeout=60)
+    if isinstance(projection.target, SqlView):
+        return [row.name for row in await projection.target.fetch("SELECT name FROM item ORDER BY position")]
+    return list(projection.target.view)
+
+
+@pytest.mark.parametrize("new", [[], ["jam", "rice", "salt"]], ids=["shorter", "longer"])
+async def test_running_views_drop_the_lost_events_and_get_all_new_ones(servers, tmp_path, new):
+    async with servers.open() as journal, servers.open() as other, AsyncExitStack() as stack:
+        await buy(journal, "tea")
+        await servers.back_up()
+        tables = [await stack.enter_async_context(SqlView(tmp_path / "view.db", TABLE)) for _ in range(3)]
+        views = [listing(journal, InMemory(list), "memory"), listing(journal, tables[0]), listing(other, tables[1])]
+        for view in views:
+            await stack.enter_async_context(view.running())
+        views.insert(0, listing(journal, tables[2]))  # it only waits and reads
+        await buy(journal, "lost", "gone")
+        for view in views:
+            await view.status()
+            assert await items_of(view, await journal.head()) == ["tea", "lost", "gone"]
+        async with servers.open_copy() as copy:
+            await buy(copy, *new)
+        await servers.go_back()
+        reply = await journal.event_stream("order", Bought).persist(Bought("last"))
+        for view in views:
+            assert await items_of(view, reply.position) == ["tea", *new, "last"]
+
+
+@pytest.mark.parametrize("partitions", [1, 2])
+async def test_an_offset_that_waits_for_the_server_skips_no_new_event(servers, partitions):
+    sent, is_down = [], anyio.Event()
+
+    async def send(record, _):
+        sent.append(record.data.item)
+        if record.data.item == "lost":
+            await is_down.wait()
+
+    async def finish_handler():
+        is_down.set()
+
+    async with servers.open() as journal:
+        mails = Projection("mails", journal, AtLeastOnce(None, JournalOffsets(journal)), partitions=partitions)
+        mails.on(Bought)(send)
+        await mails.catch_up()
+        await servers.back_up()
+        async with servers.open_copy() as copy:
+            await copy.event_stream("order-lost", Bought).persist(Bought("jam"))
+        async with mails.running():
+            await buy(journal, "lost")
+            await until(lambda: sent)
+            await servers.go_back(finish_handler)
+            await buy(journal, "last")
+            await mails.wait_for(await journal.head(), timeout=60)
+    assert sorted(sent) == ["jam", "last", "lost"]
+
+
+async def test_a_lost_skip_and_a_lost_parked_event_do_not_concern_new_events(servers):
+    async with servers.open() as journal:
+        await servers.back_up()
+        async with servers.open_copy() as copy:
+            await buy(copy, "jam", "rice")
+        async with (
+            listing(journal, InMemory(list), "skips", attempts=1).running() as skips,
+            listing(journal, InMemory(list), "parks", attempts=1).running() as parks,
+        ):
+
+            async def are_parked():
+                return (await skips.status()).parked and (await parks.status()).parked
+
+            reply = await journal.event_stream("order", Bought).persist(Bought("bad"))
+            await until(are_parked)
+            await skips.skip(reply.position)
+            await servers.go_back()
+            for view in (skips, parks):
+                assert await items_of(view, await journal.head()) == ["jam", "rice"]
+
+
+async def test_an_interrupted_handler_counts_once_in_memory(servers):
+    async with servers.open() as journal:
+        await buy(journal, "tea", "jam")
+        await servers.back_up()
+        await buy(journal, "lost")
+        view = Projection("items", journal, InMemory(list))
+
+        @view.on(Bought)
+        async def add(record, items):
+            items.append(record.data.item)
+            await until(lambda: record.data.item == "tea" or journal.store.tail.setbacks)
+
+        async with view.running():
+            await until(lambda: "jam" in view.target.view)
+            await servers.go_back()
+            assert await items_of(view, await journal.head()) == ["tea", "jam"]
+
+
+async def test_a_target_that_cannot_be_rebuilt_stops_as_it_does_at_a_start(servers):
+    async def run():
+        async with listing(journal, AtLeastOnce([], JournalOffsets(elsewhere))).running() as mails:
+            assert await items_of(mails, await journal.head()) == ["lost"]
+            await servers.go_back()
+            await until(lambda: False)
+
+    async with servers.open() as journal, Journal.open("memory://") as elsewhere:
+        await servers.back_up()
+        await buy(journal, "lost")
+        with pytest.raises(ForeignViewError, match="restored from a backup"):
+            await run()
+
+
+@pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
+@pytest.mark.parametrize("new", [[], ["rice"]], ids=["idle", "in a transaction"])
+async def test_a_view_whose_own_database_goes_back_catches_up(servers, new):
+    async with Journal.open("memory://") as journal, SqlView(servers.main.url, TABLE) as table:
+        view, restores = Projection("items", journal, table), [servers.go_back]
+
+        @view.on(Bought)
+        async def add(record, rows):
+            if record.data.item == "rice" and restores:
+                await restores.pop()()
+            rows.write("INSERT INTO item VALUES (:position, :name)", position=record.position, name=record.data.item)
+
+        async def is_whole():
+            return await items_of(view, await journal.head()) == ["tea", "jam", *new]
+
+        await buy(journal, "tea")
+        await view.catch_up()
+        await servers.back_up()
+        async with view.running():
+            await buy(journal, "jam")
+            await view.wait_for(2, timeout=60)
+            await (buy(journal, *new) if new else servers.go_back())
+            await until(is_whole)

@@ -17,7 +17,7 @@ def reopened_at_setbacks(tail: Tail, source: Source[T], again: Again[T], known: 
 
     Args:
         tail: the tail of the journal.
-        source: the elements until the first setback.
+        source: the elements until the first setback. It must keep no cancel scope open between two pulls.
         again: returns the elements after a setback.
         known: how many setbacks the start of the source takes into account; None: all before it runs.
     """

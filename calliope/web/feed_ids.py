@@ -20,7 +20,7 @@ from calliope.streams.event_stream import EventStream
 from calliope.streams.reading import UNDECODED, stored_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
 
-BEYOND_THE_END = "is beyond the last event: the stream was deleted, or the journal was restored; open a new feed"
+BEYOND_THE_END = "is beyond the last event: the stream was removed, or the journal was restored; open a new feed"
 REPLACED = "names an event that was replaced: the stream was deleted, or the journal was restored; open a new feed"
 
 Numbered = Journal | EventStream[Any] | ReplicatedEventStream[Any] | DerivedStream

@@ -52,6 +52,7 @@ _HEADERS = {
 }
 _ALIVE = b":\n\n"
 _END = b""
+_AHEAD = 16
 _FAILURE = b'event: failure\ndata: {"error":"the feed failed; see the log of the server"}\n\n'
 
 _LIVE_QUERIES = (
@@ -142,7 +143,9 @@ def feed(
         return Bookmark.of(found, record) if epochs is None else epochs.bookmark(found, record)
 
     def with_ids(events: Numbered, after: int) -> Source[tuple[T, Bookmark]]:
-        pairs = with_epochs(reader_of(events), query(after), _record_in).map(lambda pair: (pair[0], id_of(*pair)))
+        # A user's generator may keep a task group open between two pulls. The buffer gives it a task of its own.
+        elements = query(after) if records_of is None else query(after).buffer(_AHEAD)
+        pairs = with_epochs(reader_of(events), elements, _record_in).map(lambda pair: (pair[0], id_of(*pair)))
         return pairs if number is None else pairs.map_async(partial(_looked_up, events), 1)
 
     if events is None:

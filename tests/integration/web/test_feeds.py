@@ -294,3 +294,14 @@ async def test_a_part_that_fails_is_logged_and_stops_the_server(signals, caplog)
     with pytest.raises(OSError, match="the follower died"):
         await serve()
     assert signals == [signal.SIGTERM]
+
+
+async def test_a_query_may_hold_a_task_group_between_its_elements(journal):
+    async def records(after):
+        async with anyio.create_task_group():
+            for record in await journal.records(after).run_collect():
+                yield record
+
+    response = feed(request(), lambda after: Source.from_async(records(after)), records_of=journal)
+    text = await whole(response)
+    assert (text.count("data:"), text.count("failure")) == (6, 0)

@@ -380,3 +380,12 @@ async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_logge
             async with berlin.client.get(f"{route}?after={after}") as response:
                 assert (await response.json())["events"] == []
             assert ("bare number" in caplog.text) == (after == 2)
+
+
+async def test_a_feed_with_checked_ids_ends_at_a_setback():
+    async with api() as berlin:
+        await say(berlin, "lost")
+        async with feed(berlin, "/feed?checked_ids=true") as response:
+            assert await next_text(response) == "lost"
+            berlin.node.journal.store.tail.go_back(0)
+            assert "has lost the events after position 0" in (await next_element(response))["error"]

@@ -12,6 +12,8 @@ from calliope.limits import RESERVED
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore
 
+EPOCHS_ID = "calliope:epochs"
+
 IDS_AT_ONCE = 256
 """How many ids one request lists."""
 
@@ -41,7 +43,7 @@ KINDS = {
     "calliope:derived:": Kind(),
     "calliope:disorder:": Kind(),
     "calliope:document-presence:": Kind(),
-    "calliope:epochs": Kind(),
+    EPOCHS_ID: Kind(),
     "calliope:erased-by:": Kind("always"),
     "calliope:erased:": Kind("always", is_plain=True),
     "calliope:has-keys": Kind("always"),

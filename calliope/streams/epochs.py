@@ -24,13 +24,12 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.inlet import Inlet
 from calliope.flow.source import Source
 from calliope.limits import POSITION_MAX
+from calliope.stores.notes import EPOCHS_ID
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import StoredType, encode_plain
 from calliope.stores.tail import Tail
 
 T = TypeVar("T")
-
-EPOCHS_ID = "calliope:epochs"
 
 EPOCHS_MAX = 1_024
 """The most epochs that a journal keeps. Then the older half becomes one epoch."""
@@ -131,9 +130,12 @@ class _WithEpochs(Generic[T]):
 async def load_epochs(store: EventStore) -> Epochs:
     """Return the current epochs of a journal."""
     found = await store.load_snapshot(EPOCHS_ID, through=0)
-    if found is None:
-        return Epochs()
-    return Epochs(((0, _DAMAGED),) if found.payload is None else _decode(found.payload))
+    epochs = Epochs()
+    if found is not None:
+        epochs = Epochs(((0, _DAMAGED),) if found.payload is None else _decode(found.payload))
+    if (known := _loaded.get(store.tail)) is not None and known.epochs != epochs:
+        known.through = 0  # a restore is no setback for this process if all events were back before it reconnected
+    return epochs
 
 
 async def begin_epoch(store: EventStore) -> None:

@@ -295,10 +295,10 @@ class Arrivals:
 
     async def _look_once(self) -> None:
         try:
-            if self._is_unsure:
+            if is_compared := self._is_unsure:
                 await self._compare()
             last, is_changed = await self._history.last_and_is_changed()
-            if is_changed:
+            if is_changed and not is_compared:  # a removed last message looks the same each time
                 self._compared = 0
             if self._is_unsure:
                 self._look_again = True

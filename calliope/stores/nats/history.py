@@ -47,6 +47,10 @@ async def last_that(holds_at: Callable[[int], Awaitable[bool]], low: int, high: 
     return low
 
 
+def _replaces(raw: Raw | None, place: Place) -> bool:
+    return raw is not None and moment(raw.time) != moment(place.time)
+
+
 class NatsHistory:
     """Remembers the last messages. Used in the store's thread.
 
@@ -78,7 +82,7 @@ class NatsHistory:
         last, raw = await asyncio.gather(events.last(events.everything), events.at(max(noted.sequence, 1)))
         if not noted.sequence:
             return last, False
-        return last, last is None or last.sequence < noted.sequence or (raw is not None and raw.time != noted.time)
+        return last, last is None or last.sequence < noted.sequence or _replaces(raw, noted)
 
     async def compare(self, known: int) -> tuple[int, int | None]:
         """Compare with the server. Return its last message and, if messages were lost, the last one that survived.
@@ -93,6 +97,8 @@ class NatsHistory:
         last = min(known, state.last_seq)
         if not await holds(self._events, state, self._noted):
             stayed = await last_that(self._is_older, 0, last)
+            if stayed >= self._noted.sequence and _replaces(await self._events.at(self._noted.sequence), self._noted):
+                stayed = 0  # the server's clock went back too, and readers must rather repeat events than miss them
         elif source != self._source or state.last_seq < known:
             stayed = await self._last_unchanged(last)
         self._source, self._noted = source, end_of(state)

@@ -148,7 +148,9 @@ class NatsMark:
             f" {log.stream!r} was number {place.sequence}, stored at {place.time}; now it is {now}. When a NATS server"
             " starts and finds a damaged message, it removes all later ones, and a power failure loses messages that"
             " were not synced. Nothing is written until you save what is left and restore a backup, or accept the loss"
-            f" with `nats stream purge {self._notes.stream} --subject={self._subject} --force`"
+            f" with `nats stream purge {self._notes.stream} --subject={self._subject} --force`. Offsets and"
+            " snapshots then still include the lost events. So before any program writes, make a new journal with"
+            " `calliope copy --renumber`, and use that"
         )
 
     def _write_soon(self) -> None:

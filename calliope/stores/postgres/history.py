@@ -16,9 +16,10 @@ from collections import deque
 from collections.abc import Sequence
 from weakref import WeakSet
 
+from calliope.stores.notes import EPOCHS_ID
 from calliope.stores.postgres.client.rows import fetched
 from calliope.stores.postgres.reading.reader import PostgresReader
-from calliope.stores.record import StoredRecord
+from calliope.stores.record import StoredRecord, decode_plain
 
 MARKS_MAX = 16_384
 """The number of writes that are remembered."""
@@ -56,19 +57,30 @@ class PostgresHistory:
     def __init__(self, reader: PostgresReader, head: int) -> None:
         self.losses: list[int] = []
         self._marks = deque(_newest(reader, 0, head, FIRST_MARKS_MAX), MARKS_MAX)
-        self._head = head
+        self._head = self._first_head = head  # only a restore lets a new epoch begin before the first head
+        self._epochs = _epochs(reader)
         self._compared = WeakSet([reader])
         self._lock = threading.Lock()  # never held during I/O: one connection may hang while the others work
 
     def compare(self, reader: PostgresReader) -> int:
-        """Look for a loss if the connection is new. Return the number of losses so far."""
+        """Look for a loss if the connection is new, or its standby was behind. Return the number of losses so far."""
         if reader not in self._compared:
             with self._lock:
                 losses, marks, head = len(self.losses), list(self._marks), self._head
-            left = _last_position_left(reader, marks, head)
+            found = reader.head()
+            # A standby may only be a moment behind. Only another event at a marked position proves a loss there.
+            is_behind = reader.connection.is_to_standby and found < head
+            left = _last_position_left(reader, marks[: bisect_left(marks, (found + 1,))] if is_behind else marks, found)
+            # Replicated events that have all come back can hide a loss before the oldest mark, but not their epoch.
+            epochs = _epochs(reader)
+            starts = [start for name, start in epochs.items() if name not in self._epochs and start < self._first_head]
+            left = min([left, *starts])
+            if is_behind and left == found:
+                return len(self.losses)
             with self._lock:
                 if left < head and losses == len(self.losses):  # otherwise another thread has found the same loss
                     self._go_back(left)
+                    self._epochs = epochs
                 self._compared.add(reader)
         return len(self.losses)
 
@@ -84,7 +96,7 @@ class PostgresHistory:
 
     def mark_through(self, reader: PostgresReader, head: int, losses: int) -> None:
         """Remember the writes up to a position without reading their payloads."""
-        if head > self._head:
+        if self.compare(reader) == losses and head > self._head:  # a standby may have caught up during the read
             self._add(_newest(reader, self._head, head, MARKS_MAX), head, losses)
 
     def _add(self, marks: list[Mark], head: int, losses: int) -> None:
@@ -96,7 +108,7 @@ class PostgresHistory:
     def _go_back(self, position: int) -> None:
         while self._marks and self._marks[-1][0] > position:
             self._marks.pop()
-        self._head = position
+        self._head, self._first_head = position, min(self._first_head, position)
         self.losses.append(position)
 
 
@@ -104,11 +116,13 @@ def _newest(reader: PostgresReader, after: int, head: int, limit: int) -> list[M
     return list(reversed(fetched(reader.connection, _NEWEST, {"after": after, "head": head, "limit": limit})))
 
 
-def _last_position_left(reader: PostgresReader, marks: list[Mark], known: int) -> int:
-    if reader.connection.is_to_standby:
-        return known  # a standby may only be a moment behind
-    head = reader.head()
+def _epochs(reader: PostgresReader) -> dict[int, int]:
+    """Return the start of each epoch that a node has begun, by its name; see `calliope/streams/epochs.py`."""
+    note = reader.snapshot(EPOCHS_ID, 0)
+    return {name: start for start, name in decode_plain(note.payload)[1:]} if note and note.payload else {}
 
+
+def _last_position_left(reader: PostgresReader, marks: list[Mark], head: int) -> int:
     def is_lost(mark: Mark) -> bool:
         return mark[0] > head or _has_successor(reader, *mark)
 
@@ -120,7 +134,7 @@ def _last_position_left(reader: PostgresReader, marks: list[Mark], known: int) -
         suspects = (index for index in range(first_lost) if not _is_among(marks[index], rows))
         first_lost = next((index for index in suspects if is_lost(marks[index])), first_lost)
     if first_lost == len(marks):
-        return min(head, known)
+        return head
     if first_lost:
         return marks[first_lost - 1][0]
     return 0  # nothing tells where the loss starts, and readers must rather repeat events than miss them

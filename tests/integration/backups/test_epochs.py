@@ -133,3 +133,12 @@ async def test_the_stored_sample_is_read():
         await journal.store.save_snapshot(note)
         await begin_epoch(journal.store)
         assert await why_stale(journal, Bookmark.parse(sample["feed id"])) == ""
+
+
+async def test_a_refused_reader_gets_a_valid_id_although_its_process_has_seen_no_restore():
+    async with Journal.open("memory://") as journal:
+        await shared(journal).persist(Bought("tea"))
+        seen = await id_at(journal, 1)
+        await epochs._save(journal.store, ((0, epochs.FIRST), (0, 77)))
+        assert await why_stale(journal, seen) == REPLACED
+        assert await why_stale(journal, await id_at(journal, 1)) == ""

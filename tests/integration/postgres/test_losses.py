@@ -14,6 +14,7 @@ from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import Selection, StoredRecord
+from calliope.streams import epochs
 from calliope.streams.reading import LiveInlet, Reading, RecordDecoder
 from calliope.testing.requests import append_of
 from tests.postgres import new_schema, url_of_schema
@@ -151,3 +152,15 @@ async def test_a_replicated_event_that_came_again_hides_no_loss(url, store, is_l
         connection.execute('UPDATE event SET "timestamp" = "timestamp" + %s WHERE position = 2', (int(is_lost),))
         store._history.compare(PostgresReader(connection))
     assert store._history.losses == ([1] if is_lost else [])
+
+
+@pytest.mark.parametrize(("start", "losses"), [(1, [1]), (3, [])], ids=["restored", "restarted"])
+async def test_an_epoch_shows_a_loss_that_no_mark_shows(url, start, losses):
+    await written_by_another(url, 3)
+    async with aclosing(await PostgresStore.open(url, durable=False)) as store:
+        await written_by_another(url, 1)
+        await look(store)
+        await epochs._save(store, ((0, epochs.FIRST), (start, 77)))
+        for _ in range(2):
+            await look(store)
+            assert store._history.losses == losses

@@ -158,7 +158,8 @@ class Journal:
             raise
         self._stores.push_async_callback(self._opened.aclose)
         self._reader = WholeReader(self._opened)
-        matcher = Matcher(self._reader, self._codecs, partial(is_same_event, self._reader, title="a condition"))
+        is_same = partial(is_same_event, self._reader, title="a condition")
+        matcher = Matcher(self._reader, self._codecs, is_same, self._reader.removals.last)
         self._joint = JointWriter(self._opened, matcher, self.keyring, LEDGER_ID, last_record)
         try:
             if self._open_archive is not None:

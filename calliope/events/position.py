@@ -28,7 +28,7 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
     """A position up to which a read has seen all matching events. `pickle` and `copy` keep its attributes.
 
     Attributes:
-        bookmark: the last of these events. No event between it and this position matches.
+        bookmark: the last of these events, or a later removal. No event between it and this position matches.
         asked: the queries of the read.
         read_by: identifies the opening of the journal that has read.
         setbacks: see `JointAppend.setbacks`.

@@ -7,9 +7,10 @@ import math
 
 import anyio
 
+from calliope.events.bookmark import Bookmark, stamp_of
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.retention.ledger import LEDGER_ID
-from calliope.retention.stream_ends import version_of
+from calliope.retention.stream_ends import last_record, version_of
 from calliope.stores.protocol import EventStore
 
 LOOK_SECONDS = 1.0
@@ -28,6 +29,7 @@ class RemovalCount:
         self._store = store
         self._valid_until = -math.inf
         self._expirations = 0
+        self._last, self._last_at = Bookmark(0), (0, 0)
         self._reading = anyio.Lock(fast_acquire=True)
 
     async def current(self) -> int:
@@ -41,6 +43,14 @@ class RemovalCount:
                     if expirations == self._expirations:
                         self._valid_until = began + LOOK_SECONDS
         return self.known
+
+    async def last(self) -> Bookmark:
+        """Return the bookmark of the last counted change; its number is 0 if there is none."""
+        if (at := (await self.current(), len(self._store.tail.setbacks))) != self._last_at:
+            found = await last_record(self._store, LEDGER_ID)
+            self._last = Bookmark(0) if found is None else Bookmark(found.position, stamp=stamp_of(found))
+            self._last_at = at
+        return self._last
 
     def expire(self) -> None:
         """Read the count again at the next call, because this process has removed something."""

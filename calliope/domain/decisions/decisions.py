@@ -128,7 +128,8 @@ class Decisions(Generic[State, Command, Event]):
         claims = claims_of(queries) | {(self, stream.stream_id): True}
         with span("execute", stream_id=stream.stream_id, command=type(command).__name__):
             async with self._queue.turn(claims) as ticket:
-                return await self._executed(command, queries, stream, instruction, ticket)
+                execute = partial(self._executed, command, queries, stream, instruction, ticket)
+                return await self._journal.store.tail.setbacks.retry(execute)
 
     async def _executed(
         self,
@@ -140,20 +141,18 @@ class Decisions(Generic[State, Command, Event]):
     ) -> Decided[Event]:
         state, position, conflicts = self._decider.new_state(), 0, 0
         setbacks = self._journal.store.tail.setbacks
-        known_setbacks = len(setbacks)
         while True:
             try:
                 state, seen = await self._caught_up(state, queries, position)
             except Exception as error:  # an error of `evolve` or of an event must not hide that the command is stored
+                setbacks.check()  # a read refuses a lost position
                 is_of_event = isinstance(error, (UnreadableEventError, EventsRemovedError))
                 can_ask = is_of_event or not isinstance(error, CalliopeError)
                 if can_ask and (earlier := await self._earlier(stream, instruction)):
                     return earlier
                 raise
             position = seen.position
-            if len(setbacks) != known_setbacks:  # the server has lost events, which may be in the state
-                state, position, known_setbacks = self._decider.new_state(), 0, len(setbacks)
-                continue
+            setbacks.check()  # lost events may be in the state
             try:
                 instruction.check(0, self._wall_clock)
                 events = self._decider.events_of(command, state)

@@ -17,12 +17,17 @@ from calliope.domain.reacting.activity import counted
 from calliope.domain.reacting.leader_election import queued
 from calliope.domain.reacting.parked import Parked, in_words
 from calliope.domain.reacting.stop import Stop
-from calliope.errors import EventsRemovedError, JournalClosedError
+from calliope.errors import EventsRemovedError, JournalClosedError, ReadOnlyJournalError
 
 View = TypeVar("View")
 
 UNABLE = (TypeError, ValueError, ProjectionError)
 """The errors of `Rebuildable.rebuilding` if a view cannot be rebuilt next to itself."""
+
+_READ_ONLY = (
+    "has a view with events that this journal lacks, as after a restore, and cannot rebuild it with a read-only"
+    " journal. Run the projection once with a journal that is open for writing, or give it an empty view"
+)
 
 _logger = logging.getLogger(__name__)
 
@@ -90,7 +95,13 @@ class Rebuild(Generic[View]):
         await self._view.check_current()
         if await self._view.is_usable():
             return None
-        async with self.turn(), AsyncExitStack() as stack:
+        async with AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(self.turn())
+            except ReadOnlyJournalError as error:
+                if await self._view.belongs():
+                    raise
+                raise ForeignViewError(self._view.name, _READ_ONLY) from error
             await self._view.check_current()
             if self._stop.requested or await self._view.is_usable():  # another process may have rebuilt it meanwhile
                 return None

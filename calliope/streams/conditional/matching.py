@@ -46,6 +46,7 @@ class Matcher:
         reader: reads the journal and its archive.
         codecs: the codecs of the journal.
         is_same_event: returns whether the journal has or had the event of a bookmark.
+        last_removal: returns the bookmark of the newest record of a removal.
 
     Attributes:
         untagged: finds the events that lack declared tags.
@@ -54,10 +55,15 @@ class Matcher:
     """
 
     def __init__(
-        self, reader: WholeJournal, codecs: Codecs, is_same_event: Callable[[Bookmark], Awaitable[bool]]
+        self,
+        reader: WholeJournal,
+        codecs: Codecs,
+        is_same_event: Callable[[Bookmark], Awaitable[bool]],
+        last_removal: Callable[[], Awaitable[Bookmark]],
     ) -> None:
         self._id = token_bytes(8)  # differs for each opening of a journal
         self._is_same_event = is_same_event
+        self._last_removal = last_removal
         self._has_warned = False
         self._reader = reader
         self._codecs = codecs
@@ -73,12 +79,11 @@ class Matcher:
         try:
             start, setbacks = await self.checked_start(queries, after)
         except ConditionFailedError as error:
-            raise ValueError(
-                f"after={after} is from before a restore, or from another journal: the event at position"
-                f" {error.position} differs; read again from the start"
-            ) from None
+            raise _stale(after, error.position) from None
         selections = [query.selection for query in queries]
         records, through, head = await self.matches(queries, start, count)
+        if (left := min(self._reader.tail.setbacks[setbacks:], default=start)) < start:
+            raise _stale(after, left + 1)
         found = await decoded(decoder, records)
         self.spelling.note_read(queries, found)
         self.spelling.check_read(queries, found, self._reader.tail)
@@ -86,6 +91,10 @@ class Matcher:
             bookmark = await bookmark_of(self._reader, found[-1].position, found[-1])
         else:
             bookmark = _bookmark_in(after, selections)
+        if 0 < bookmark.number < through and not bookmark.is_bare:
+            # A restore that takes back a removal can bring back matching events before the last one.
+            removal = await self._last_removal()
+            bookmark = removal if bookmark.number < removal.number <= through else bookmark
         asked = tuple([(each.tags, each.types) for each in selections])
         position = Position(through, bookmark, asked, self._id, setbacks)
         return Seen(found, position, through >= head, Condition(*queries, after=position))
@@ -158,6 +167,13 @@ class Matcher:
         for event_class in query.classes:
             self._codecs.plain(event_class)
         return query.selection
+
+
+def _stale(after: int, position: int) -> ValueError:
+    return ValueError(
+        f"after={after} is from before a restore, or from another journal: the event at position {position} differs;"
+        " read again from the start"
+    )
 
 
 def _bookmark_in(after: int, selections: Sequence[Selection]) -> Bookmark:

@@ -125,7 +125,7 @@ class Seen(Generic[E]):
     def bookmark(self) -> str:
         """A text for `after` of a later condition or read with the same queries. It notices a restore.
 
-        It names the last of the records. Without records, it names the place after which the read began.
+        It names the last of the records, or else the place after which the read began; or a later removal of events.
         """
         return str(self.position.bookmark if isinstance(self.position, Position) else self.position)
 

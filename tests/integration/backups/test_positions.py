@@ -13,7 +13,8 @@ import msgspec
 import pydantic
 import pytest
 
-from calliope import Journal, Query, UntypedEvent
+from calliope import Condition, ConditionFailedError, Journal, Query, UntypedEvent
+from calliope.copying import back_up, restore
 from calliope.domain import JournalOffsets
 from calliope.events.position import Position
 from crdts import GCounter, LWWRegister, ORSet
@@ -97,3 +98,19 @@ async def test_a_journal_takes_a_position_as_data_and_as_an_argument(new_url, st
             assert (record.data, record.metadata["at"]) == (event, n)
         (first,) = await journal.records(until=n, event_type=UntypedEvent).run_collect()
         assert first.data.data == {"at": 7}
+
+
+@pytest.mark.anyio
+async def test_a_bookmark_notices_a_restore_that_brings_back_a_deleted_stream(tmp_path):
+    query, booked = Query(tags="seat"), UntypedEvent("Booked", 1)
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        for stream_id in ("ada", "prices"):
+            await journal.event_stream(stream_id, UntypedEvent).persist(booked, tags="seat")
+        await back_up(str(tmp_path / "shop.db"), tmp_path / "monday")
+        await journal.delete_stream("ada")
+        changed = Condition(query, after=(await journal.read(query, event_type=UntypedEvent)).bookmark)
+        await journal.event_stream("ben", UntypedEvent).persist(booked, unless=changed)
+    await restore(tmp_path / "monday", str(tmp_path / "restored.db"))
+    async with Journal.open(tmp_path / "restored.db") as journal:
+        with pytest.raises(ConditionFailedError):
+            await journal.event_stream("ben", UntypedEvent).persist(booked, unless=changed)

@@ -70,3 +70,9 @@ def anyio_backend():
 def servers(request):
     with request.param.own_server() as main, request.param.own_server() as spare:
         yield Servers(main, spare)
+
+
+@pytest.fixture
+def nats_url():
+    with nats.server() as url:
+        yield url

@@ -5,8 +5,10 @@ from contextlib import aclosing
 import anyio
 import pytest
 
+from calliope import Query
 from calliope.domain import DerivedStream
 from calliope.web import feed
+from tests import postgres
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.web.test_feeds import request
 
@@ -51,10 +53,10 @@ async def test_a_derived_stream_gives_new_events_their_true_numbers(servers):
     async with servers.open() as journal:
         await buy(journal, "tea", "milk", "oil")
         await servers.back_up()
+        await buy(journal, "lost", "gone")
         async with servers.open_copy() as copy:
             await buy(copy, "jam", "rice", "salt")
             await DerivedStream(copy, "all", types=Bought, interval=2).query(until=4).run_drain()  # sets marks
-        await buy(journal, "lost", "gone")
         derived = DerivedStream(journal, "all", types=Bought, interval=2)
         async with aclosing(aiter(derived.live_query().map(lambda at: (at.sequence_number, at.data.item)))) as live:
             with anyio.fail_after(120):
@@ -62,3 +64,18 @@ async def test_a_derived_stream_gives_new_events_their_true_numbers(servers):
                 await servers.go_back()
                 assert [await anext(live) for _ in range(3)] == [(4, "jam"), (5, "rice"), (6, "salt")]
         assert await derived.query(after=6).run_collect() == []
+
+
+@pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
+async def test_a_read_does_not_continue_after_a_lost_position(servers):
+    async with servers.open() as journal:
+        await buy(journal, "tea")
+        kept = await journal.read(Query(types=Bought))
+        await servers.back_up()
+        await buy(journal, "lost")
+        lost = await journal.read(Query(types=Bought))
+        await servers.go_back()
+        await buy(journal, "jam")
+        assert (await journal.read(Query(types=Bought), after=kept.position)).events == [Bought("jam")]
+        with pytest.raises(ValueError, match="from before a restore"):
+            await journal.read(Query(types=Bought), after=lost.position)

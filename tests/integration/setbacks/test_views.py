@@ -5,10 +5,10 @@ from contextlib import AsyncExitStack
 import anyio
 import pytest
 
-from calliope import Journal
-from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffsets, Projection
+from calliope import Journal, UntypedEvent
+from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffsets, Projection, ProjectionParkedError
 from calliope.domain.sql_view import SqlView
-from tests import postgres
+from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
 from tests.outboxes import until
 
@@ -165,3 +165,55 @@ async def test_a_view_whose_own_database_goes_back_catches_up(servers, new):
             await view.wait_for(2, timeout=60)
             await (buy(journal, *new) if new else servers.go_back())
             await until(is_whole)
+
+
+@pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
+async def test_views_on_a_standby_notice_other_events_at_their_positions(servers, tmp_path):
+    async with servers.open() as journal:
+        await buy(journal, "tea")
+        await servers.back_up()
+        await buy(journal, "lost")
+    async with servers.open_copy() as copy:
+        await buy(copy, "jam", "rice")
+    (servers.spare.folder / "standby.signal").touch()
+    async with (
+        Journal.open(servers.main.url, read_only=True) as journal,
+        SqlView(tmp_path / "view.db", TABLE) as table,
+        listing(journal, InMemory(list)).running() as view,
+    ):
+        await listing(journal, table).catch_up()
+        assert await items_of(view, 2) == ["tea", "lost"]
+        await servers.go_back()
+        assert await items_of(view, await journal.head()) == ["tea", "jam", "rice"]
+        with pytest.raises(ForeignViewError, match="open for writing"):
+            await listing(journal, table).catch_up()
+
+
+@pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
+async def test_a_standby_that_is_only_behind_is_no_setback(servers):
+    async with servers.open() as journal:
+        await buy(journal, "tea")
+        await servers.back_up()
+        await buy(journal, "jam")
+    (servers.spare.folder / "standby.signal").touch()
+    async with Journal.open(servers.main.url, read_only=True) as journal:
+        await servers.go_back()
+        assert (await journal.head(), journal.store.tail.setbacks) == (1, [])
+
+
+@pytest.mark.parametrize("servers", [nats], indirect=True, ids=["nats"])
+async def test_an_offset_between_two_messages_notices_a_restore(servers):
+    async with servers.open() as journal, Journal.open("memory://") as elsewhere:
+        mails = listing(journal, AtLeastOnce([], JournalOffsets(elsewhere)), partitions=2, attempts=1)
+        await mails.catch_up()
+        await servers.back_up()
+        await journal.event_stream("other", UntypedEvent).persist(UntypedEvent("Noted", 1))
+        await buy(journal, "bad")
+        for stream_id in "abcdefgh":
+            await journal.event_stream(stream_id, Bought).persist(Bought("bad"))
+        with pytest.raises(ProjectionParkedError):
+            await mails.catch_up()
+        async with servers.open_copy() as copy:
+            await buy(copy, *"abcdefghijklmn")
+            with pytest.raises(ForeignViewError):
+                await listing(copy, AtLeastOnce([], JournalOffsets(elsewhere)), partitions=2).catch_up()

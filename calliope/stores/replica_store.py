@@ -284,6 +284,7 @@ class SharedReplicaStore(Protocol):
         The block gets a function that watches the hold. It never returns; it raises `JournalBusyError` when another
         node holds the journal, which can happen only after the server dropped this node's hold. From then on this node
         can write no replicated events, no operations, no states and no entries of other replicas.
+        The same holds, with `CorruptJournalError`, once the server has lost commits of the log.
 
         Raises:
             JournalBusyError: another node holds the journal.

@@ -92,7 +92,8 @@ def place_of(store: EventStore) -> str:
 async def held_by_server(store: EventStore) -> AsyncIterator[Callable[[], Coroutine[Any, Any, None]]]:
     """Reserve a journal on a server for this node.
 
-    The block receives a function that waits, and raises an error when another node has taken over the journal.
+    The block receives a function that waits, and raises an error when another node has taken over the journal, or
+    when the server has lost commits of its log.
 
     Args:
         store: the store of the journal. For a store that is not on a server, nothing is reserved, and the function only

@@ -91,6 +91,7 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         self._forks = fork_count()
         self._closed = False
         self._history = writer.history
+        self._log_history = writer.log_history
         self._removing = anyio.Lock()
         self._readers = PostgresReaders(address)
         self._reads = ReadLane(self._readers.read, address.readers)
@@ -220,8 +221,8 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
 
     async def _watch(self, lease: PostgresLease) -> None:
         while True:
-            await anyio.sleep(LOOK_SECONDS)
-            await anyio.to_thread.run_sync(lease.look)
+            await self._log_history.losses.watch(LOOK_SECONDS, self._lane.post)
+            await anyio.to_thread.run_sync(lease.look, self._log_history.confirm)
 
     def _move(self) -> None:
         """Leave a server that is no longer the primary. Runs on the lane's thread."""
@@ -251,7 +252,13 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         return page
 
     async def _read_log(self, read: Callable[[LogReader], T]) -> T:
-        return await self._read(lambda reader: read(PostgresLogReader(reader.connection)))
+        def confirmed(reader: PostgresReader) -> T:
+            self._log_history.compare(reader.connection)
+            found = read(PostgresLogReader(reader.connection))
+            self._log_history.confirm(reader.connection)
+            return found
+
+        return await self._read(confirmed)
 
     def _announce(self, advance: Advance) -> None:
         """Publish what is new. The lane and the listener can report the same records, so known ones are skipped."""
@@ -276,7 +283,11 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
             self.tail.go_back(position)
 
     def _announce_log(self, advance: Advance, log: StoredLog) -> None:
-        if log.version > self._stored_log.version:
+        if log.losses < self._stored_log.losses:
+            return  # these entries may be among the lost ones
+        if log.losses > self._stored_log.losses:
+            self.log_tail.reset(log.state.position)
+        if log.is_after(self._stored_log):
             self._stored_log, self._log = log, log.state
         if advance.log_jumped_to is not None and advance.log_jumped_to > self.log_tail.position:
             self.log_tail.reset(advance.log_jumped_to)
@@ -286,7 +297,8 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
     def _look_for_others(self, reader: PostgresReader) -> None:
         """Publish what other processes wrote. Runs on the listener's thread."""
         log = Advance([])
-        self._look_at_log(PostgresLogReader(reader.connection), log)
+        if self._log_history.compare(reader.connection):
+            self._look_at_log(PostgresLogReader(reader.connection), log)
         announced, losses = len(self.tail.setbacks), self._history.compare(reader)
         known, head = self._history.left_of(self.tail.position, announced), reader.head()
         if self.tail.awaited or head <= known:
@@ -295,6 +307,8 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
             advance = Advance([], jumped_to=head)
         advance.log, advance.entries, advance.log_jumped_to = log.log, log.entries, log.log_jumped_to
         advance.losses = losses
+        if advance.log is not None:  # only now, because reading the head has shown that the tables are the same
+            self._log_history.note(advance.log)
         self._history.mark(advance.records, losses)
         self._history.mark_through(reader, head, losses)
         if advance.log is not None or head > known or losses > announced:
@@ -313,11 +327,13 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
 
     def _look_at_log(self, reader: PostgresLogReader, advance: Advance) -> None:
         before, known = self._stored_log, self.log_tail.position
-        log = reader.log(before)
-        if log is before:
+        log = reader.log(self._log_history.newest)
+        if not log.is_after(before):
             return
         advance.log = log
-        if log.state.position > known:
+        if log.losses != before.losses:
+            advance.log_jumped_to = log.state.position
+        elif log.state.position > known:
             entries = reader.entries_after(known, FOREIGN_LOG_BYTES_MAX)
             if entries and entries[-1][0] >= log.state.position:
                 advance.entries = [placed for placed in entries if placed[0] <= log.state.position]

@@ -65,6 +65,11 @@ class Authorship:
         """End the log of a guest, because the journal may have lost entries of it."""
         self._guest_log_id = ""
 
+    def leave_unless_in(self, state: LogState) -> None:
+        """End the log of a guest if the journal lacks its last entry. The node may have sent that before a loss."""
+        if state.vector[self._guest_log_id] < self._number:
+            self.leave()
+
     def close(self) -> None:
         """Leave the mark of a guest for the next one. No commit may follow."""
         if self._guest_log_id and self._number:

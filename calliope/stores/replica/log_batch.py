@@ -10,7 +10,7 @@ from typing import Protocol
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.fences import KEYS_STREAM_ID, check_not_removed
-from calliope.stores.replica.log_state import LogState, check_forgettable, new_among, new_log_id
+from calliope.stores.replica.log_state import LogState, check_forgettable, is_node_log, new_among, new_log_id
 from calliope.stores.replica_store import StoredState, Writing
 from calliope.stores.versioned import EntryGathering, EntryKind, LogEntry, replica_of
 from crdts import VersionVector
@@ -65,6 +65,11 @@ class LogBatch:
         """Number new entries in another log from now on."""
         self.finish()
         self.state = self.state.using(log_id)
+
+    def leave_shared_log(self) -> None:
+        """Begin a new log after a loss, unless the journal has a node: its mark decides about its log."""
+        if self.state.log_id and not is_node_log(self.state.log_id):
+            self.use(new_log_id(replica_of(self.state.log_id)))
 
     def check_writable(self, stream_id: str) -> None:
         """Check that this process may add events to a replicated stream; see `check_not_removed`."""

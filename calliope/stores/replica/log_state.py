@@ -43,6 +43,16 @@ class LogState:
         """Return an equal state whose vectors are cheap to change, however many logs they name."""
         return replace(self, vector=compact(self.vector), floor=compact(self.floor))
 
+    def continues(self, earlier: "LogState") -> bool:
+        """Return whether this state has all that another one had."""
+        return (
+            self.position >= earlier.position
+            and self.checkpoint >= earlier.checkpoint
+            and self.forgotten_through >= earlier.forgotten_through
+            and self.vector.descends(earlier.vector)
+            and self.floor.descends(earlier.floor)
+        )
+
     def using(self, log_id: str) -> Self:
         """Return the state after switching to another log."""
         return replace(self, log_id=log_id, first_log_id=self.first_log_id or log_id, checksum=UNKNOWN)

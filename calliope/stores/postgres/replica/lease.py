@@ -14,6 +14,8 @@ Ordinary writers of replicated streams need no lease: their events are numbered 
 
 import secrets
 import time
+from collections.abc import Callable
+from contextlib import nullcontext
 
 import psycopg
 
@@ -72,20 +74,23 @@ class PostgresLease:
         if not is_taken:
             raise JournalBusyError(f"another node runs on {self._address.shown}, schema {self._address.schema!r}")
 
-    def look(self) -> None:
+    def look(self, confirm: Callable[[Connection], None]) -> None:
         """Check the lock, and take it again if the connection was lost.
 
         While the server cannot be reached, the check is impossible, but so is every write.
+
+        Args:
+            confirm: asks the server, and raises an error if the journal went back.
 
         Raises:
             JournalBusyError: another node holds the journal, or has held it meanwhile.
         """
         try:
             if self._connection is not None:
-                self._connection.execute("SELECT 1")
+                confirm(self._connection)
                 return
             self._taken()
-            self._check_named()
+            self._check_named(confirm)
         except (psycopg.Error, StorageError):
             self.release()
 
@@ -113,12 +118,10 @@ class PostgresLease:
                 connection.close()
         return False
 
-    def _check_named(self) -> None:
-        if self._connection is None:
-            with self._address.connect() as connection:
-                named = connection.execute(_HOLDER).fetchone()
-        else:
-            named = self._connection.execute(_HOLDER).fetchone()
+    def _check_named(self, confirm: Callable[[Connection], None]) -> None:
+        with self._address.connect() if self._connection is None else nullcontext(self._connection) as connection:
+            confirm(connection)  # first, because a journal that went back may name an earlier holder
+            named = connection.execute(_HOLDER).fetchone()
         if named != (self.holder,):
             self.release()
             raise taken_over(self._address)

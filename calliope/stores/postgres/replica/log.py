@@ -12,7 +12,7 @@
 
 A commit writes all this together with the events, while it holds the lock on the journal's row. So any number of
 processes can add entries, in the order of their commits. No process trusts its memory: the version,
-read under the lock, tells whether the memory is up to date.
+read under the lock, tells whether the memory is up to date. That holds only on one connection: see `log_history.py`.
 
 A database can go back in time: after a restore from a backup, or when a standby takes over that had not received
 everything. Then numbers are in use that the database does not know. Its *lineage* reveals this. It consists of the
@@ -154,6 +154,7 @@ class StoredLog:
         numbers: the row of each log id.
         lineage: the lineage of the database at the last write; empty if unknown.
         holder: the node that holds the journal, or was the last to hold it.
+        losses: how often this process had found commits of the log lost when it read this.
     """
 
     version: int = -1
@@ -161,6 +162,17 @@ class StoredLog:
     numbers: dict[str, int] = field(default_factory=dict)
     lineage: str = ""
     holder: str = ""
+    losses: int = 0
+
+    def is_after(self, other: "StoredLog") -> bool:
+        """Return whether this log replaces another one that this process has read."""
+        return (self.losses, self.version) > (other.losses, other.version)
+
+    def continues(self, earlier: "StoredLog") -> bool:
+        """Return whether commits can have led from another log to this one."""
+        if self.version <= earlier.version:
+            return self == earlier
+        return self.state.continues(earlier.state) and self.numbers.items() >= earlier.numbers.items()
 
 
 def stored_log(rows: Sequence[tuple[object, ...]], known: StoredLog) -> StoredLog:
@@ -181,7 +193,7 @@ def stored_log(rows: Sequence[tuple[object, ...]], known: StoredLog) -> StoredLo
         known.state.vector.merge(VersionVector({log_id: number for _, log_id, number, _ in changed})),
         known.state.floor.merge(VersionVector({log_id: floor for _, log_id, _, floor in changed})),
     ).compacted()
-    return StoredLog(version, state, numbers, lineage, holder)
+    return StoredLog(version, state, numbers, lineage, holder, known.losses)
 
 
 def entries_of(rows: Sequence[tuple[object, ...]]) -> list[tuple[int, LogEntry]]:
@@ -274,7 +286,7 @@ class PostgresLog:
             return self._before
         new = () if numbers is self._before.numbers else numbers.keys() - self._before.numbers.keys()
         changed = sorted({*batch.changed_logs, *new})
-        after = StoredLog(self._before.version + 1, state, numbers, lineage, holder)
+        after = StoredLog(self._before.version + 1, state, numbers, lineage, holder, self._before.losses)
         logs = [
             (numbers[log_id], log_id, state.vector[log_id], state.floor[log_id], after.version) for log_id in changed
         ]

@@ -14,6 +14,7 @@ batch.
 """
 
 import logging
+from dataclasses import replace
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -29,6 +30,7 @@ from calliope.stores.postgres.history import PostgresHistory
 from calliope.stores.postgres.reading.reader import Connection, PostgresReader
 from calliope.stores.postgres.replica.lease import taken_over
 from calliope.stores.postgres.replica.log import PostgresLog, StoredLog, grant_to_delete_states, lineage_of
+from calliope.stores.postgres.replica.log_history import LogHistory
 from calliope.stores.postgres.replica.log_reader import PostgresLogReader
 from calliope.stores.postgres.writing.at_once import are_known_appends, stage_appends, write_at_once
 from calliope.stores.postgres.writing.batches import Hold, Request, Requests
@@ -40,6 +42,7 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.log_batch import LogBatch, LogWrite, Receive, ReplicatedAppend
 from calliope.stores.replica.log_state import is_node_log, new_log_id, new_node_log_id
+from calliope.stores.replica.replica_backed import LogRequest
 from calliope.stores.replica.replicated_staging import VersionedStream, stage_received, staged_append
 from calliope.stores.rows.joint_staging import JointStaging
 from calliope.stores.rows.restoring import Restore, stage_restored
@@ -71,12 +74,14 @@ class Transactions:
         holder: the node that uses this writer, if there is one.
         authorship: knows the log of this process.
         history: the last writes that this process knows.
+        log_history: the newest state of the log that this process knows.
     """
 
     def __init__(self, address: PostgresAddress, journal_id: str, connection: Connection) -> None:
         self._address = address
         self._reader = PostgresReader(connection)
-        self.log = PostgresLogReader(connection).log(StoredLog())
+        self.log_history = LogHistory(connection, address.shown)
+        self.log = self.log_history.newest
         self.head = self._reader.head()
         self.holder = ""
         self.authorship = Authorship()
@@ -86,7 +91,7 @@ class Transactions:
         self._streams = PostgresStreams(journal_id, self._reader, self.head)
         self._stream_count = self._type_count = 0
         self._accepted_losses = 0
-        self._log_is_shorter = False
+        self._has_lost_log = False
         self._others_wrote = False
         self._has_named_grant = False
 
@@ -97,8 +102,11 @@ class Transactions:
         self.history.compare(self._reader)
         lineage = lineage_of(connection)
         if not self._address.durable or lineage != self._lineage:  # otherwise a loss is damage, and `prepared` raises
-            self._accept_loss(connection)
-        if lineage != self._lineage or self._log_is_shorter:
+            self._accept_loss()
+        self.log = replace(self.log, version=-1)  # so that all rows are read again
+        if self.log_history.compare(connection):
+            self.authorship.leave_unless_in(self.log_history.newest.state)
+        if lineage != self._lineage:
             self.authorship.leave()
         self._lineage = lineage
 
@@ -109,6 +117,20 @@ class Transactions:
     def forget(self) -> None:
         """Forget all streams and types, because a transaction failed."""
         self._streams.forget()
+
+    def heed_log_losses(self, connection: Connection, batch: Requests) -> Requests:
+        """Read the log again after a loss, or refuse a stopped node's requests for it. Return the other requests."""
+        self.log_history.compare(connection)  # a standby may have been promoted since `use`
+        losses = self.log_history.losses
+        if losses.has_stopped_node:
+            for pending in batch:
+                if isinstance(pending.request, LogRequest | Hold):
+                    pending.reply, pending.error = None, losses.error()
+            return [pending for pending in batch if not isinstance(pending.request, LogRequest | Hold)]
+        if self.log.losses != losses.count:
+            self.log, self._has_lost_log = PostgresLogReader(connection).log(StoredLog(losses=losses.count)), True
+            self.authorship.leave()
+        return batch
 
     def foreseen(self, connection: Connection, batch: Requests) -> Staged | None:
         """Stage a batch as if the journal ended where this process left it; return None if the usual way is needed."""
@@ -144,6 +166,9 @@ class Transactions:
         ((head, stream_count, type_count, table),) = wanted.ask(connection, LOCK_JOURNAL, self._streams)
         connection.check_table(table)
         if head < self.head:
+            if self.log_history.losses.is_node:  # it could store nothing more, even if its log is whole
+                self.log_history.losses.add()
+                self.log_history.losses.check()
             raise CorruptJournalError(f"position {self.head} was acknowledged, but the journal ends at {head}")
         advance = Advance([])
         if wanted.concerns_log:
@@ -186,14 +211,17 @@ class Transactions:
                 connection.execute("SELECT pg_notify(%s, %s)", (self._address.channel, f"{noted[0]} {staged.head}"))
             connection.execute(_NOTE_BATCH, noted)
 
-    def committed(self, staged: Staged) -> Advance:
+    def committed(self, staged: Staged, noted: tuple[str, int]) -> Advance:
         """Return what readers may see now: the events of other processes, read without the lock, and the batch."""
         known, others_head = self.head, staged.head_before
         self.head, self._stream_count, self._type_count = staged.head, staged.stream_count, staged.type_count
         self.log = staged.advance.log or self.log
         advance = staged.advance
         advance.losses = len(self.history.losses)
-        self._log_is_shorter = self._log_is_shorter and advance.log is None
+        if advance.log is not None:
+            self._has_lost_log = False
+            self.log_history.note(advance.log, noted)
+            self.log_history.losses.is_node = bool(self.holder)
         self._others_wrote = others_head > known
         if self._others_wrote:
             others = self._written_by_others(known, others_head, advance.losses)
@@ -212,18 +240,10 @@ class Transactions:
             return Advance([], jumped_to=head)
         return advance
 
-    def _accept_loss(self, connection: Connection) -> None:
-        """Continue at the current end of the journal, if the server lost events that it may lose.
-
-        A node does not continue its log, because its peers know more of it. Its mark shows that to the next start.
-        """
+    def _accept_loss(self) -> None:
+        """Continue at the current end of the journal, if the server lost events that it may lose."""
         losses = len(self.history.losses)
-        if losses == self._accepted_losses:
-            return
-        log = PostgresLogReader(connection).log(StoredLog())
         self.head, self._accepted_losses = self.history.left_of(self.head, self._accepted_losses), losses
-        if log.state.position < self.log.state.position and not self.holder:
-            self.log, self._log_is_shorter = log, True
 
     def _catch_up_on_log(self, wanted: Wanted, advance: Advance) -> None:
         log, known = wanted.log, self.log.state.position
@@ -232,6 +252,8 @@ class Transactions:
                 f"log position {known} was acknowledged, but the journal's log ends at {log.state.position}"
             )
         advance.log = log
+        if self._has_lost_log:
+            advance.log_jumped_to = known
         if log.state.position > known:
             entries = wanted.entries
             if entries and entries[-1][0] == log.state.position:
@@ -242,9 +264,11 @@ class Transactions:
     def _leave_log_of_another_lineage(self, log: StoredLog, batch: LogBatch) -> None:
         """Start a new log if the database may have gone back in time: see `log.py`."""
         is_of_another = log.lineage and self._lineage and log.lineage != self._lineage
-        if log.state.log_id and (is_of_another or self._log_is_shorter):
+        if log.state.log_id and is_of_another:
             new_id = new_node_log_id if is_node_log(log.state.log_id) else new_log_id
             batch.use(new_id(replica_of(log.state.log_id)))
+        elif self._has_lost_log:
+            batch.leave_shared_log()
 
     def _may_delete_states(self, connection: Connection) -> bool:
         """Return whether the role may delete states; warn once if not. Ask each time, because rights can change."""

@@ -31,6 +31,7 @@ from calliope.stores.postgres.writing.batches import Requests, transactions_of
 from calliope.stores.postgres.writing.batches import Write as Write
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.postgres.writing.transactions import LOCK_JOURNAL, Transactions
+from calliope.stores.replica.log_losses import LogLostError
 from calliope.stores.retry import Pauses
 
 _BATCH = "SELECT batch FROM writer WHERE writer_id = %s"
@@ -48,6 +49,7 @@ class PostgresWriter:
     Attributes:
         writer_id: identifies this writer among all that have the journal open.
         authorship: knows the log of this process.
+        log_history: the newest state of the log that this process knows.
         when_moved: called when the server no longer accepts writes, so another one must be the primary.
     """
 
@@ -58,6 +60,7 @@ class PostgresWriter:
         self._connection: Connection | None = connection
         self._transactions = Transactions(address, journal_id, connection)
         self.authorship = self._transactions.authorship
+        self.log_history = self._transactions.log_history
         self._batch = 0
         self._in_doubt: Staged | None = None
         self._began_on_standby = connection.is_to_standby
@@ -134,7 +137,7 @@ class PostgresWriter:
                 self._fail(batch, error, in_doubt=in_doubt)
                 return Advance([], losses=len(self.history.losses))
             else:
-                return self._transactions.committed(staged)
+                return self._transactions.committed(staged, (self.writer_id, self._batch))
 
     def close(self) -> None:
         """Close the connection."""
@@ -150,7 +153,11 @@ class PostgresWriter:
             self._undo(lost=True)  # a standby accepts no writes; if it was promoted since, it has another lineage
         if self._connection is None:
             self._connection = self._address.connect()
-            self._transactions.use(self._connection)
+            try:
+                self._transactions.use(self._connection)
+            except Exception:
+                self._undo(lost=True)  # nothing may be written on a connection that has not looked for losses
+                raise
         return self._connection
 
     def _was_committed(self, connection: Connection) -> bool:
@@ -185,6 +192,8 @@ class PostgresWriter:
 
     def _fail(self, batch: Requests, error: Exception, *, in_doubt: bool) -> None:
         for pending in batch:
+            if isinstance(pending.error, LogLostError):
+                continue  # it was never sent, and its error has the remedy
             pending.reply = None
             pending.error = translated(error, self._address.shown)
             if in_doubt:
@@ -201,6 +210,7 @@ class PostgresWriter:
         if losses := len(self.history.losses):
             batch = _without_outdated(batch, losses)
         transactions, noted = self._transactions, (self.writer_id, self._batch)
+        batch = transactions.heed_log_losses(connection, batch)
         foreseen = transactions.foreseen(connection, batch)
         if foreseen is not None:
             connection.pgconn.consume_input()  # raises if the connection is already lost; nothing is in doubt yet

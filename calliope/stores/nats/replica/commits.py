@@ -4,6 +4,7 @@ Commits are found by log position, by entry number or by vector. All of these on
 binary search finds the commit. Deleted operations and archived events leave gaps; any other gap is damage.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -12,6 +13,7 @@ import msgspec
 from calliope.errors import CorruptJournalError
 from calliope.stores.nats.client.errors import ServerError, refusal
 from calliope.stores.nats.log import NatsLog, Raw
+from calliope.stores.nats.mark import BEHIND_SECONDS
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commit import NO_COMMIT, Commit, joined, messages_of, part_of
 from calliope.stores.nats.replica.notes import NatsNotes
@@ -24,6 +26,9 @@ from calliope.stores.versioned import LogEntry
 
 READ_MESSAGES_MAX = 256
 """The maximum number of messages that are read at once."""
+
+BEHIND_PAUSE_SECONDS = 0.1
+"""The pause before a server that lacks a known commit is asked again."""
 
 
 class _Purged(msgspec.Struct):
@@ -74,6 +79,7 @@ class NatsCommits:
         self._subjects = subjects
         self._notes = notes
         self._head = NOTHING_STORED
+        self._head_message = b""  # its last one; after a loss, another commit can have the same sequence number
         self._archived_through = 0
 
     async def archived_through(self) -> int:
@@ -87,9 +93,45 @@ class NatsCommits:
         raw = await self._log.last(self._subjects.log)
         if raw is None:
             return NOTHING_STORED
-        if raw.sequence != self._head.last:
-            self._head = await self._whole(raw)
+        if (raw.sequence, raw.data) != (self._head.last, self._head_message):
+            self._head, self._head_message = await self._whole(raw), raw.data
         return self._head
+
+    async def head_after(self, known: StoredCommit) -> tuple[StoredCommit, bool]:
+        """Return the last commit, and whether the server has lost a known one. Ask again while a server may be behind.
+
+        Raises:
+            CorruptJournalError: the server counts the known commit, but does not deliver it.
+        """
+        head = await self.head()
+        pauses = Pauses(self._publisher.connection.address.timeout_seconds)
+        behind = Pauses(BEHIND_SECONDS if self._log.is_replicated else 0.0)
+        while head.last < known.last:
+            if await self.ends_before(known):
+                if behind.over:
+                    return head, True
+            elif pauses.over:
+                raise CorruptJournalError(
+                    f"commit {known.commit.number} of the replica's log was acknowledged, but the log ends with"
+                    f" {head.commit.number}"
+                )
+            await asyncio.sleep(BEHIND_PAUSE_SECONDS)
+            head = await self.head()
+        return head, not await self._continues(head, known)
+
+    async def ends_before(self, known: StoredCommit) -> bool:
+        """Return whether the stream has not yet given out the sequence numbers of a commit."""
+        return (await self._log.info()).state.last_seq < known.last
+
+    async def _continues(self, head: StoredCommit, known: StoredCommit) -> bool:
+        if not known.last or head.commit.name == known.commit.name:
+            return True
+        if head.commit.number <= known.commit.number:
+            return False
+        raw = await self._log.at(known.first)
+        if raw is None:  # forgotten or archived since
+            return head.commit.state.continues(known.commit.state)
+        return known.commit.name.encode() in part_of(raw.sequence, raw.data).data  # the first part has the random name
 
     async def publish(self, commit: Commit, after: StoredCommit, pauses: Pauses) -> StoredCommit | None:
         """Write a commit after another one; return it with its place, or None if the other one is not the last.
@@ -106,7 +148,7 @@ class NatsCommits:
         last = await self._publisher.publish(messages, after.last, pauses, among=self._subjects.log)
         if last is None:
             return None
-        self._head = StoredCommit(last - len(messages) + 1, last, commit)
+        self._head, self._head_message = StoredCommit(last - len(messages) + 1, last, commit), messages[-1][1]
         return self._head
 
     async def following(self, sequence: int) -> list[StoredCommit]:

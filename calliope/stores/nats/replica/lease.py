@@ -90,9 +90,13 @@ class NatsLease:
             return
         try:
             async with self._turn:
-                await self._publisher.publish([(self._subject, NOBODY)], self._sequence)
+                if not await self._released() and await self._renewed(self._sequence):  # the notes may have gone back
+                    await self._released()
         except (CalliopeError, NoAnswerError):
             return
+
+    async def _released(self) -> bool:
+        return await self._publisher.publish([(self._subject, NOBODY)], self._sequence) is not None
 
     async def _watch(self, seen: Raw) -> None:
         """Return when a note has stayed the same for long enough. Times without quick answers do not count."""

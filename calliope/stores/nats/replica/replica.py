@@ -12,7 +12,8 @@ from typing import Any, TypeVar
 
 import anyio
 
-from calliope.errors import JournalClosedError
+from calliope.errors import JournalBusyError, JournalClosedError
+from calliope.runtime.setbacks import SetbackError
 from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.log_tail import LogTail
 from calliope.stores.nats.arrivals import Arrivals
@@ -22,6 +23,7 @@ from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.reader import NatsReader
 from calliope.stores.nats.replica.commits import NOTHING_STORED, NatsCommits, StoredCommit
+from calliope.stores.nats.replica.guarded_publisher import GuardedPublisher
 from calliope.stores.nats.replica.lease import RENEW_SECONDS, NatsLease
 from calliope.stores.nats.replica.log_reader import NatsLogReader
 from calliope.stores.nats.replica.notes import NatsNotes
@@ -65,9 +67,10 @@ class NatsReplica(ReplicaBacked):
         listing: NatsListing,
     ) -> None:
         events, notes_log, log = logs
-        notes = NatsNotes(publisher, notes_log, subjects)
-        commits = NatsCommits(publisher, log, subjects, notes)
-        redo = Redo(publisher, events, subjects, arrivals, notes)
+        self._guarded = guarded = GuardedPublisher(publisher, NatsCommits(publisher, log, subjects))
+        notes = NatsNotes(guarded, notes_log, subjects)
+        commits = NatsCommits(guarded, log, subjects, notes)
+        redo = Redo(guarded, events, subjects, arrivals, notes)
         streams = NatsReplicated(thread, events, reader, subjects, notes)
         self.log_tail = LogTail()
         self._log = LogState()
@@ -75,10 +78,10 @@ class NatsReplica(ReplicaBacked):
         self._servers = publisher.connection
         self._new_lease = partial(NatsLease, publisher, notes_log, subjects)
         self._log_reader = NatsLogReader(publisher.connection, commits, notes, listing, subjects)
-        self._trimmer = LogTrimmer(commits, log, subjects)
-        self._log_writer = NatsReplicaWriter(
-            thread, publisher.connection.address, commits, notes, redo, streams, arrivals, self._say
-        )
+        self._new_trimmer = partial(LogTrimmer, commits, log, subjects)
+        self._trimmer = self._new_trimmer()
+        self._announced_losses = 0
+        self._log_writer = NatsReplicaWriter(thread, guarded, commits, notes, redo, streams, arrivals, self._say)
         self._authorship = self._log_writer.authorship
         self._lane: CommitLane[Request, object, LogAdvance] = CommitLane(
             self._log_writer.commit, self._announce_log, self._look, self._authorship.close
@@ -86,23 +89,23 @@ class NatsReplica(ReplicaBacked):
 
     async def read_log(self, *, have: VersionVector, after: int, bytes_max: int) -> LogPage:
         """Return a page of log entries; see `ReplicaStore.read_log`."""
-        if (await self._run(self._log_reader.head)).last > self._head.last:
-            await self._learn_log()  # another process has written
+        if (await self._run(self._log_reader.head)).commit.name != self._head.commit.name:
+            await self._learn_log()  # another process has written, or the server has lost commits
         head = self._head
-        page = await self._run(lambda: self._log_reader.page(head, have, after, bytes_max), reading=True)
+        page = await self._confirmed(lambda: self._log_reader.page(head, have, after, bytes_max), reading=True)
         return replace(page, floor=self.floor)  # the current floor: it includes operations that were deleted meanwhile
 
     async def load_state(self, key: str) -> StoredState | None:
         """Return the state of a key; see `ReplicaStore.load_state`."""
-        return await self._run(lambda: self._log_reader.state(key))
+        return await self._confirmed(lambda: self._log_reader.state(key))
 
     async def states(self, *, prefix: str = "", after: str = "", limit: int, bodies: bool = True) -> list[StoredState]:
         """Return states; see `ReplicaStore.states`."""
-        return await self._run(lambda: self._log_reader.states(prefix, after, limit, bodies=bodies))
+        return await self._confirmed(lambda: self._log_reader.states(prefix, after, limit, bodies=bodies))
 
     async def remembered(self) -> dict[str, bytes]:
         """Return all facts; see `ReplicaStore.remembered`."""
-        return await self._run(self._log_reader.facts)
+        return await self._confirmed(self._log_reader.facts)
 
     async def stream_version(self, stream_id: str) -> VersionVector:
         """Return the last counter of each writer; see `ReplicaStore.stream_version`."""
@@ -138,8 +141,28 @@ class NatsReplica(ReplicaBacked):
 
     async def _watch(self, lease: NatsLease) -> None:
         while True:
-            await anyio.sleep(RENEW_SECONDS)
-            await self._run(lease.renew)
+            await self._log_writer.losses.watch(RENEW_SECONDS, self._lane.post)
+            try:
+                await self._run(lease.renew)
+            except JournalBusyError:
+                await self._learn_log()  # a journal that went back may name an earlier holder
+                raise
+
+    async def _confirmed(self, read: Callable[[], Coroutine[Any, Any, T]], *, reading: bool = False) -> T:
+        """Return the result of a read. A node gets nothing from a journal that went back."""
+
+        async def checked() -> T:
+            found = await read()
+            if self._log_writer.losses.is_node:
+                self._log_writer.losses.check()
+                await self._guarded.check()
+            return found
+
+        try:
+            return await self._run(checked, reading=reading)
+        except SetbackError:
+            await self._learn_log()  # stops the node
+            raise
 
     async def _write(self, write: Request) -> object:
         self._check_usable()
@@ -169,7 +192,13 @@ class NatsReplica(ReplicaBacked):
         return LOOK_SECONDS
 
     def _announce_log(self, advance: LogAdvance) -> None:
-        if advance.head.commit.number > self._head.commit.number:
+        if advance.losses < self._announced_losses:
+            return  # these commits may be among the lost ones
+        is_lost, self._announced_losses = advance.losses > self._announced_losses, advance.losses
+        if is_lost:
+            self._trimmer = self._new_trimmer()
+            self.log_tail.reset(advance.head.commit.fields.position)
+        if is_lost or advance.head.commit.number > self._head.commit.number:
             self._head, self._log = advance.head, advance.head.commit.state
         if advance.jumped_to is not None and advance.jumped_to > self.log_tail.position:
             self.log_tail.reset(advance.jumped_to)

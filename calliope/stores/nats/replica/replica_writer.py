@@ -10,6 +10,8 @@
 An acknowledgement can be lost. Each commit has a name and a number, so a writer that finds the next commit sees whether
 it is its own. If no server answers, the callers get an unknown outcome, and the next writer finds out.
 
+A server can lose commits. Step 1 finds that by the name of the last known one; `log_losses.py` says what follows.
+
 The decisions run in the thread of the commit lane, which sends its requests to the thread that communicates with NATS.
 """
 
@@ -35,14 +37,15 @@ from calliope.errors import (
     StorageFullError,
     StreamKindError,
 )
+from calliope.runtime.setbacks import SetbackError
 from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.nats.arrivals import Arrivals
-from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.errors import NoAnswerError, translated
 from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.message import sequence_of
 from calliope.stores.nats.replica.commit import Commit, fields_of, new_name
 from calliope.stores.nats.replica.commits import NOTHING_STORED, NatsCommits, StoredCommit
+from calliope.stores.nats.replica.guarded_publisher import GuardedPublisher
 from calliope.stores.nats.replica.lease import taken_over
 from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.redo import Redo
@@ -51,6 +54,7 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.replica.authorship import Authorship
 from calliope.stores.replica.fences import FENCES
 from calliope.stores.replica.log_batch import LogBatch, Receive, ReplicatedAppend
+from calliope.stores.replica.log_losses import LogLosses
 from calliope.stores.replica.replica_backed import LogRequest
 from calliope.stores.replica.replicated_staging import stage_received, staged_append
 from calliope.stores.replica_store import Appended
@@ -94,11 +98,13 @@ class LogAdvance:
         head: the last commit.
         entries: new consecutive entries, with their log positions.
         jumped_to: if set, the log position before `entries`; the entries up to it were not read.
+        losses: how often the server had lost commits before `head` was read.
     """
 
     head: StoredCommit
     entries: list[tuple[int, LogEntry]] = field(default_factory=list)
     jumped_to: int | None = None
+    losses: int = 0
 
 
 class NatsReplicaWriter:
@@ -106,7 +112,7 @@ class NatsReplicaWriter:
 
     Args:
         thread: communicates with NATS.
-        address: the address of the journal.
+        publisher: publishes for `commits`, `notes` and `redo`.
         commits: the log.
         notes: has the facts.
         redo: completes the effects of commits.
@@ -118,13 +124,14 @@ class NatsReplicaWriter:
     Attributes:
         head: the last known commit. Its effects are complete.
         authorship: knows the log of this process.
+        losses: the losses of commits so far.
         is_open: whether the state of the log is known.
     """
 
     def __init__(
         self,
         thread: NatsThread,
-        address: NatsAddress,
+        publisher: GuardedPublisher,
         commits: NatsCommits,
         notes: NatsNotes,
         redo: Redo,
@@ -135,7 +142,10 @@ class NatsReplicaWriter:
         self.head = NOTHING_STORED
         self.authorship = Authorship()
         self._thread = thread
-        self._address = address
+        self._publisher = publisher
+        self._address = publisher.connection.address
+        self.losses = LogLosses(self._address.shown)
+        self._head_losses = self._written_losses = 0  # their number when `head` was read, and at our last commit
         self._commits = commits
         self._notes = notes
         self._facts: dict[str, bytes | None] = {}  # until another process writes
@@ -155,12 +165,12 @@ class NatsReplicaWriter:
         Returns:
             What readers may see now; nothing new of the batch after an error.
         """
-        advance = LogAdvance(self.head)
+        advance = LogAdvance(self.head, losses=self._head_losses)
         self._in_doubt = False
         self._streams.begin()
         pauses = Pauses(self._address.timeout_seconds)
         try:
-            while not self._attempt(batch, advance, pauses):
+            while not self._attempt_unless_lost(batch, advance, pauses):
                 time.sleep(uniform(0.0, OVERTAKEN_SECONDS))  # a random pause, so that no writer always loses
         except Exception as error:
             self._forget()
@@ -171,9 +181,9 @@ class NatsReplicaWriter:
 
     def look(self) -> LogAdvance | None:
         """Return what others have added to the log; None if there is nothing new or no quick answer."""
-        before, advance = self.head, LogAdvance(self.head)
+        before, advance = self.head, LogAdvance(self.head, losses=self._head_losses)
         with suppress(CalliopeError, NoAnswerError, TimeoutError):  # the next read or write raises the same error
-            if self._thread.run(self._last_seen()) != before.last:
+            if self._thread.run(self._last_name()) != before.commit.name:
                 self._catch_up(advance, for_reading=True)
         return None if self.head is before else advance
 
@@ -203,13 +213,23 @@ class NatsReplicaWriter:
                 numbers[entry.log_id] = max(entry.number, numbers.get(entry.log_id, 0))
         return numbers
 
+    def _attempt_unless_lost(self, batch: Requests, advance: LogAdvance, pauses: Pauses) -> bool:
+        try:
+            return self._attempt(batch, advance, pauses)
+        except SetbackError:  # the next attempt begins with the log as it is now
+            self._forget()
+            return False
+
     def _attempt(self, batch: Requests, advance: LogAdvance, pauses: Pauses) -> bool:
         """Commit a batch after the last known commit; return whether that was still the last one."""
         self._in_doubt = False
-        self._catch_up(advance, for_reading=all(isinstance(pending.request, Learn) for pending in batch))
+        only_reads = all(isinstance(pending.request, Learn) for pending in batch)
+        self._catch_up(advance, for_reading=only_reads)
         self._streams.prepare([pending.request for pending in batch])
         state = self._written[1] if self._written[0] is self.head else self.head.commit.state
         staged = Staged(LogBatch(state, self, self.authorship), self.head.commit.holder)
+        if self._written_losses != self.losses.count and not only_reads:
+            staged.log.leave_shared_log()
         for pending in batch:
             self._stage(pending, staged)
         commit = self._commit_of(staged)
@@ -224,8 +244,14 @@ class NatsReplicaWriter:
                 raise StorageError(f"other writers kept writing to {self._address.shown} first; nothing was written")
             return False
         self._written = stored, staged.log.state
+        self._written_losses, self.losses.is_node = self.losses.count, bool(self._holder)
         try:
             self._finish(batch, stored, advance)
+        except SetbackError as error:
+            raise StorageError(
+                f"{self._address.shown} has stored and then lost the request, as in a restore; it returns only if"
+                " another replica has received it"
+            ) from error
         except (CalliopeError, NoAnswerError) as error:
             reason = "the storage is full" if isinstance(error, StorageFullError) else error
             raise StorageError(
@@ -235,6 +261,14 @@ class NatsReplicaWriter:
         return True
 
     async def _stored(self, commit: Commit, pauses: Pauses) -> StoredCommit | None:
+        """Do what `_published_commit` does, and let the effects rely on the stored commit."""
+        number = self._publisher.connection.number
+        stored = await self._published_commit(commit, pauses)
+        if stored is not None:
+            self._publisher.rely_on(stored, number)
+        return stored
+
+    async def _published_commit(self, commit: Commit, pauses: Pauses) -> StoredCommit | None:
         """Store a commit after the head; return None if another commit is there.
 
         Raises:
@@ -267,10 +301,12 @@ class NatsReplicaWriter:
         if positions:
             self._thread.run(self._published(max(positions.values())))
 
-    async def _last_seen(self) -> int:
-        """Return where the log ends, if a server answers quickly. Callers wait while this runs."""
-        async with asyncio.timeout(LOOK_SECONDS):
-            return (await self._commits.head()).last
+    async def _last_name(self) -> str | None:
+        """Return the name of the last commit if a server answers quickly; None after damage. Callers wait meanwhile."""
+        with suppress(CorruptJournalError):
+            async with asyncio.timeout(LOOK_SECONDS):
+                return (await self._commits.head()).commit.name
+        return None
 
     def _catch_up(self, advance: LogAdvance, *, for_reading: bool) -> None:
         """Read the state of the log; complete the effects of the last commit if another process wrote it.
@@ -278,7 +314,8 @@ class NatsReplicaWriter:
         If the storage is too full for that, readers get the state before that commit.
         """
         head, known = self._thread.run(self._head_now()), self.head
-        if head.last == known.last:
+        is_lost = self._head_losses != self.losses.count
+        if head.last == known.last and not is_lost:
             self.is_open = True
             return
         self._forget()
@@ -290,27 +327,34 @@ class NatsReplicaWriter:
             head = self._thread.run(self._commits.before(head))
         position, end = known.commit.fields.position, head.commit.fields.position
         entries: list[tuple[int, LogEntry]] = []
-        if self.is_open and end > position:
+        if self.is_open and end > position and not is_lost:
             entries = self._thread.run(self._commits.entries(position, end, head, FOREIGN_LOG_BYTES_MAX, known.last))
-        if [place for place, _ in entries] != list(range(position + 1, end + 1)):
+        if is_lost or [place for place, _ in entries] != list(range(position + 1, end + 1)):
             advance.entries, advance.jumped_to, entries = [], end, []
+        if is_lost:
+            self._held, self._head_losses, advance.losses = {}, self.losses.count, self.losses.count
+            self.authorship.leave()
         self._go_on(head, entries, advance)
         self.is_open = True
 
     async def _head_now(self) -> StoredCommit:
-        """Return the last commit. Ask again while a server is behind.
+        """Return the last commit, and note it if the server has lost commits.
 
         Raises:
-            CorruptJournalError: acknowledged commits are missing.
+            CorruptJournalError: the log is damaged, or a loss has stopped the node.
         """
-        pauses = Pauses(self._address.timeout_seconds)
-        while (head := await self._commits.head()).commit.number < self.head.commit.number:
-            if pauses.over:
-                raise CorruptJournalError(
-                    f"commit {self.head.commit.number} of the replica's log was acknowledged, but the log ends with"
-                    f" {head.commit.number}"
-                )
-            await pauses.pause()
+        self.losses.check()
+        known, number = self._publisher.basis, self._publisher.connection.number
+        try:
+            head, is_lost = await self._commits.head_after(known)
+        except CorruptJournalError:  # `mark.py` may have found the loss first
+            if self.losses.is_node and await self._commits.ends_before(known):
+                self.losses.add()
+            raise
+        if is_lost:
+            self.losses.add()
+            self.losses.check()
+        self._publisher.rely_on(head, number)
         return head
 
     def _go_on(self, head: StoredCommit, entries: list[tuple[int, LogEntry]], advance: LogAdvance) -> None:

@@ -19,8 +19,9 @@ _logger = logging.getLogger(__name__)
 class LogLostError(CorruptJournalError):
     """The journal of a running node went back. Nothing is damaged, but programs catch the base class for this case."""
 
-    def __str__(self) -> str:
-        return self.detail
+    def __init__(self, detail: str) -> None:
+        super().__init__(detail)
+        self.args = (detail,)
 
 
 class LogLosses:

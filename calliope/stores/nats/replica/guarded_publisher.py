@@ -14,10 +14,11 @@ from calliope.stores.nats.client.connection import Check
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commits import NOTHING_STORED, NatsCommits, StoredCommit
-from calliope.stores.retry import Pauses
+from calliope.stores.retry import RETRY_SECONDS, Pauses
 
-TRUST_SECONDS = 0.1
-"""How long a commit counts as present on one connection. A restore of streams ends no connection, but takes time."""
+TRUST_SECONDS = RETRY_SECONDS[0] / 2
+"""How long a commit counts as present on one connection. A restore of streams ends no connection, but requests fail
+during it. This is shorter than any pause, so a check follows each failed request."""
 
 
 class GuardedPublisher(Publisher):

@@ -22,8 +22,8 @@ from calliope.stores.nats.arrivals import Arrivals
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import Composition
-from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commit import Commit
+from calliope.stores.nats.replica.guarded_publisher import GuardedPublisher
 from calliope.stores.nats.replica.notes import NatsNotes, together
 from calliope.stores.nats.replica.state_writer import StateWriter
 from calliope.stores.nats.subjects import NatsSubjects
@@ -85,7 +85,7 @@ class Redo:
     """
 
     def __init__(
-        self, publisher: Publisher, events: NatsLog, subjects: NatsSubjects, arrivals: Arrivals, notes: NatsNotes
+        self, publisher: GuardedPublisher, events: NatsLog, subjects: NatsSubjects, arrivals: Arrivals, notes: NatsNotes
     ) -> None:
         self._publisher = publisher
         self._events = events
@@ -136,6 +136,7 @@ class Redo:
         while True:
             left = await self._lacking(additions)
             if left is None:  # the answer came from a server that is behind, or messages were lost
+                await self._publisher.check()
                 if pauses.over:
                     raise CorruptJournalError(
                         f"the replica's log says that number {additions[0].first} is next in stream"

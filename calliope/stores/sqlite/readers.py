@@ -7,6 +7,7 @@ from typing import TypeVar
 from calliope.errors import JournalBusyError, JournalClosedError
 from calliope.stores.sqlite.connection import Connect, close_quietly, leave_log_alone
 from calliope.stores.sqlite.files.still_connection import is_current
+from calliope.stores.sqlite.history import SqliteHistory
 from calliope.stores.sqlite.reader import SqliteReader
 from calliope.stores.sqlite.search.blocks import Summaries
 
@@ -21,10 +22,12 @@ class SqliteReaders:
 
     Args:
         connect: opens a connection.
+        history: notices a restore.
         summaries: the summaries of blocks, which the readers share with the writer.
     """
 
-    def __init__(self, connect: Connect, summaries: Summaries | None = None) -> None:
+    def __init__(self, connect: Connect, history: SqliteHistory, summaries: Summaries | None = None) -> None:
+        self._history = history
         self._summaries = summaries
         self._connect = connect
         self._idle: list[SqliteReader] = []
@@ -37,15 +40,21 @@ class SqliteReaders:
 
         Raises:
             JournalClosedError: the readers were closed.
+            StorageError: the file was replaced or restored.
             JournalBusyError: the files changed during every attempt, and cannot be shared with the process that writes
                 them.
         """
+        self._history.check()
         for _ in range(ATTEMPTS_MAX):
             reader = self._taken()
             try:
                 if reader is None:
                     reader = self._new_reader()
-                result = read(reader)
+                    self._history.compare(reader.connection)
+                try:
+                    result = read(reader)
+                finally:  # afterwards, so that the history includes all that the caller gets
+                    self._history.compare(reader.connection)
             except Exception:
                 if reader is None or is_current(reader.connection):
                     raise

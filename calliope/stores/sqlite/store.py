@@ -18,7 +18,7 @@ import anyio
 import anyio.to_thread
 import apsw
 
-from calliope.errors import JournalClosedError
+from calliope.errors import JournalClosedError, StorageError
 from calliope.limits import POSITION_MAX
 from calliope.runtime.forks import fork_count
 from calliope.stores.conditions import JointAppend
@@ -39,6 +39,7 @@ from calliope.stores.rows.snapshot_rows import snapshot_row
 from calliope.stores.searching import BackwardPage
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
+from calliope.stores.sqlite.history import SqliteHistory
 from calliope.stores.sqlite.log_reader import SqliteLogReader
 from calliope.stores.sqlite.lookout import POLL_IDLE_SECONDS, Lookout
 from calliope.stores.sqlite.opening import opened
@@ -77,7 +78,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
     def __init__(self, path: Path, writer: SqliteWriter, readers: SqliteReaders) -> None:
         self.path = path
         self.journal_id = writer.journal_id
-        self.tail = Tail(writer.head, self._wake_lane)
+        self.tail = Tail(writer.head, self._when_awaited)
         self.log_tail = LogTail(writer.log.position, self._wake_lane)
         self._log: LogState = writer.log
         self._authorship = writer.authorship
@@ -111,22 +112,25 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             JournalFormatError: the path is not a journal, or the journal has a newer format.
             CorruptJournalError: the journal contains less than was acknowledged, or its first pages are damaged.
         """
+        given = path
         if read_only or await anyio.to_thread.run_sync(is_protected, path):
             file = await anyio.to_thread.run_sync(opened_to_read, path, vfs)
-            writer = SqliteWriter(ReadingConnection(file.connect(), file.connect), None, file.held)
-            return cls(file.path, writer, SqliteReaders(file.connect, Summaries()))  # these stay in memory
+            history = SqliteHistory(given, file.path)
+            writer = SqliteWriter(ReadingConnection(file.connect(), file.connect), None, file.held, history)
+            return cls(file.path, writer, SqliteReaders(file.connect, history, Summaries()))  # these stay in memory
         durable = durability == "full"
         path, storage, mark, held, connect, is_new_copy = await anyio.to_thread.run_sync(
             partial(opened, path, vfs, durable=durable)
         )
-        writer = SqliteWriter(storage, mark if durable else None, held)
-        store = cls(path, writer, SqliteReaders(connect, writer.summaries))
+        history = SqliteHistory(given, path, storage.file.loss if storage.file else None)
+        writer = SqliteWriter(storage, mark if durable else None, held, history)
+        store = cls(path, writer, SqliteReaders(connect, history, writer.summaries))
         store.is_new_copy = is_new_copy
         return store
 
     def file_loss(self) -> str:
-        """Return how the journal's file was deleted or replaced, and the remedy; empty if it is in place."""
-        return self._writer.storage.loss()
+        """Return how the journal's file was deleted, replaced or restored, and the remedy; empty if it is in place."""
+        return self._writer.storage.loss() or self._writer.history.refusal
 
     def append(self, request: AppendRequest) -> Coroutine[Any, Any, list[StoredRecord]]:
         """Write a request durably; see `EventStore.append`."""
@@ -207,6 +211,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
 
     async def _raise_format_for_node(self) -> None:
         await self._write(allow_node)
+        self._writer.history.has_node = True
 
     async def _take_step(self, removal: Removal) -> Progress:
         return cast(Progress, await self._write(removal))
@@ -253,6 +258,10 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
         self.log_tail.publish(advance.entries)
         self.tail.publish(advance.records)
 
+    def _when_awaited(self) -> None:
+        self._writer.history.check()  # no record would come
+        self._wake_lane()
+
     def _wake_lane(self) -> None:
         """Let the lane call `_when_idle` again. Any thread may call this, after it has made work for that method."""
         if self._lane_sleeps:
@@ -277,10 +286,22 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
         return min(self._lookout.look() if is_awaited else inf, POLL_IDLE_SECONDS if has_summaries else inf)
 
     def _poll(self) -> bool:
-        advance = self._writer.poll()
+        try:
+            self._writer.history.check()
+            advance = self._writer.poll()
+        except StorageError:
+            self._writer.history.suspect_loss()
+            self._lane.post(self._wake_refused_readers)
+            raise
         if not advance.is_empty:
             self._lane.post(partial(self._announce, advance))
         return not advance.is_empty
+
+    def _wake_refused_readers(self) -> None:
+        try:
+            self._writer.history.check()
+        except StorageError:
+            self.tail.reset(self.tail.position)  # they get the error when they wait again
 
     def _check_usable(self) -> None:
         if self._closed:

@@ -9,7 +9,9 @@ from calliope.domain.projections.erasures.reports import IN_MEMORY, Heartbeat, V
 from calliope.domain.projections.sql.places import shown
 from calliope.domain.reacting.partitions import Divisions
 from calliope.domain.reacting.workers import living_workers
+from calliope.inspection.foreign_views import foreign_views
 from calliope.journal import Journal
+from calliope.personal.forgetting import Erasure
 from calliope.personal.keyring import Keyring
 from calliope.personal.view_list import ViewList
 from calliope.stores.restoring import last_restore
@@ -40,21 +42,34 @@ _RESTORED = (
     "this journal was restored. If its keys were restored too, it does not know the views that first ran after their"
     " backup: run each of these projections once"
 )
+_LOST_PERSON = (
+    "view {}: it may have a person whose events and key the journal has lost in a restore, and no erasure reaches such"
+    " a person. Let its projection catch up, then vacuum its database. If the view cannot be rebuilt, erase the person"
+    " from it yourself"
+)
+_FOREIGN = (
+    "view {0}: it has followed another journal with these keys, in {1}. If that journal is in use, ask it too. If this"
+    " one replaces it, run the projection on that view, or delete the view. To end this doubt, call give_up_view"
+    " (--give-up-view) with {0!r}"
+)
 
 
-async def doubts_of(journal: Journal, keyring: Keyring, names: Collection[str], erasure: int) -> tuple[str, ...]:
+async def doubts_of(
+    journal: Journal, keyring: Keyring, names: Collection[str], people: set[str], erasures: Collection[Erasure]
+) -> tuple[str, ...]:
     """Return why views may have data of an erasure although all have reported it, each reason with its remedy.
 
     Args:
         journal: the journal.
         keyring: its keys.
         names: the projections with personal data.
-        erasure: the number of the erasure; 0 if the people had no data.
+        people: the people.
+        erasures: those that may include them. Without any, a restore may still have lost their keys, even unnoticed.
     """
-    doubts = [_RESTORED] if (await last_restore(journal.store)).name else []
-    if not erasure:
-        return tuple(doubts)
+    erasure = max([each.number for each in erasures], default=0)
     in_memory = await _only_in_memory(ViewList(keyring, journal.id))
+    doubts = await _of_restore(journal, set(names) - in_memory, people, erasures)
+    doubts += [_FOREIGN.format(each.title, shown(each.view.place)) for each in await foreign_views(journal)]
     reports, beats = await database_reports(journal), await heartbeats(journal)
     for view_id, view in reports.items():
         if view.place or view.name not in in_memory:  # outside Linux, an idle worker has such a report too
@@ -75,6 +90,16 @@ async def places_left_behind(journal: Journal, erasure: int) -> tuple[str, ...]:
     behind = {key for key, each in reports.items() if each.name in done and not each.report.reflects(erasure)}
     idle = behind and behind - {each.view_id for each in await heartbeats(journal)}
     return tuple(sorted({_LEFT_BEHIND.format(reports[key].name, shown(reports[key].place)) for key in idle}))
+
+
+async def _of_restore(journal: Journal, names: set[str], people: set[str], erasures: Collection[Erasure]) -> list[str]:
+    """An erasure from before the backup proves nothing, because the person may have returned."""
+    restore = await last_restore(journal.store)
+    doubts, ends = ([_RESTORED], [restore.position]) if restore.name else ([], [])
+    ends += journal.store.tail.setbacks
+    if ends and people.difference(*[each.subjects or () for each in erasures if each.position > max(ends)]):
+        doubts += [_LOST_PERSON.format(name) for name in names]
+    return doubts
 
 
 def _of_database(view: ViewReport, beats: list[Heartbeat], erasure: int) -> list[str]:

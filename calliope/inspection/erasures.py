@@ -21,6 +21,7 @@ from calliope.domain.projections.erasures.reports import (
 from calliope.domain.reacting.partitions import Divisions
 from calliope.errors import KeyStoreError, ReadOnlyJournalError
 from calliope.inspection.followers import projection_names
+from calliope.inspection.foreign_views import give_up_foreign_view
 from calliope.journal import Journal
 from calliope.personal.forgetting import Erasure, Erasures, KeysDestroyed, erasure_of
 from calliope.personal.payloads import NO_KEYS
@@ -70,6 +71,8 @@ async def give_up_view(journal: Journal, name: str) -> None:
     databases or workers, and some are behind the others, only these are given up. If it has moved, the first call
     gives up only its former places.
 
+    A doubt calls the view of another journal `name@journal`. Giving that up ends the doubt, only in this journal.
+
     Raises:
         LookupError: no projection of this name has used the journal; nothing was written.
     """
@@ -78,6 +81,8 @@ async def give_up_view(journal: Journal, name: str) -> None:
     reported = {divisions.whole("projection", each) for each in await erasure_reports(journal)}
     names = sorted(await projection_names(journal) | reported)
     if name not in names:
+        if await give_up_foreign_view(journal, name):
+            return
         raise LookupError(
             f"there is no projection {name!r:.200}; this journal has {', '.join(map(repr, names)) or 'none'}"
         )

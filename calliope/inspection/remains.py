@@ -121,8 +121,8 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
         every_view = tuple([views.get(name, UnfinishedView(name)) for name in reports])
         return Remains(len(key_ids), "", snapshots, every_view, replicas, removed_replicas=removed)
     remains = Remains(views=tuple(views.values()), replicas=replicas, removed_replicas=removed)
-    last = max([each.number for each in theirs], default=0)
     if remains:  # the other questions take longer, and only matter at the end
+        last = max([each.number for each in theirs], default=0)
         return replace(remains, doubts=await places_left_behind(journal, last))
     try:
         await erasures.keyring.overwrite_destroyed()
@@ -132,7 +132,7 @@ async def remains_of(journal: Journal, *subjects: Subject) -> Remains:
     ledger = await ledger_of(journal.store)
     if journal.reader.archive is None and ledger is not None and any(gap.archive_id for gap in ledger.gaps):
         remains = replace(remains, lacks_archive=True)
-    remains = replace(remains, doubts=await doubts_of(journal, erasures.keyring, reports, last))
+    remains = replace(remains, doubts=await doubts_of(journal, erasures.keyring, reports, names, theirs))
     lost, shared = await lost_keys(journal), journal.shared_keys
     # The person of a pending key is known, so `_keys_of` has counted it if it matters.
     return replace(remains, lost_keys=sum(not (shared and shared.is_pending(bytes.fromhex(each))) for each in lost))

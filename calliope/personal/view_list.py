@@ -5,6 +5,8 @@ Every store of keys can add a value under an id, unless the id is taken. So the 
     entry   id: a digest of the journal's id and a number from 0. Secret: the length and the digest of a text
     piece   id: a digest of an entry's secret and an offset. Secret: the 32 bytes of the text from there
 
+One more list of this form names the journals that have a list, so that a journal with a new id finds them.
+
 Nothing is deleted: a destroyed key would count as an erasure.
 
 Invariant: the pieces of a text are durable before its entry.
@@ -21,6 +23,7 @@ from calliope.stores.record import decode_plain, encode_plain
 
 _ENTRIES_AT_ONCE = 32
 _LENGTH_BYTES = 4
+_JOURNALS = "journals"  # in place of a journal's id
 
 
 class ListedView(NamedTuple):
@@ -68,6 +71,18 @@ class ViewList:
         if secret is None:
             raise KeyStoreError("the store of keys has lost a part of its list of views; restore it from a backup")
         return bytes(secret)
+
+
+async def listed_journals(keyring: Keyring) -> set[str]:
+    """Return the ids of the journals that have a list."""
+    journals = ViewList(keyring, _JOURNALS)
+    return {each.name for each in await journals.views(await journals.entries())}
+
+
+async def list_journal(keyring: Keyring, journal_id: str) -> None:
+    """Make sure that other journals find the list of this one."""
+    if journal_id not in await listed_journals(keyring):
+        await ViewList(keyring, _JOURNALS).add(ListedView(journal_id))
 
 
 def _length(entry: bytes) -> int:

@@ -35,7 +35,7 @@ from calliope.errors import JournalError, ReadOnlyJournalError
 from calliope.event import event
 from calliope.journal import Journal
 from calliope.personal.snapshots import ERASURE_REPORT_PREFIX, VIEW_REPORT_PREFIX
-from calliope.personal.view_list import ListedView, ViewList
+from calliope.personal.view_list import ListedView, ViewList, list_journal
 from calliope.stores.notes import ids_with
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType, encode_plain
@@ -206,11 +206,13 @@ async def list_view(journal: Journal, view: ListedView, *, is_new: bool) -> None
     if journal.keyring is None or (key in known and not is_new):
         return
     listed = ViewList(journal.keyring, journal.id)
-    if is_new or key not in [_key(each) for each in await listed.views(await listed.entries())]:
-        try:
+    is_missing = is_new or key not in [_key(each) for each in await listed.views(await listed.entries())]
+    try:
+        await list_journal(journal.keyring, journal.id)
+        if is_missing:
             await listed.add(view)
-        except Exception as error:  # a projection needs only to read keys, and a program's own store raises any error
-            _logger.warning(_CANNOT_LIST, view.name, error)
+    except Exception as error:  # a projection needs only to read keys, and a program's own store raises any error
+        _logger.warning(_CANNOT_LIST, view.name, error)
     await adopt_views(journal)
     known.add(key)
 
@@ -225,10 +227,8 @@ async def adopt_views(journal: Journal) -> None:
         return
     listed, behind = ViewList(journal.keyring, journal.id), ErasureReport(0)
     save = partial(journal.snapshots.save_snapshot, sequence_number=0)
-    entries = {_ADOPTED_PREFIX + entry[-16:].hex(): entry for entry in await listed.entries()}
-    async for note_id in ids_with(journal.store, _ADOPTED_PREFIX):
-        entries.pop(note_id, None)
-    for note_id, (name, view_id, place) in zip(entries, await listed.views([*entries.values()]), strict=True):
+    entries = await unknown_entries(journal, await listed.entries())
+    for entry, (name, view_id, place) in zip(entries, await listed.views(entries), strict=True):
         own, shared = view_id and await database_report(journal, view_id), await erasure_report(journal, name)
         if not (own if view_id else shared and shared.has_personal_data):
             _logger.warning(_UNKNOWN_VIEW, name, shown(place))
@@ -238,7 +238,22 @@ async def adopt_views(journal: Journal) -> None:
                 await save_erasure_report(journal, name, behind)
         if shared is None:
             await save(report_id(name), behind)
-        await journal.store.save_snapshot(StoredSnapshot(note_id, 0, _ADOPTED, journal.now(), encode_plain(None)))
+        await note_entry(journal, entry)
+
+
+async def unknown_entries(journal: Journal, entries: list[bytes]) -> list[bytes]:
+    """Return those entries of a `ViewList` that the journal has not noted."""
+    noted = {note_id async for note_id in ids_with(journal.store, _ADOPTED_PREFIX)}
+    return [entry for entry in entries if _note_id(entry) not in noted]
+
+
+async def note_entry(journal: Journal, entry: bytes) -> None:
+    """Note that the journal has adopted an entry, or has given it up."""
+    await journal.store.save_snapshot(StoredSnapshot(_note_id(entry), 0, _ADOPTED, journal.now(), encode_plain(None)))
+
+
+def _note_id(entry: bytes) -> str:
+    return _ADOPTED_PREFIX + entry[-16:].hex()
 
 
 async def database_reports(journal: Journal) -> dict[str, ViewReport]:

@@ -7,6 +7,7 @@ import pytest
 
 from calliope import Journal, UntypedEvent
 from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffsets, Projection, ProjectionParkedError
+from calliope.domain.projections import stored_view
 from calliope.domain.sql_view import SqlView
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
@@ -217,3 +218,26 @@ async def test_an_offset_between_two_messages_notices_a_restore(servers):
             await buy(copy, *"abcdefghijklmn")
             with pytest.raises(ForeignViewError):
                 await listing(copy, AtLeastOnce([], JournalOffsets(elsewhere)), partitions=2).catch_up()
+
+
+async def test_a_view_opens_once_although_another_worker_moves_it_meanwhile(tmp_path, monkeypatch):
+    openings, last_restore = [], stored_view.last_restore
+
+    async def after_a_commit(store):
+        openings.append(store)
+        if len(openings) == 1:
+            await buy(journal, "jam")
+            await busy.wait_for(2, timeout=60)
+        return await last_restore(store)
+
+    async with (
+        Journal.open("memory://") as journal,
+        SqlView(tmp_path / "view.db", TABLE) as first,
+        SqlView(tmp_path / "view.db", TABLE) as second,
+        listing(journal, first).running() as busy,
+    ):
+        await buy(journal, "tea")
+        await busy.wait_for(1, timeout=60)
+        monkeypatch.setattr(stored_view, "last_restore", after_a_commit)
+        await listing(journal, second).catch_up()
+        assert len(openings) == 1

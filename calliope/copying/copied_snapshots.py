@@ -90,13 +90,12 @@ class SnapshotCopier:
         if copied == "never":
             return []
         listed = await self._source.list_snapshots(snapshot_id)
-        if (
-            self._of_streams_only
-            and copied == "if exact"
-            and await self._source.stream(snapshot_id, kind="plain") is None
-        ):
-            self.left_out += len(listed)
-            return []
+        if self._of_streams_only and copied == "if exact":
+            stream = await self._source.stream(snapshot_id, kind="plain")
+            # NATS can lose events and keep their snapshots, which would pass for those of the next events.
+            kept = [each for each in listed if stream is not None and each.sequence_number <= stream.sequence_number]
+            self.left_out += len(listed) - len(kept)
+            listed = kept
         held = await self._target.list_snapshots(snapshot_id)
         return [snapshot for snapshot in listed if snapshot not in held]
 

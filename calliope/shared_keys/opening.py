@@ -1,9 +1,11 @@
 """Prepares the keys of personal data when a journal opens."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from anyio import to_thread
 
+from calliope.errors import JournalError
 from calliope.personal.forgetting import Erasures, KeysDestroyed
 from calliope.personal.keyring import Keyring
 from calliope.shared_keys.forgotten import Forgotten
@@ -12,6 +14,7 @@ from calliope.shared_keys.stream import KeyStream
 from calliope.shared_keys.writing import WritingKeys
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.restoring import note_place
 from calliope.streams.codecs import Codecs
 from calliope.streams.event_stream import EventStream, MicrosecondClock
 
@@ -29,6 +32,8 @@ async def open_keys(
     await to_thread.run_sync(keyring.open)
     erasures = Erasures(keyring, Forgotten(store, lambda stream_id: event_stream(stream_id, KeysDestroyed)))
     await erasures.heed()
+    with suppress(JournalError):  # the journal must open on a full disk too; its first view tries again
+        await note_place(store, clock())  # so that `remains_of` knows of the restore of a dump from before that view
     shared = None
     if isinstance(store, ReplicaStore):
         shared = keyring.arrivals = SharedKeys(erasures, KeyStream(store, clock))

@@ -299,8 +299,9 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         log = Advance([])
         if self._log_history.compare(reader.connection):
             self._look_at_log(PostgresLogReader(reader.connection), log)
+        head = reader.head()  # before the comparison, which on a standby covers only what has arrived
         announced, losses = len(self.tail.setbacks), self._history.compare(reader)
-        known, head = self._history.left_of(self.tail.position, announced), reader.head()
+        known = self._history.left_of(self.tail.position, announced)
         if self.tail.awaited or head <= known:
             advance = advanced(reader, known, max(known, head))
         else:

@@ -56,6 +56,7 @@ def pending(request: AppendRequest) -> Pending[AppendRequest, object]:
 
 def staged_behind(connection: Connection, head: int, request: AppendRequest) -> Staged:
     """Stage a request for a journal of one stream and one type that ends at a position."""
+    PostgresReader(connection).head()  # as a writer does on each connection, which then knows its table
     streams = PostgresStreams("nobody's", PostgresReader(connection), head)
     streams.read(connection, [request.stream_id], [])
     log = PostgresLog(connection, StoredLog(), {})

@@ -7,10 +7,12 @@ import anyio
 import nats
 import pytest
 
-from calliope import Journal
+from calliope import CorruptJournalError, Journal
+from calliope.copying import copy_journal
 from calliope.domain import InMemory
+from calliope.inspection import remains_of
 from examples.demo.postgres_server import postgres_programs
-from tests.integration.backups.shop import Bought, buy
+from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.setbacks.test_views import items_of, listing
 from tests.nats import new_journal, url_of_journal
 from tests.outboxes import until
@@ -26,7 +28,7 @@ async def dumped(url, schema):
     return partial(anyio.run_process, command, input=dump.stdout)
 
 
-async def saved_streams(url, name):
+async def saved_streams(url, name, endings=("_notes", "_log", "")):
     """Do what `nats stream backup` does. Return a function that deletes the streams and restores them."""
     saved = {}
 
@@ -35,7 +37,7 @@ async def saved_streams(url, name):
         return json.loads((await client.request(f"$JS.API.STREAM.{action}.{stream}", body, 60)).data)
 
     async with await nats.connect(url) as client:
-        for stream in (f"{name}_notes", f"{name}_log", name):
+        for stream in [name + ending for ending in endings]:
             inbox, chunks = await client.subscribe(client.new_inbox()), []
             saved[stream] = await ask(client, "SNAPSHOT", stream, deliver_subject=inbox.subject), chunks
             while (message := await inbox.next_msg(60)).data:
@@ -84,3 +86,34 @@ async def test_an_open_journal_notices_that_its_tables_or_streams_were_replaced(
         async with view.running():
             assert await items_of(view, reply.position) == ["tea", *new, "last"]
         assert await stream.query().run_collect() == [Bought("last")]
+
+
+async def test_the_remedy_for_lost_events_leaves_no_offset_and_no_snapshot_of_them(nats_url):
+    url = url_of_journal(nats_url, "shop")
+    async with Journal.open(url) as journal:
+        await buy(journal, "tea")
+        await journal.snapshots.save_snapshot("order-tea", "kept", sequence_number=1)
+        restore = await saved_streams(nats_url, "shop", [""])
+        await journal.event_stream("order-tea", Bought).persist(Bought("lost"))
+        await journal.snapshots.save_snapshot("order-tea", "lost", sequence_number=2)
+        await mails(journal)
+    await restore()
+    async with Journal.open(url) as journal, Journal.open(url_of_journal(nats_url, "new")) as copy:
+        with pytest.raises(CorruptJournalError, match="calliope copy --renumber"):
+            await buy(journal, "refused")
+        async with await nats.connect(nats_url) as client:
+            await client.jetstream().purge_stream("shop_notes", subject="calliope.shop.n.m")
+        await copy_journal(journal, copy, renumber=True)
+        await buy(copy, "jam")
+        assert await mails(copy) == ["tea", "jam"]
+        assert (await copy.snapshots.load_snapshot("order-tea", str)).state == "kept"
+
+
+async def test_a_dump_from_before_the_first_view_leaves_a_doubt(postgres_url, tmp_path):
+    url = url_of_schema(postgres_url, schema := new_schema())
+    async with Journal.open(url, keys=tmp_path / "keys.db") as journal:
+        restore = await dumped(postgres_url, schema)
+        assert not (await remains_of(journal, "ada")).doubts
+    await restore()
+    async with Journal.open(url, keys=tmp_path / "keys.db") as journal:
+        assert "this journal was restored" in str(await remains_of(journal, "ada"))

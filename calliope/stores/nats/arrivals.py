@@ -181,6 +181,11 @@ class Arrivals:
         """Whether the server may have lost messages: there is a new connection, or a sign of a restore."""
         return self._compared != self._log.connection.number
 
+    @property
+    def _source(self) -> tuple[int, int]:
+        """If this changes during a wait, a message that was known before it may be lost."""
+        return self._log.connection.number, self.setbacks
+
     def _advance_soon(self) -> None:
         if not self._advancing:
             self._advancing = True
@@ -226,7 +231,7 @@ class Arrivals:
             " and positions",
             self._log.connection.address.shown,
             sequence + 1,
-            self.sequence,
+            max([self.sequence, *self._arrived]),
         )
         self.setbacks += 1
         self.sequence, self.position = sequence, position
@@ -263,13 +268,14 @@ class Arrivals:
 
     async def _read_through(self, sequence: int) -> None:
         """Publish everything up to a message, or skip it if it is too much or no reader waits."""
-        missing = sequence - self.sequence
+        missing, source = sequence - self.sequence, self._source
         if missing <= 0:
             return
         if missing <= FOREIGN_MESSAGES_MAX and self._reading.awaited:
             with suppress(Exception):  # readers report damage, or read again; callers must not wait here forever
                 await self._read(sequence)
-        self._jump(sequence)
+        if source == self._source:
+            self._jump(sequence)
 
     async def _read(self, sequence: int) -> None:
         while self.sequence < sequence:
@@ -297,10 +303,11 @@ class Arrivals:
         try:
             if is_compared := self._is_unsure:
                 await self._compare()
+            source = self._source
             last, is_changed = await self._history.last_and_is_changed()
             if is_changed and not is_compared:  # a removed last message looks the same each time
                 self._compared = 0
-            if self._is_unsure:
+            if self._is_unsure or source != self._source:
                 self._look_again = True
             elif last is not None and last.sequence > self.sequence:
                 self._history.note(last)
@@ -316,8 +323,11 @@ class Arrivals:
         """Go back if the server has lost messages; return the sequence number of its last message."""
         try:
             async with self._comparing:
-                last, stayed = await self._history.compare(self.sequence)
+                for sequence, records in self._arrived.items():  # acknowledged, so their loss counts too
+                    self._history.add(sequence, records)
+                last, stayed = await self._history.compare(max([self.sequence, *self._arrived]))
                 if stayed is not None:
+                    stayed = min(stayed, self.sequence)
                     self._go_back(stayed, await self._last_position_of(stayed))
                 self._last_compared = self.sequence
                 return last
@@ -335,9 +345,9 @@ class Arrivals:
         return position_of(sequence + 1) - 1
 
     async def _take(self, last: Raw) -> None:
-        records = self._records_of(last)
+        records, source = self._records_of(last), self._source
         await self._read_through(last.sequence - 1)
-        if last.sequence == self.sequence + 1:
+        if source == self._source and last.sequence == self.sequence + 1:
             self._arrived.setdefault(last.sequence, records)
 
     def _records_of(self, raw: Raw) -> list[StoredRecord]:

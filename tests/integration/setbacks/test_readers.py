@@ -8,9 +8,10 @@ import pytest
 from calliope import Query
 from calliope.domain import DerivedStream
 from calliope.web import feed
-from tests import postgres
+from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.web.test_feeds import request
+from tests.outboxes import until
 
 pytestmark = pytest.mark.anyio
 
@@ -79,3 +80,25 @@ async def test_a_read_does_not_continue_after_a_lost_position(servers):
         assert (await journal.read(Query(types=Bought), after=kept.position)).events == [Bought("jam")]
         with pytest.raises(ValueError, match="from before a restore"):
             await journal.read(Query(types=Bought), after=lost.position)
+
+
+@pytest.mark.parametrize("servers", [nats], indirect=True, ids=["nats"])
+async def test_a_read_that_outlasts_a_setback_does_not_jump_to_a_lost_message(servers, monkeypatch):
+    async with servers.open() as journal, anyio.create_task_group() as tasks:
+        store, reads = journal.store, []
+
+        async def read_slowly(sequence):
+            reads.append(sequence)
+            await until(lambda: store._arrivals.setbacks)
+
+        await servers.back_up()
+        await buy(journal, "lost")
+        tasks.start_soon(journal.live_records().run_drain)
+        await until(lambda: store.tail.awaited)
+        monkeypatch.setattr(store._arrivals, "_read", read_slowly)
+        async with anyio.create_task_group() as reading:
+            reading.start_soon(store._run, lambda: store._arrivals._read_through(9))
+            await until(lambda: reads)
+            await servers.go_back()
+        assert (store.tail.position, store.tail.setbacks) == (0, [0])
+        tasks.cancel_scope.cancel()

@@ -171,6 +171,11 @@ class Relay:
 
     async def _move(self, table: Table, outbox_id: str, turn: Turn, through: int) -> int | None:
         """Move one batch; return the number of its rows, or None if another relay has taken over."""
+        return await self._journal.store.tail.setbacks.retry(
+            partial(self._try_to_move, table, outbox_id, turn, through)
+        )
+
+    async def _try_to_move(self, table: Table, outbox_id: str, turn: Turn, through: int) -> int | None:
         if await table.is_idle():
             return 0
         await heed_restored_table(table, self._journal, outbox_id)
@@ -182,8 +187,10 @@ class Relay:
         stored, failure = list[Row](), None
         try:
             await self._store(table, rows, storing, stored)
+            await self._journal.head()  # shows a failover that a pooler hides
         except Exception as error:
             failure = error
+        self._journal.store.tail.setbacks.check()  # the rows may be the only copy of lost events
         await table.delete(stored)
         if stored and await storing.may_have_repeated():
             for row in stored:

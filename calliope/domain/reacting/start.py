@@ -5,6 +5,7 @@ run, even if that run was killed, if several processes started together, or if t
 """
 
 from typing import Literal
+from weakref import WeakKeyDictionary
 
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.journal import Journal
@@ -12,6 +13,9 @@ from calliope.limits import checked_number
 
 After = int | Literal["now"]
 """The position of the journal after which a new follower starts; "now": after the last event stored at that time."""
+
+_starts = WeakKeyDictionary[Journal, dict[str, tuple[int, int]]]()
+"""Where followers have started, and after how many setbacks. A later one can take that record from the journal."""
 
 
 def checked_after(after: After) -> After:
@@ -32,8 +36,20 @@ async def first_position(journal: Journal, log: FollowerLog, after: After) -> in
         ValueError: the journal has no such position.
     """
     await log.load()
+    setbacks, starts = journal.store.tail.setbacks, _starts.setdefault(journal, {})
+    earlier, known = starts.get(log.follower, (0, len(setbacks)))
     if log.started_at is not None:
-        return log.started_at
+        position = log.started_at
+    elif known < len(setbacks):
+        position = await log.start_at(min(earlier, *setbacks[known:]))
+    else:
+        position = await _new_start(journal, log, after)
+    if after != 0:
+        starts[log.follower] = position, len(setbacks)
+    return position
+
+
+async def _new_start(journal: Journal, log: FollowerLog, after: After) -> int:
     if after == 0:
         return 0
     head = await journal.head()

@@ -178,7 +178,8 @@ class NatsStore(NatsReplica):
         Each request needs an event id and a plain stream of its own, and must expect no version. After False the
         journal may have them or not, so append them one after the other.
         """
-        return await self._run(lambda: self._writer.append_in_order(requests))
+        setbacks = self.tail.setbacks.known_to_caller()
+        return await self._run(lambda: self._writer.append_in_order(requests, setbacks))
 
     async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
         """Return the records of the request with an event id in a plain stream, or None."""

@@ -125,12 +125,12 @@ class NatsWriter:
             lane = self._lanes[request.stream_id] = _StreamLane(self, request.stream_id)
         lane.put(Pending(request, call, setbacks))
 
-    async def append_in_order(self, requests: Sequence[AppendRequest]) -> bool:
+    async def append_in_order(self, requests: Sequence[AppendRequest], setbacks: int | None = None) -> bool:
         """Write requests as one atomic batch; see `NatsStore.append_in_order`.
 
         This bypasses the lanes. They notice its messages as they notice those of another process.
         """
-        check = partial(self.arrivals.check_setbacks, self.arrivals.setbacks)
+        check = partial(self.arrivals.check_setbacks, self.arrivals.setbacks if setbacks is None else setbacks)
         ends = await together(self.end_of(each.stream_id) for each in requests)
         if any(end.kind != "plain" for end in ends):
             return False

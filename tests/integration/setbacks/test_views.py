@@ -241,3 +241,14 @@ async def test_a_view_opens_once_although_another_worker_moves_it_meanwhile(tmp_
         monkeypatch.setattr(stored_view, "last_restore", after_a_commit)
         await listing(journal, second).catch_up()
         assert len(openings) == 1
+
+
+async def test_a_lost_start_does_not_move_now_behind_new_events(servers):
+    async with servers.open() as journal:
+        await buy(journal, "old")
+        await servers.back_up()
+        async with listing(journal, AtLeastOnce([], JournalOffsets(journal)), after="now").running() as mails:
+            async with servers.open_copy() as copy:
+                await buy(copy, "jam")
+            await servers.go_back()
+            assert await items_of(mails, await journal.head()) == ["jam"]

@@ -1,11 +1,25 @@
 """Repositories, receptors, processes and timers that keep running while the server of their journal goes back."""
 
+import sqlite3
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import anyio
 import pytest
 
-from calliope.domain import Decider, Once, Process, ProcessManager, Receptor, Repository, Scheduler, Send, Timers
+from calliope.domain import (
+    Decider,
+    Once,
+    Outbox,
+    Process,
+    ProcessManager,
+    Receptor,
+    Repository,
+    Scheduler,
+    Send,
+    Timers,
+)
+from calliope.domain.outbox.relay import Relay
 from tests.integration.backups.shop import Bought, buy
 from tests.outboxes import until
 
@@ -108,3 +122,24 @@ async def test_a_timer_and_a_job_come_back_if_their_end_is_lost(servers):
             await servers.go_back()
             await until(have_ended)
     assert len(runs) == 2
+
+
+async def test_a_relay_keeps_the_rows_of_a_batch_that_the_journal_has_lost(servers, tmp_path, monkeypatch):
+    outbox, store = Outbox(Bought), Relay._store
+
+    async def store_and_lose(*arguments):
+        monkeypatch.setattr(Relay, "_store", store)
+        await store(*arguments)
+        await servers.go_back()
+
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as connection:
+        outbox.create_table(connection)
+        connection.commit()
+        with connection:
+            connection.execute("BEGIN")
+            outbox.add(connection, "order", Bought("tea"))
+    monkeypatch.setattr(Relay, "_store", store_and_lose)
+    async with servers.open() as journal:
+        await servers.back_up()
+        await outbox.relay(journal, tmp_path / "shop.db").catch_up()
+        assert await journal.event_stream("order", Bought).query().run_collect() == [Bought("tea")]

@@ -39,16 +39,16 @@ def shop(folder_in_memory):
 
 @pytest.mark.parametrize("trouble", ["none", "lost answer", "refusal", "other writer"])
 async def test_rows_of_different_streams_arrive_once_and_in_order(shop, journal, monkeypatch, trouble):
-    async def troubled(publisher, messages, pauses):
+    async def troubled(publisher, messages, pauses, **options):
         sizes.append(len(messages))
         if trouble == "refusal":
             raise StorageError("too many batches are under way")
         if trouble == "lost answer":
-            await publish(publisher, messages, pauses)
+            await publish(publisher, messages, pauses, **options)
         if trouble == "other writer" and len(sizes) == 1:  # this runs in the store's thread
             persisting = journal.event_stream("order-7", Placed).persist(Placed(-1))
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(persisting, loop))
-        return await publish(publisher, messages, pauses)
+        return await publish(publisher, messages, pauses, **options)
 
     sizes, publish, loop = [], Publisher.publish_together, asyncio.get_running_loop()
     monkeypatch.setattr(Publisher, "publish_together", troubled)

@@ -18,7 +18,8 @@ from calliope.stores.restoring import last_restore
 
 NOT_CHECKED = (
     "not checked: backups of keys and views, views and copies on which no worker reports, views restored without their"
-    " offset or a moment ago, and the doubts of other replicas (ask each of them)"
+    " offset or a moment ago, and the doubts of other replicas (ask each of them). If the journal and its keys both"
+    " went back to a plain copy, run every projection once, and erase the person from targets that cannot be rebuilt"
 )
 """What no answer can rule out, because it leaves no trace in this journal."""
 
@@ -46,6 +47,11 @@ _LOST_PERSON = (
     "view {}: it may have a person whose events and key the journal has lost in a restore, and no erasure reaches such"
     " a person. Let its projection catch up, then vacuum its database. If the view cannot be rebuilt, erase the person"
     " from it yourself"
+)
+_UNKNOWN_PERSON = (
+    "this journal has no key and no erasure that names one of these people, so check the id. If the journal and its"
+    " keys went back to a copy, these views may have the person: {}. Let them catch up, then vacuum their databases."
+    " From a view that cannot be rebuilt, erase the person yourself"
 )
 _FOREIGN = (
     "view {0}: it has followed another journal with these keys, in {1}. If that journal is in use, ask it too. If this"
@@ -99,6 +105,8 @@ async def _of_restore(journal: Journal, names: set[str], people: set[str], erasu
     ends += journal.store.tail.setbacks
     if ends and people.difference(*[each.subjects or () for each in erasures if each.position > max(ends)]):
         doubts += [_LOST_PERSON.format(name) for name in names]
+    elif names and people.difference(*[each.subjects or () for each in erasures]):  # a plain copy leaves no other trace
+        doubts.append(_UNKNOWN_PERSON.format(", ".join(sorted(names))))
     return doubts
 
 

@@ -237,3 +237,27 @@ async def test_the_stored_notes_of_a_former_place_with_a_worker_are_read(journal
         await journal.store.save_snapshot(note)
         assert "view members" in str(await remains_of(journal, "17"))
     assert await views_left(journal) == ["members"]
+
+
+async def test_a_person_whom_plain_copies_have_lost_is_a_doubt_about_a_running_target(tmp_path):
+    def mailing(journal):
+        mails = Projection("mails", journal, AtLeastOnce(sent, JournalOffsets(journal)))
+        mails.on(SignedUpLate)(lambda record, sent: sent.append(record.data.email))
+        mails.on_forgotten(lambda person, sent: sent.clear())
+        return mails
+
+    sent = []
+    (before := tmp_path / "before").mkdir()
+    async with opened(before) as journal:
+        await mailing(journal).catch_up()
+    after = shutil.copytree(before, tmp_path / "after")
+    async with opened(before) as journal:
+        await sign_up(journal)
+        await mailing(journal).catch_up()
+    async with opened(after) as journal, mailing(journal).running():
+        await journal.forget("17")
+        await until(journal, lambda remains: "is not running" not in str(remains))
+        (doubt,) = (await remains_of(journal, "17")).doubts
+    assert sent
+    assert "no key and no erasure" in doubt
+    assert "mails" in doubt

@@ -142,3 +142,14 @@ async def test_a_refused_reader_gets_a_valid_id_although_its_process_has_seen_no
         await epochs._save(journal.store, ((0, epochs.FIRST), (0, 77)))
         assert await why_stale(journal, seen) == REPLACED
         assert await why_stale(journal, await id_at(journal, 1)) == ""
+
+
+@pytest.mark.parametrize("has_epochs", [True, False], ids=["this release", "0.3.0"])
+async def test_a_reader_is_warned_if_its_node_begins_no_epochs(run, has_epochs, monkeypatch, caplog):
+    if not has_epochs:
+        monkeypatch.setattr(epochs, "_save", lambda *_: anyio.lowlevel.checkpoint())
+    async with run("before") as journal:
+        seen = await id_at(journal, 2)
+    async with run("after") as journal:
+        assert await why_stale(journal, seen) == (REPLACED if has_epochs else "")
+    assert ("Upgrade the node" in caplog.text) != has_epochs

@@ -94,6 +94,11 @@ class OffsetMovedError(ProjectionError):
         self.expected = expected
         self.actual = actual
         moved = f"left its offset at {expected}, but it is now {actual}: another process runs it too"
+        if actual < expected:
+            moved = (
+                f"finds that its view has gone back from position {expected} to {actual}, as after a restore, and"
+                " handles these events again. Queries lack them until then: repeat those since the restore"
+            )
         super().__init__(name, moved if actual != expected else f"finds that its view at {actual} was rebuilt")
 
 

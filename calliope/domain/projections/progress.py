@@ -4,6 +4,7 @@ Invariant: while a view is in use, the reached position never decreases.
 Invariant: no task polls; each update wakes the tasks whose position was reached.
 """
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,6 +17,9 @@ from calliope.domain.reacting.parked import Parked
 from calliope.runtime.waking import Changes
 
 __all__ = ["Parked", "Progress", "ProjectionState", "ProjectionStatus"]
+
+FRESH_SECONDS = 1.0
+"""How long a waiter trusts a position that the view has confirmed. Later its database may have gone back."""
 
 
 class ProjectionState(StrEnum):
@@ -71,6 +75,7 @@ class Progress:
         self._waiting: dict[anyio.Event, int] = {}
         self._setbacks, self._setbacks_known = setbacks, 0
         self._seen = 0
+        self._fresh_until = 0.0
         self._is_live = False
         self.is_fed = False
         self.needs = Changes()
@@ -85,6 +90,11 @@ class Progress:
     def seen(self) -> int:
         """The last position that was handled, with everything before it."""
         return self._seen if self._is_current else 0
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether the view has confirmed `seen` just now."""
+        return time.monotonic() < self._fresh_until
 
     @property
     def parked(self) -> Parked | None:
@@ -111,9 +121,14 @@ class Progress:
         self._is_live = self.is_fed = False
         self.start_at(0)
 
+    def confirm(self) -> None:
+        """Note that the view includes `seen`."""
+        self._fresh_until = time.monotonic() + FRESH_SECONDS
+
     def reach(self, position: int) -> None:
         """Increase the position, and wake the tasks that wait for it."""
         self._seen = max(self._seen, position)
+        self.confirm()
         self._moves.announce()
         for woken, wanted in self._waiting.items():
             if wanted <= self.seen:

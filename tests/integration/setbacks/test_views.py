@@ -144,8 +144,12 @@ async def test_a_target_that_cannot_be_rebuilt_stops_as_it_does_at_a_start(serve
 
 
 @pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
-@pytest.mark.parametrize("new", [[], ["rice"]], ids=["idle", "in a transaction"])
-async def test_a_view_whose_own_database_goes_back_catches_up(servers, new):
+@pytest.mark.parametrize(
+    ("new", "is_awaited"), [([], False), ([], True), (["rice"], True)], ids=["idle", "awaited", "in a transaction"]
+)
+async def test_a_view_whose_own_database_goes_back_catches_up(servers, new, is_awaited, monkeypatch, caplog):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    monkeypatch.setattr(stored_view, "WATCH_SECONDS", 3_600 if is_awaited else 0.1)
     async with Journal.open("memory://") as journal, SqlView(servers.main.url, TABLE) as table:
         view, restores = Projection("items", journal, table), [servers.go_back]
 
@@ -156,7 +160,7 @@ async def test_a_view_whose_own_database_goes_back_catches_up(servers, new):
             rows.write("INSERT INTO item VALUES (:position, :name)", position=record.position, name=record.data.item)
 
         async def is_whole():
-            return await items_of(view, await journal.head()) == ["tea", "jam", *new]
+            return len(await table.fetch("SELECT name FROM item")) == 2
 
         await buy(journal, "tea")
         await view.catch_up()
@@ -165,7 +169,40 @@ async def test_a_view_whose_own_database_goes_back_catches_up(servers, new):
             await buy(journal, "jam")
             await view.wait_for(2, timeout=60)
             await (buy(journal, *new) if new else servers.go_back())
-            await until(is_whole)
+            if not is_awaited:
+                await until(is_whole)
+            assert await items_of(view, await journal.head()) == ["tea", "jam", *new]
+    assert caplog.text.count("has gone back from position 2 to 1") == 1
+
+
+@pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
+async def test_a_parked_view_whose_own_database_goes_back_catches_up(servers, monkeypatch):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    async with Journal.open("memory://") as journal, SqlView(servers.main.url, TABLE) as table:
+        await servers.back_up()
+        await buy(journal, "tea", "bad")
+        async with listing(journal, table, attempts=1).running() as view:
+            with pytest.raises(ProjectionParkedError):
+                await view.wait_for(2, timeout=60)
+            await servers.go_back()
+            assert await items_of(view, 1) == ["tea"]
+
+
+async def test_waiters_share_one_look_at_an_idle_view(tmp_path, monkeypatch):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 3_600)
+    async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
+        await buy(journal, "tea")
+        async with listing(journal, table).running() as view:
+            progress, offset, askers = view._run.parts.view.progress, table.offset, []
+            await until(lambda: progress.is_live)
+            monkeypatch.setattr(
+                table, "offset", lambda name: askers.append(anyio.get_current_task().name) or offset(name)
+            )
+            progress._fresh_until = 0
+            async with anyio.create_task_group() as tasks:
+                for _ in range(200):
+                    tasks.start_soon(view.wait_for, 1, name="waiter")
+    assert askers.count("waiter") == 1
 
 
 @pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])

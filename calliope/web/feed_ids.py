@@ -4,7 +4,7 @@ A bare number is valid too, but shows a restore only until the new events reach 
 """
 
 import logging
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 from calliope.domain.derived.stream import DerivedStream
@@ -15,6 +15,7 @@ from calliope.limits import checked_number
 from calliope.retention.reader import WholeReader
 from calliope.retention.same_event import agrees_at, bookmark_at, is_same_event, warn_of_uncompared
 from calliope.retention.stream_ends import last_removed
+from calliope.stores.postgres.standby import wait_for_standby
 from calliope.stores.record import Selection, StreamKind
 from calliope.streams.event_stream import EventStream
 from calliope.streams.reading import UNDECODED, stored_source
@@ -86,13 +87,22 @@ async def last_number(events: Journal | EventStream[Any] | ReplicatedEventStream
     return await (events.version() if isinstance(events, EventStream) else events.sequence_number())
 
 
-async def why_stale(events: Numbered, seen: Bookmark) -> str:
-    """Return why a client that continues after an id could miss events; an empty text if it cannot."""
+async def _reaches(events: Numbered, number: int) -> bool:
     if isinstance(events, DerivedStream):  # it skips no number, so a missing one is beyond its end
-        if not await _position_of(events, seen.number):
+        return bool(await _position_of(events, number))
+    return number <= await last_number(events)
+
+
+async def why_stale(events: Numbered, seen: Bookmark) -> str:
+    """Return why a client that continues after an id could miss events; an empty text if it cannot.
+
+    Raises:
+        StorageError: the journal is on a standby that stays behind the client.
+    """
+    if not await _reaches(events, seen.number):
+        await wait_for_standby(reader_of(events), partial(_reaches, events, seen.number), _CLIENT)
+        if not await _reaches(events, seen.number):
             return BEYOND_THE_END
-    elif seen.number > await last_number(events):
-        return BEYOND_THE_END
     if seen.is_bare:
         return ""
     if isinstance(events, Journal):

@@ -10,6 +10,7 @@ from weakref import WeakKeyDictionary
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.journal import Journal
 from calliope.limits import checked_number
+from calliope.stores.postgres.standby import head_after_standby
 
 After = int | Literal["now"]
 """The position of the journal after which a new follower starts; "now": after the last event stored at that time."""
@@ -52,9 +53,8 @@ async def first_position(journal: Journal, log: FollowerLog, after: After) -> in
 async def _new_start(journal: Journal, log: FollowerLog, after: After) -> int:
     if after == 0:
         return 0
-    head = await journal.head()
     if after == "now":
-        return await log.start_at(head)
-    if after > head:
+        return await log.start_at(await journal.head())
+    if after > (head := await head_after_standby(journal.store, after, log.title)):
         raise ValueError(f"{log.title} cannot start after position {after}: the journal ends at {head}")
     return await log.start_at(after)

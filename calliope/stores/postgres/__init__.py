@@ -2,7 +2,8 @@
 
 Start reading at `store.py`, which combines `writing/` and `reading/`. `schema.py` describes the tables; `listener.py`
 explains how live queries learn of new events. `client/` talks to the server, and `replica/` has the log of a replica.
-`removing/` deletes old events, and `history.py` notices when a server has lost commits.
+`removing/` deletes old events, and `history.py` notices when a server has lost commits. `standby.py` waits for a
+server that is only behind.
 """
 
 from importlib import import_module

@@ -76,15 +76,19 @@ class PostgresListener:
         """Connect again, because the current server is no longer the primary and will never notify."""
         os.write(self._waking, b"\0")
 
+    def use(self, address: PostgresAddress) -> None:
+        """Connect to another address after the next poll. Unlike `move`, this may be called after `close`."""
+        self._address = address
+
     def _work(self) -> None:
         pauses = Pauses(math.inf)
         while not self._closing:
             try:
-                with self._address.connect() as connection:
+                with (address := self._address).connect() as connection:
                     if _is_notified(connection):
                         connection.execute(SQL("LISTEN {}").format(Identifier(self._address.channel)))
                     pauses = Pauses(math.inf)
-                    self._listen(connection)
+                    self._listen(connection, address)
             except EventLoopEndedError:
                 return
             except (psycopg.Error, CalliopeError, OSError):
@@ -93,12 +97,12 @@ class PostgresListener:
                 _logger.exception("%s: the listener failed and will try again", self._address.shown)
                 self._pause(FAILED_SECONDS)
 
-    def _listen(self, connection: Connection) -> None:
+    def _listen(self, connection: Connection, address: PostgresAddress) -> None:
         reader = PostgresReader(connection)
         is_notified = _is_notified(connection)
         seconds = LOOK_SECONDS if is_notified else POLL_SECONDS
         self._look(reader)
-        while not self._closing and _is_notified(connection) == is_notified:
+        while not self._closing and address is self._address and _is_notified(connection) == is_notified:
             is_busy = self._other_work(reader)
             # If notifications arrived with the answer to a query, `select` would not return for them.
             heard = [notify.payload for notify in connection.notifies(timeout=0)]

@@ -35,6 +35,7 @@ from calliope.stores.postgres.replica.lease import LOOK_SECONDS, PostgresLease
 from calliope.stores.postgres.replica.log import StoredLog
 from calliope.stores.postgres.replica.log_reader import PostgresLogReader
 from calliope.stores.postgres.schema import create_or_check, place_of
+from calliope.stores.postgres.standby import Standby
 from calliope.stores.postgres.writing.batches import Hold, Request, SaveSnapshot
 from calliope.stores.postgres.writing.prefetch import FOREIGN_LOG_BYTES_MAX
 from calliope.stores.postgres.writing.writer import PostgresWriter
@@ -71,6 +72,7 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         address: the address of the journal.
         journal_id: identifies this journal among all journals.
         place: see `notice_restore`.
+        standby: see `wait_for_standby`.
         tail: the newest records. New records wake its live readers.
         log_tail: the newest log entries. New entries wake the nodes that send them to peers.
     """
@@ -80,6 +82,7 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
     def __init__(self, address: PostgresAddress, journal_id: str, writer: PostgresWriter, place: str = "") -> None:
         self.address = address
         self.place = place
+        self.standby = Standby(self._is_on_standby, address.shown, address.timeout)
         self.journal_id = journal_id
         self._writer = writer
         self._authorship = writer.authorship
@@ -93,13 +96,14 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         self._history = writer.history
         self._log_history = writer.log_history
         self._removing = anyio.Lock()
-        self._readers = PostgresReaders(address)
+        self._listener = PostgresListener(address, writer.writer_id, self._look_for_others, self._summarise)
+        self._readers = PostgresReaders(address, self._listener.use)
         self._reads = ReadLane(self._readers.read, address.readers)
         self._lane: CommitLane[Request, object, Advance] = CommitLane(
             lambda batch: writer.commit(batch, self._lane.underway), self._announce, lambda: IDLE_SECONDS, writer.close
         )
-        self._listener = PostgresListener(address, writer.writer_id, self._look_for_others, self._summarise)
         writer.when_moved = self._move
+        writer.when_connected = self._readers.seek_primary  # otherwise this process could miss its own writes
         self._listener.start()
 
     @classmethod
@@ -228,6 +232,13 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         """Leave a server that is no longer the primary. Runs on the lane's thread."""
         self._readers.move()
         self._listener.move()
+
+    async def _is_on_standby(self) -> bool:
+        def ask(reader: PostgresReader) -> bool:
+            reader.head()  # a connection learns of a promotion only with an answer
+            return reader.connection.is_to_standby and not self._readers.seek_primary()
+
+        return await self._read(ask)
 
     def _release(self) -> None:
         self._listener.close()

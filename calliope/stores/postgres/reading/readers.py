@@ -34,10 +34,13 @@ class PostgresReaders:
 
     Args:
         address: the address of the journal.
+        when_found: gets the address of the primary when `seek_primary` finds it.
     """
 
-    def __init__(self, address: PostgresAddress) -> None:
+    def __init__(self, address: PostgresAddress, when_found: Callable[[PostgresAddress], None]) -> None:
         self._address = address
+        self._when_found = when_found
+        self._lacks_primary = address.names_any_of_several
         self._idle: list[PostgresReader] = []
         self._lock = threading.Lock()
         self._closed = False
@@ -53,7 +56,10 @@ class PostgresReaders:
         while True:
             moves, reader = self._moves, self._taken()
             try:
-                reader = reader or PostgresReader(self._address.connect())
+                if reader is None:
+                    reader = PostgresReader(self._address.connect())
+                    if not reader.connection.is_to_standby:  # a later read on a standby would go back in time
+                        self.seek_primary()
                 return read(reader)
             except (psycopg.Error, StorageError) as error:
                 if reader is not None:
@@ -63,6 +69,21 @@ class PostgresReaders:
                     raise translated(error, self._address.shown) from error
             finally:
                 self._give_back(reader, moves)
+
+    def seek_primary(self) -> bool:
+        """If the journal opened without the primary of its URL, try to move there. Return whether this call did."""
+        if not self._lacks_primary:
+            return False
+        primary = self._address.of_writable_server()
+        try:
+            primary.connect().close()
+        except StorageError:
+            return False
+        self._address = primary
+        self.move()
+        self._when_found(primary)
+        self._lacks_primary = False  # last: another thread must not return before the old connections are gone
+        return True
 
     def move(self) -> None:
         """Stop using the current connections, because their server is no longer the primary."""

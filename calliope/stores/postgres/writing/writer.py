@@ -51,11 +51,13 @@ class PostgresWriter:
         authorship: knows the log of this process.
         log_history: the newest state of the log that this process knows.
         when_moved: called when the server no longer accepts writes, so another one must be the primary.
+        when_connected: called before a new connection writes.
     """
 
     def __init__(self, address: PostgresAddress, journal_id: str, connection: Connection) -> None:
         self.writer_id = secrets.token_hex(8)
         self.when_moved: Callable[[], None] = lambda: None
+        self.when_connected: Callable[[], object] = lambda: None
         self._address = address
         self._connection: Connection | None = connection
         self._transactions = Transactions(address, journal_id, connection)
@@ -158,6 +160,7 @@ class PostgresWriter:
             except Exception:
                 self._undo(lost=True)  # nothing may be written on a connection that has not looked for losses
                 raise
+            self.when_connected()
         return self._connection
 
     def _was_committed(self, connection: Connection) -> bool:

@@ -8,6 +8,7 @@ Invariant: of the processes that renew their notes, at most one has the turn.
 Invariant: a process that counted as dead and continues finds its note deleted, so it knows that it has lost the turn.
 """
 
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
@@ -36,6 +37,9 @@ LOST_SECONDS = 15.0
 """How long a note must stay the same before its process counts as dead, unless that is known earlier."""
 
 _IDS_MAX = 1_000
+
+_left = deque[str](maxlen=_IDS_MAX)
+"""The last turns that this process has left. A setback can bring back their notes, and an outage can keep them."""
 
 
 class TurnLostError(CalliopeError):
@@ -128,6 +132,7 @@ class Turn:
 
     async def leave(self) -> None:
         """Give up the turn. If the journal is unavailable, the next process waits until this one counts as dead."""
+        _left.append(self._id)
         with suppress(CalliopeError):
             await self._journal.snapshots.delete_snapshots(self._id)
 
@@ -158,7 +163,7 @@ class Turn:
                 self._has_seen_beat |= before is not None and note.beat != before.beat
                 since = self._clock.now()
                 self._seen[other] = note, since
-            if is_gone(note.program) or self._clock.now() - since > LOST_SECONDS:
+            if other in _left or is_gone(note.program) or self._clock.now() - since > LOST_SECONDS:
                 await self._journal.snapshots.delete_snapshots(other)
             else:
                 living[other] = note

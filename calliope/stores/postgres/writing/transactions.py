@@ -169,7 +169,11 @@ class Transactions:
             if self.log_history.losses.is_node:  # it could store nothing more, even if its log is whole
                 self.log_history.losses.add()
                 self.log_history.losses.check()
-            raise CorruptJournalError(f"position {self.head} was acknowledged, but the journal ends at {head}")
+            raise CorruptJournalError(
+                f"position {self.head} was acknowledged, but the journal ends at {head}; nothing was written. If you"
+                " have restored the server's files, restart this program. Otherwise the server has lost durable"
+                " commits: check its disk and its setting fsync before you restart"
+            )
         advance = Advance([])
         if wanted.concerns_log:
             self._catch_up_on_log(wanted, advance)

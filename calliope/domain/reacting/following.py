@@ -25,6 +25,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Inlet, Source
 from calliope.flow.running.closing import opened
 from calliope.journal import Journal
+from calliope.runtime.setbacks import SetbackError
 
 E = TypeVar("E")
 
@@ -197,5 +198,7 @@ class Following(Generic[E]):
         try:
             if self.position > self._saved:
                 await self.save()
+        except SetbackError:
+            pass  # the position may be a lost one, and the store has logged the setback
         except CalliopeError as error:
             _logger.warning("%s/checkpoint was not saved, so some records will be read again: %s", self._name, error)

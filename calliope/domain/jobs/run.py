@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import NamedTuple
 
-import anyio
 from anyio.abc import TaskGroup
 
 from calliope.domain.jobs.events import JobEvent
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.outages import JournalOutages
+from calliope.domain.jobs.permits import Permits
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.jobs.work import JobWork
 from calliope.domain.reacting.agenda import Agenda
@@ -43,7 +43,7 @@ class SchedulerRun:
         streams: the streams of the jobs.
         work: executes runs.
         late: how long after its time a run counts as missed.
-        parallelism: the maximum number of jobs that are worked on at the same time.
+        permits: limit the jobs that are worked on at the same time.
         wall_clock: the clock that schedules refer to.
         clock: measures the pauses.
         outages: waits while the journal is unavailable.
@@ -57,7 +57,7 @@ class SchedulerRun:
         streams: JobStreams,
         work: JobWork,
         late: timedelta,
-        parallelism: int,
+        permits: Permits,
         wall_clock: MicrosecondClock,
         clock: Clock,
         outages: JournalOutages,
@@ -69,7 +69,7 @@ class SchedulerRun:
         self._late = late
         self._now = wall_clock
         self._agenda: Agenda[str] = Agenda(wall_clock, clock)
-        self._permits = anyio.Semaphore(parallelism)
+        self._permits = permits
         self._outages = outages
         self._stop = stop
         self._tasks = tasks
@@ -151,7 +151,7 @@ class SchedulerRun:
 
     async def _step(self, job_id: str) -> bool:
         """Do the next step of a job; return whether there may be another one to do now."""
-        async with self._permits:
+        async with self._permits.of(job_id):
             if self._stop.requested:
                 return False
             job = await self._refreshed(job_id)

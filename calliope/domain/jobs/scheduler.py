@@ -18,6 +18,7 @@ Invariant: each planned run of a job is started once, or skipped, and never befo
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
+from functools import partial
 from random import random as any_chance
 from typing import Any, get_args
 from uuid import uuid4
@@ -29,12 +30,13 @@ from msgspec.structs import replace
 from calliope.domain.jobs.events import JobCancelled, JobScheduled, Missed
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.outages import JournalOutages
+from calliope.domain.jobs.permits import Permits
 from calliope.domain.jobs.run import SchedulerRun
 from calliope.domain.jobs.schedule import Every, Once, Schedule
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.jobs.work import JobRun, JobWork
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
-from calliope.domain.reacting.stop import STOP_SECONDS, Stop, restarting, run_work, stoppable
+from calliope.domain.reacting.stop import STOP_SECONDS, Stop, Work, overlapping, run_work, stoppable
 from calliope.domain.reacting.workers import announced
 from calliope.errors import ExpectedVersionError
 from calliope.flow import Backoff, Clock
@@ -210,21 +212,23 @@ class Scheduler:
         Leaving the block starts no further runs and waits for those under way, at most `stop_seconds`. Leaving it by an
         error cancels them.
         """
-        work = restarting(self._journal, self._run)
-        return stoppable(work, self._stop_seconds, when_begun=False)
+        return stoppable(self._new_work(), self._stop_seconds, when_begun=False)
 
     async def run(self) -> None:
         """Run jobs until cancelled. Runs under way are then cancelled, and begun again by the next scheduler."""
-        await run_work(restarting(self._journal, self._run))
+        await run_work(self._new_work())
 
-    async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
+    def _new_work(self) -> Work:
+        return overlapping(self._journal, partial(self._run, Permits(self._parallelism)))
+
+    async def _run(self, permits: Permits, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         async with announced(self._journal, "job", self.name):
             await SchedulerRun(
                 self._journal,
                 self._streams,
                 self._work,
                 self._late,
-                self._parallelism,
+                permits,
                 self._wall_clock,
                 self._clock,
                 self._outages,

@@ -63,6 +63,28 @@ def restarting(journal: Journal, work: Work) -> Work:
     return lambda stop, begun, _tasks: journal.store.tail.setbacks.restart(partial(run_work, work, stop, begun))
 
 
+def overlapping(journal: Journal, work: Work) -> Work:
+    """Like `restarting`, but the work begins again at once, even if a cancelled task still waits for its thread."""
+
+    async def run(stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
+        setbacks = journal.store.tail.setbacks
+
+        async def until_setback(known: int, ended: anyio.Event) -> None:
+            if known == len(setbacks):  # otherwise another task has taken over
+                await run_work(work, stop, begun)
+                ended.set()
+
+        async def start() -> None:
+            ended = anyio.Event()
+            # Its own `restart` cancels the task, and refuses its writes for as long as it lasts.
+            tasks.start_soon(setbacks.restart, partial(until_setback, len(setbacks), ended))
+            await ended.wait()
+
+        await setbacks.restart(start)
+
+    return run
+
+
 @asynccontextmanager
 async def stoppable(work: Work, stop_seconds: float, *, when_begun: bool) -> AsyncIterator[None]:
     """Run something until the block ends. Its error cancels the block and is raised in its place.

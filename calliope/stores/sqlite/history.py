@@ -4,7 +4,8 @@ A restored file gives the lost positions to new events, so offsets, versions and
 journal then refuses all work until it is opened again.
 
 * A new connection, or a restore with SQLite's backup API, shows the other content. So each use of a connection looks
-  for the newest event that any connection has seen. A newer copy of the journal has it, and passes.
+  for the newest event that any connection has seen, and compares its session; see `sessions.py`. A newer copy of the
+  journal passes.
 * An old connection keeps a replaced file, and would never see a new event. So reads also compare inodes.
 """
 
@@ -24,12 +25,19 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.sqlite.files.borrowed import Identity, identity_of
 from calliope.stores.sqlite.files.still_connection import StillConnection, is_current
 from calliope.stores.sqlite.removal.gaps import was_removed
+from calliope.stores.sqlite.sessions import SESSIONS, cookie_of, session_at
 
 # Not the checksum: it follows the payload, so SQLite would read all pages of a large event.
-_END = """
-    SELECT coalesce(position, 0), other_writes, timestamp, journal_id, (SELECT timestamp FROM event WHERE position = ?)
+_END = f"""
+    SELECT coalesce(position, 0), other_writes, timestamp, journal_id, ({SESSIONS}),
+        (SELECT timestamp FROM event WHERE position = ?)
     FROM meta LEFT JOIN event ON position = (SELECT max(position) FROM event)
 """
+
+_UNCOMPARED = (
+    "%s no longer knows the writer of position %d, the last that this process has seen. If the file was restored"
+    " meanwhile, restart the process"
+)
 
 _logger = logging.getLogger(__name__)
 
@@ -39,6 +47,7 @@ class _End(NamedTuple):
     other_writes: int = 0
     timestamp: int | None = None
     journal_id: bytes = b""
+    sessions: bytes = b""
 
 
 class SqliteHistory:
@@ -95,6 +104,8 @@ class SqliteHistory:
         has_id = end.journal_id == seen.journal_id or not seen.position  # an empty journal may take another id
         if not (has_event and has_id and end.other_writes >= seen.other_writes):
             self._refuse(connection)
+        if end.sessions != seen.sessions:
+            self._compare_sessions(connection, seen, end)
         self._note(end)
         return end[:2]
 
@@ -116,14 +127,22 @@ class SqliteHistory:
         """Let each check ask `file_loss`, until the file is in place again."""
         self._may_be_lost = True
 
-    def note_commit(self, journal_id: str, last: StoredRecord | None, other_writes: int) -> None:
-        """Note a commit of this process, with its last record if it has any."""
-        event = last or self._seen
-        self._note(_End(event.position, other_writes, event.timestamp, bytes.fromhex(journal_id)))
+    def note_commit(self, journal_id: str, last: StoredRecord | None, other_writes: int, sessions: bytes) -> None:
+        """Note a commit of this process, with its last record if it has any, and the sessions if it has begun one."""
+        seen = self._seen
+        event, sessions = last or seen, sessions or seen.sessions
+        self._note(_End(event.position, other_writes, event.timestamp, bytes.fromhex(journal_id), sessions))
+
+    def _compare_sessions(self, connection: apsw.Connection, seen: _End, end: _End) -> None:
+        known, found = session_at(seen.sessions, seen.position), session_at(end.sessions, seen.position)
+        if found and found != known:
+            self._refuse(connection)
+        if known and not found and known.cookie != cookie_of(connection):
+            _logger.warning(_UNCOMPARED, self._given, seen.position)
 
     def _note(self, end: _End) -> None:
         with self._lock:
-            if end[:2] > self._seen[:2]:
+            if end[:2] >= self._seen[:2]:
                 self._seen = end
 
     def _refuse(self, connection: apsw.Connection) -> None:

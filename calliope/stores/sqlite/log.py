@@ -6,7 +6,7 @@
     stream_version
                  for each writer of a replicated stream: its last counter, its token, and what it had observed
     crdt_state   the state of each CRDT key, with a CRC-32
-    replica_fact small named facts about this replica and its peers
+    replica_fact small named facts about this replica and its peers, and the row of `sessions.py`
 
 The row of an entry contains the checksum that the writer of the entry computed. The highest position is stored
 separately, because the newest entries may be deleted, and a position is never used twice.

@@ -13,6 +13,7 @@ from calliope.stores.replica.stream_versions import StreamVersions, WriterVersio
 from calliope.stores.replica_store import LogPage, StoredState
 from calliope.stores.rows.state_rows import StateRow, checked_state, text_behind
 from calliope.stores.sqlite.schema import transaction
+from calliope.stores.sqlite.sessions import SESSIONS_FACT
 from calliope.stores.versioned import EntryKind, LogEntry
 from crdts import VersionVector
 
@@ -112,9 +113,9 @@ class SqliteLogReader:
         return [checked_state(cast(StateRow, row)) for row in rows]
 
     def facts(self) -> dict[str, bytes]:
-        """Return all facts."""
-        rows = self._connection.execute("SELECT name, value FROM replica_fact").fetchall()
-        return dict(cast(list[tuple[str, bytes]], rows))
+        """Return all facts of the replica. The sessions belong to the file."""
+        rows = self._connection.execute("SELECT name, value FROM replica_fact WHERE name != ?", (SESSIONS_FACT,))
+        return dict(cast(list[tuple[str, bytes]], rows.fetchall()))
 
     def stream_version(self, stream_id: str) -> VersionVector:
         """Return the last counter of each writer of a stream."""

@@ -2,14 +2,18 @@
 
 import os
 import shutil
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import anyio
+import apsw
 import pytest
 
 from calliope import Journal, StorageError, UntypedEvent
 from calliope.stores.replica.log_state import new_log_id
+from calliope.stores.sqlite.connection import connected
+from calliope.stores.sqlite.files.page_checksums import VFS_NAME
+from calliope.stores.sqlite.sessions import SESSIONS, SESSIONS_MAX, session_at
 from tests.unit.calliope.sqlite.test_lost_files import copy_with_backup_api, count_of, delete_all, persist
 
 pytestmark = [
@@ -131,3 +135,89 @@ async def test_a_reader_follows_a_newer_copy_even_if_that_has_removed_its_last_e
         assert await reader.head() == 3
         replace(tmp_path / "newer.db", path)
         assert await reader.head() == 4
+
+
+async def write(journal: Journal, *stream_ids: str) -> None:
+    for stream_id in stream_ids:
+        await journal.event_stream(stream_id, UntypedEvent).persist(UntypedEvent("t", 1))
+
+
+def with_kept_time(path: Path) -> Journal:
+    """Its events can come again with the same time and checksum, as imported and replicated ones do."""
+    return Journal.open(path, clock=lambda: 1_000_000)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize("use", [Journal.head, persist])
+async def test_a_restore_shows_although_the_last_event_came_again_or_is_removed(path, tmp_path, is_removed, use):
+    async with with_kept_time(path) as journal:
+        await write(journal, "kept")
+        copy_with_backup_api(path, tmp_path / "later.db")
+        await write(journal, "lost", "last")
+        copy_with_backup_api(tmp_path / "later.db", path)
+        path.with_name("a.db-mark").unlink()
+        async with Journal.open(path) if is_removed else with_kept_time(path) as other:
+            await write(other, "new", "last")
+            if is_removed:
+                await other.delete_stream("last")
+        with pytest.raises(StorageError, match=REFUSAL):
+            await use(journal)
+
+
+async def test_a_restore_shows_if_a_writer_that_has_lost_nothing_refills_the_positions(path, tmp_path):
+    async with with_kept_time(path) as journal, with_kept_time(path) as other:
+        await write(journal, "kept")
+        await write(other, "kept")
+        copy_with_backup_api(path, tmp_path / "later.db")
+        await count_of(tmp_path / "later.db")  # gives the pages their checksums
+        await write(journal, "lost", "last")
+        copy_with_backup_api(tmp_path / "later.db", path)
+        await write(other, "new", "last")
+        with pytest.raises(StorageError, match=REFUSAL):
+            await journal.head()
+
+
+@pytest.mark.parametrize("restore", [replace, overwrite])
+async def test_a_reader_refuses_another_file_with_the_same_last_event(path, tmp_path, restore):
+    shutil.copy(path, tmp_path / "later.db")
+    async with with_kept_time(path) as journal, with_kept_time(tmp_path / "later.db") as other:
+        await write(journal, "lost", "last")
+        await write(other, "new", "last")
+    async with Journal.open(path, read_only=True) as reader:
+        restore(tmp_path / "later.db", path)
+        with pytest.raises(StorageError, match=REFUSAL):
+            await reader.head()
+
+
+@pytest.mark.parametrize("statement", ["VACUUM", "CREATE INDEX mine ON stream (kind)", "CREATE TABLE mine (a)"])
+async def test_maintenance_removals_and_a_new_format_are_no_restore(path, statement, caplog):
+    async with Journal.open(path) as journal:
+        await write(journal, "last")
+        with closing(apsw.Connection(str(path))) as connection:
+            connection.execute(statement)
+        async with Journal.open(path) as other:
+            await other.delete_stream("last")
+            head = await other.head()
+        await persist(journal)
+        assert await journal.head() == head + 1
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_a_forgotten_session_is_logged_once_if_a_restore_is_possible(path, tmp_path, is_restored, caplog):
+    async with Journal.open(path) as journal:
+        if is_restored:
+            copy_with_backup_api(shutil.copy(path, tmp_path / "same.db"), path)
+        for _ in range(SESSIONS_MAX):
+            await count_of(path, after_adding=1)
+        assert await journal.head() == await journal.head() == 3 + SESSIONS_MAX
+    assert caplog.text.count("no longer knows the writer of position 3") == is_restored
+
+
+async def test_stored_sessions_are_read_and_continued(path):
+    with closing(connected(path, VFS_NAME)) as connection:
+        connection.execute((Path(__file__).parents[3] / "data/stored/sqlite-sessions-1.sql").read_text())
+        await count_of(path, after_adding=1)
+        sessions = connection.execute(SESSIONS).get
+    assert [session_at(sessions, position).after for position in (1, 2, 3, 4)] == [0, 1, 1, 3]
+    assert session_at(sessions, 3) == (1, 473110385, 16)

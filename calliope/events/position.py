@@ -66,6 +66,10 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
         )
 
 
+class LocalPosition(Position):
+    """A position that never leaves its open journal, so it needs no bookmark. A read after one returns another."""
+
+
 def _register_with_yaml() -> None:
     """Let YAML write a position as its number. `add_representer` would detach a dumper from its parent's table."""
     for module, names in _YAML_WRITERS.items():

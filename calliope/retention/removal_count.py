@@ -4,6 +4,7 @@ An expected version does not reveal that a stream was deleted and has reached th
 """
 
 import math
+from typing import NamedTuple
 
 import anyio
 
@@ -12,9 +13,19 @@ from calliope.flow.clock import LOOP_CLOCK
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import last_record, version_of
 from calliope.stores.protocol import EventStore
+from calliope.stores.record import Selection
 
 LOOK_SECONDS = 1.0
-"""How long a removal by another process can stay unnoticed."""
+"""How long a removal by another process can stay uncounted."""
+
+
+class _Last(NamedTuple):
+    """A change of the ledger. No other change follows it up to the position `through`."""
+
+    setbacks: int
+    through: int = 0
+    version: int = 0
+    bookmark: Bookmark = Bookmark(0)
 
 
 class RemovalCount:
@@ -29,7 +40,7 @@ class RemovalCount:
         self._store = store
         self._valid_until = -math.inf
         self._expirations = 0
-        self._last, self._last_at = Bookmark(0), (0, 0)
+        self._last = _Last(0)
         self._reading = anyio.Lock(fast_acquire=True)
 
     async def current(self) -> int:
@@ -44,15 +55,33 @@ class RemovalCount:
                         self._valid_until = began + LOOK_SECONDS
         return self.known
 
-    async def last(self) -> Bookmark:
-        """Return the bookmark of the last counted change; its number is 0 if there is none."""
-        if (at := (await self.current(), len(self._store.tail.setbacks))) != self._last_at:
-            found = await last_record(self._store, LEDGER_ID)
-            self._last = Bookmark(0) if found is None else Bookmark(found.position, stamp=stamp_of(found))
-            self._last_at = at
-        return self._last
+    async def last(self, through: int, setbacks: int) -> Bookmark:
+        """Return the bookmark of the last change up to a position, or of a later one; its number is 0 without any.
+
+        `setbacks` is their number before the caller read that position.
+        """
+        last = self._last if self._last.setbacks == setbacks else _Last(setbacks)
+        if through > last.through:
+            if self._may_have_changed(last.through, through):
+                last = await self._refreshed(last)
+            self._last = last._replace(through=through)
+        return last.bookmark
 
     def expire(self) -> None:
         """Read the count again at the next call, because this process has removed something."""
         self._expirations += 1
         self._valid_until = -math.inf
+
+    def _may_have_changed(self, after: int, through: int) -> bool:
+        """Return False if the tail has a record of another stream for each of these positions."""
+        tail = self._store.tail
+        if tail.position < through or not tail.covers(after):
+            return True
+        return sum([each.stream_id != LEDGER_ID for each in tail.after(after, Selection())]) < tail.position - after
+
+    async def _refreshed(self, last: _Last) -> _Last:
+        if await version_of(self._store, LEDGER_ID) == last.version:
+            return last
+        if (found := await last_record(self._store, LEDGER_ID)) is None:
+            return _Last(last.setbacks)
+        return last._replace(version=found.sequence_number, bookmark=Bookmark(found.position, stamp=stamp_of(found)))

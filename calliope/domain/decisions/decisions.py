@@ -18,6 +18,7 @@ from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
 from calliope.domain.errors import ConflictError
 from calliope.errors import CalliopeError, ConditionFailedError, EventsRemovedError, UnreadableEventError, shortened
 from calliope.events.codec import UntypedEvent, event_classes
+from calliope.events.position import LocalPosition
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.runtime.tracing import span
@@ -139,7 +140,8 @@ class Decisions(Generic[State, Command, Event]):
         instruction: Instruction,
         ticket: Ticket,
     ) -> Decided[Event]:
-        state, position, conflicts = self._decider.new_state(), 0, 0
+        state, conflicts = self._decider.new_state(), 0
+        position: int = LocalPosition(0)  # a bookmark can cost a round trip
         setbacks = self._journal.store.tail.setbacks
         while True:
             try:

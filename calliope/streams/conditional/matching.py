@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from calliope.errors import ConditionFailedError, EventsRemovedError
 from calliope.events.bookmark import Bookmark
-from calliope.events.position import Position
+from calliope.events.position import LocalPosition, Position
 from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.codecs import Codecs
@@ -46,7 +46,7 @@ class Matcher:
         reader: reads the journal and its archive.
         codecs: the codecs of the journal.
         is_same_event: returns whether the journal has or had the event of a bookmark.
-        last_removal: returns the bookmark of the newest record of a removal.
+        last_removal: see `bookmark_of_removals`.
 
     Attributes:
         untagged: finds the events that lack declared tags.
@@ -59,7 +59,7 @@ class Matcher:
         reader: WholeJournal,
         codecs: Codecs,
         is_same_event: Callable[[Bookmark], Awaitable[bool]],
-        last_removal: Callable[[], Awaitable[Bookmark]],
+        last_removal: Callable[[int, int], Awaitable[Bookmark]],
     ) -> None:
         self._id = token_bytes(8)  # differs for each opening of a journal
         self._is_same_event = is_same_event
@@ -87,16 +87,18 @@ class Matcher:
         found = await decoded(decoder, records)
         self.spelling.note_read(queries, found)
         self.spelling.check_read(queries, found, self._reader.tail)
-        if found:
+        if is_local := isinstance(after, LocalPosition):
+            bookmark = Bookmark(through)
+        elif found:
             bookmark = await bookmark_of(self._reader, found[-1].position, found[-1])
         else:
             bookmark = _bookmark_in(after, selections)
         if 0 < bookmark.number < through and not bookmark.is_bare:
             # A restore that takes back a removal can bring back matching events before the last one.
-            removal = await self._last_removal()
-            bookmark = removal if bookmark.number < removal.number <= through else bookmark
+            removal = await self._last_removal(through, setbacks)
+            bookmark = removal if bookmark.number < removal.number and not removal.is_bare else bookmark
         asked = tuple([(each.tags, each.types) for each in selections])
-        position = Position(through, bookmark, asked, self._id, setbacks)
+        position = (LocalPosition if is_local else Position)(through, bookmark, asked, self._id, setbacks)
         return Seen(found, position, through >= head, Condition(*queries, after=position))
 
     async def checked_start(self, queries: Sequence[Query], after: int) -> tuple[int, int]:

@@ -15,8 +15,9 @@ import pytest
 
 from calliope import Condition, ConditionFailedError, Journal, Query, UntypedEvent
 from calliope.copying import back_up, restore
-from calliope.domain import JournalOffsets
+from calliope.domain import Decider, Decisions, JournalOffsets
 from calliope.events.position import Position
+from calliope.streams.conditional.matching import Matcher
 from crdts import GCounter, LWWRegister, ORSet
 
 SEVEN = Position(7, (5, 1, 2))
@@ -114,3 +115,49 @@ async def test_a_bookmark_notices_a_restore_that_brings_back_a_deleted_stream(tm
     async with Journal.open(tmp_path / "restored.db") as journal:
         with pytest.raises(ConditionFailedError):
             await journal.event_stream("ben", UntypedEvent).persist(booked, unless=changed)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("then", ["nothing", "an own write", "a removal during the read"])
+async def test_a_bookmark_includes_what_another_process_has_just_deleted(tmp_path, monkeypatch, then):
+    monkeypatch.setattr("calliope.retention.removal_count.LOOK_SECONDS", 1e9)
+    query, booked, matches = Query(tags="seat"), UntypedEvent("Booked", 1), Matcher.matches
+
+    async def overtaken(*arguments):
+        found = await matches(*arguments)
+        await other.delete_stream("news")
+        return found
+
+    async with Journal.open(tmp_path / "shop.db") as journal, Journal.open(tmp_path / "shop.db") as other:
+        for stream_id, tag in [("ada", "seat"), ("prices", "seat"), ("news", "news")]:
+            await journal.event_stream(stream_id, UntypedEvent).persist(booked, tags=tag)
+        await back_up(str(tmp_path / "shop.db"), tmp_path / "monday")
+        await journal.read(query, event_type=UntypedEvent)
+        await other.delete_stream("ada")
+        with monkeypatch.context() as patch:
+            if then == "an own write":
+                await journal.event_stream("news", UntypedEvent).persist(booked)
+            elif then == "a removal during the read":
+                patch.setattr(Matcher, "matches", overtaken)
+            changed = Condition(query, after=(await journal.read(query, event_type=UntypedEvent)).bookmark)
+        await journal.event_stream("ben", UntypedEvent).persist(booked, unless=changed)
+    await restore(tmp_path / "monday", str(tmp_path / "restored.db"))
+    async with Journal.open(tmp_path / "restored.db") as journal:
+        with pytest.raises(ConditionFailedError):
+            await journal.event_stream("ben", UntypedEvent).persist(booked, unless=changed)
+
+
+@pytest.mark.anyio
+async def test_a_lone_writer_and_decisions_do_not_ask_for_removals(tmp_path, monkeypatch):
+    query, booked = Query(tags="seat"), UntypedEvent("Booked", 1)
+    async with Journal.open(tmp_path / "shop.db") as journal, Journal.open(tmp_path / "shop.db") as other:
+        stream = journal.event_stream("ada", UntypedEvent)
+        await stream.persist(booked, tags="seat")
+        for _ in range(3):
+            await stream.persist(booked)
+            assert (await journal.read(query, event_type=UntypedEvent)).events == [booked]
+            monkeypatch.setattr("calliope.retention.removal_count.version_of", None)
+        await other.event_stream("news", UntypedEvent).persist(booked)
+        decider = Decider(initial=0, decide=lambda command, state: [booked], evolve=lambda state, event: state)
+        decisions = Decisions(journal, decider, UntypedEvent, reads=lambda command: query, stream=lambda command: "ben")
+        assert (await decisions.execute(None)).position == 6

@@ -5,6 +5,7 @@ from functools import partial
 
 import msgspec
 
+from calliope.copying.copied_reports import without_lost_erasures
 from calliope.copying.errors import CopyDiffersError
 from calliope.copying.place import NOTE_ID
 from calliope.runtime.submitting import submitted_in_order
@@ -79,7 +80,7 @@ class SnapshotCopier:
         if snapshot.payload is None:
             self.left_out += 1
             return
-        self._batch.append(snapshot)
+        self._batch.append(await without_lost_erasures(snapshot, self._source) if self._of_streams_only else snapshot)
         self._byte_count += len(snapshot.payload)
         if self._byte_count >= BATCH_BYTES:
             await self._save()

@@ -14,6 +14,7 @@ from calliope.retention.stream_ends import last_removed
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.memory import MemoryStore
 from calliope.stores.protocol import EventStore, head_of
+from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.record import StoredRecord, encode_plain
 from calliope.stores.restoring import KeptRequest, RestorableStore, fits_step, position_step
 
@@ -50,7 +51,12 @@ class ExactCopy:
         self._target = target
 
     async def prepare(self) -> None:
-        """Clean up after a copy that was killed."""
+        """Refuse a source whose snapshots may include lost events. Clean up after a copy that was killed."""
+        store = self._source.wrapped
+        while isinstance(store, ReadOnlyStore):
+            store = store.wrapped
+        if check := getattr(store, "check_snapshots", None):  # only NATS can lose events and keep their snapshots
+            await check()
         if self._target.journal_id == self._source.journal_id:
             await self._target.restore(())
 

@@ -27,6 +27,7 @@ from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.history import NatsHistory
 from calliope.stores.nats.log import Raw
+from calliope.stores.nats.mark import NatsMark
 from calliope.stores.nats.message import MessageRows, position_of, sequence_of
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StoredRecord
@@ -72,8 +73,10 @@ class Arrivals:
         subjects: the subjects of the journal.
         reading: tells whether a reader waits.
         say: notifies other processes that there is something new.
+        mark: detects losses that have spared the notes.
 
     Attributes:
+        mark: as given.
         rows: converts messages to records.
         sequence: the sequence number of the last published message.
         position: the position of the last published event.
@@ -88,7 +91,9 @@ class Arrivals:
         subjects: NatsSubjects,
         reading: Reading,
         say: Callable[[], None],
+        mark: NatsMark,
     ) -> None:
+        self.mark = mark
         self.rows = MessageRows()
         self.sequence = 0
         self.position = 0
@@ -151,8 +156,8 @@ class Arrivals:
             await self._look_once()
 
     def is_as_after(self, setbacks: int) -> bool:
-        """Return whether the server is known to have had exactly so many setbacks."""
-        return setbacks == self.setbacks and not self._is_unsure
+        """Return whether the server is known to have had exactly so many setbacks, and may be written."""
+        return setbacks == self.setbacks and not self._is_unsure and self.mark.is_clear
 
     async def make_sure(self) -> None:
         """Return when a new connection was checked for lost messages."""
@@ -163,8 +168,13 @@ class Arrivals:
                         await self._compare()
 
     async def check_setbacks(self, known: int | None) -> None:
-        """Raise `SetbackError` if the server has had more setbacks than a writer knows."""
+        """Raise `SetbackError` if the server has had more setbacks than a writer knows.
+
+        Raises:
+            CorruptJournalError: it has lost events, but not their notes.
+        """
         await self.make_sure()
+        await self.mark.check_writable()
         if known not in (None, self.setbacks):
             raise SetbackError(REFUSED)
 
@@ -234,6 +244,7 @@ class Arrivals:
             max([self.sequence, *self._arrived]),
         )
         self.setbacks += 1
+        self.mark.note_setback()
         self.sequence, self.position = sequence, position
         self._arrived = {}
         self._log.removed.forget()

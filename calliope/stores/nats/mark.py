@@ -9,9 +9,14 @@ anything as the end of the journal.
 The note contains only what the server has just reported, and is published once, on the same connection: if it were
 repeated after a restart, it could name lost messages. Messages that were acknowledged in the last `MARK_SECONDS` before
 a crash are not covered.
+
+An operator accepts a loss by purging the note, and can then read what is left. But snapshots, such as offsets, are in
+another stream, and those of lost events would pass for those of new ones. So the note has a second copy, the *witness*.
+While that shows a loss, a journal with snapshots can only be read, for example by a renumbered copy.
 """
 
 import asyncio
+import logging
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -24,7 +29,10 @@ from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.stream_info import StreamState
+from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.retry import Pauses
+
+_logger = logging.getLogger(__name__)
 
 MARK_SECONDS = 0.2
 """How soon after an acknowledgement the note is written."""
@@ -76,23 +84,57 @@ class NatsMark:
         connection: the connection to the servers.
         logs: the covered streams: the journal's events and the replica's log. Their `confirm` is set.
         notes: the stream that contains the note.
-        subject: the note's subject.
+        subjects: the subjects of the journal.
     """
 
     def __init__(
-        self, thread: NatsThread, connection: NatsConnection, logs: tuple[NatsLog, ...], notes: NatsLog, subject: str
+        self,
+        thread: NatsThread,
+        connection: NatsConnection,
+        logs: tuple[NatsLog, ...],
+        notes: NatsLog,
+        subjects: NatsSubjects,
     ) -> None:
         self._thread = thread
         self._connection = connection
         self._logs = logs
         self._notes = notes
-        self._subject = subject
+        self._subjects = subjects
         self._checking = asyncio.Lock()
-        self._checked = 0
+        self._setbacks = 0
+        self._checked = (0, 0)
+        self._has_accepted_loss = False
         self._losses: dict[str, CorruptJournalError] = {}
         self._due: asyncio.TimerHandle | None = None
         for log in logs:
             log.confirm = partial(self._confirm, log.stream)
+
+    @property
+    def is_clear(self) -> bool:
+        """Whether `check_writable` is known to pass."""
+        return not (self._needs_check or self._has_accepted_loss)
+
+    @property
+    def _needs_check(self) -> bool:
+        return self._checked != (self._connection.number, self._setbacks) or bool(self._losses)  # may be accepted now
+
+    def note_setback(self) -> None:
+        """Compare the note again, because a restore of a stream ends no connection."""
+        self._setbacks += 1
+
+    async def check_snapshots(self) -> None:
+        """Raise `CorruptJournalError` if snapshots may include lost events."""
+        await self._logs[0].confirm()
+        if self._has_accepted_loss and await self._has_snapshots() and await self._is_witnessed():
+            raise CorruptJournalError(self._outdated_snapshots())
+
+    async def check_writable(self) -> None:
+        """Do what `check_snapshots` does. Then forget an accepted loss, because later snapshots are valid."""
+        if not self.is_clear:
+            await self.check_snapshots()
+            if self._has_accepted_loss:
+                await self._notes.purge(self._subjects.witness, doing="to accept a loss")
+                self._has_accepted_loss = False
 
     def acknowledged(self) -> None:
         """Schedule a note, because messages were acknowledged."""
@@ -113,28 +155,47 @@ class NatsMark:
         Raises:
             CorruptJournalError: messages are missing.
         """
-        if self._checked != self._connection.number or self._losses:
+        if self._needs_check:
             async with self._checking:
-                if self._checked != self._connection.number or self._losses:  # the user may have accepted a loss
-                    number = self._connection.number
-                    self._losses = await self._found()
-                    self._checked = number
+                if self._needs_check:
+                    checked = self._connection.number, self._setbacks
+                    self._losses, self._has_accepted_loss = await self._found()
+                    if self._has_accepted_loss and await self._has_snapshots():
+                        _logger.warning("%s", self._outdated_snapshots())  # for programs that only read
+                    self._checked = checked
         if stream in self._losses:
             raise copy(self._losses[stream])
 
-    async def _found(self) -> dict[str, CorruptJournalError]:
-        """Return the loss of each stream with a loss. A server of a cluster that reports too little is asked again."""
+    async def _found(self) -> tuple[dict[str, CorruptJournalError], bool]:
+        """Return the loss of each stream with a loss, and whether only the witness shows a loss of events.
+
+        A server of a cluster that reports too little is asked again.
+        """
         pauses = Pauses(BEHIND_SECONDS if self._notes.is_replicated else 0.0)
         while True:
-            noted = await self._noted()
+            noted = await self._noted(self._subjects.mark)
             losses = {log.stream: loss for log in self._logs if (loss := await self._loss(log, noted)) is not None}
-            if not losses or pauses.over:
-                return losses
+            is_accepted = self._logs[0].stream not in losses and await self._is_witnessed()
+            if not (losses or is_accepted) or pauses.over:
+                return losses, is_accepted
             await pauses.pause()
 
-    async def _noted(self) -> dict[str, Place]:
+    async def _is_witnessed(self) -> bool:
+        return await self._loss(self._logs[0], await self._noted(self._subjects.witness)) is not None
+
+    async def _has_snapshots(self) -> bool:
+        return await self._notes.last(self._subjects.snapshots.all) is not None
+
+    def _outdated_snapshots(self) -> str:
+        return (
+            f"{self._connection.address.shown} has lost events that its offsets, snapshots and reports of erasures may"
+            " still include. So it can only be read, and states from snapshots may be wrong. Make a new journal with"
+            " `calliope copy --renumber`, and use that, or restore a backup of all three streams"
+        )
+
+    async def _noted(self, subject: str) -> dict[str, Place]:
         with suppress(CorruptJournalError, msgspec.DecodeError):  # the next note replaces a damaged one
-            raw = await self._notes.last(self._subject)
+            raw = await self._notes.last(subject)
             return {} if raw is None else _decode(raw.data)
         return {}
 
@@ -148,9 +209,8 @@ class NatsMark:
             f" {log.stream!r} was number {place.sequence}, stored at {place.time}; now it is {now}. When a NATS server"
             " starts and finds a damaged message, it removes all later ones, and a power failure loses messages that"
             " were not synced. Nothing is written until you save what is left and restore a backup, or accept the loss"
-            f" with `nats stream purge {self._notes.stream} --subject={self._subject} --force`. Offsets and"
-            " snapshots then still include the lost events. So before any program writes, make a new journal with"
-            " `calliope copy --renumber`, and use that"
+            f" with `nats stream purge {self._notes.stream} --subject={self._subjects.mark} --force`. Then make a"
+            " new journal with `calliope copy --renumber`, and use that"
         )
 
     def _write_soon(self) -> None:
@@ -160,9 +220,11 @@ class NatsMark:
         self._due = None
         with suppress(CalliopeError, NoAnswerError):  # with an older note only less is detected
             number = self._connection.number
+            await self.check_writable()
             places = dict[str, Place]()
             for log in self._logs:
                 await log.confirm()
                 places[log.stream] = end_of((await log.info()).state)
-            if number == self._connection.number:
-                await self._connection.publish_unrepeated(self._subject, _encode(places))
+            for subject in (self._subjects.mark, self._subjects.witness):
+                if number == self._connection.number:
+                    await self._connection.publish_unrepeated(subject, _encode(places))

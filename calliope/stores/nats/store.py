@@ -103,8 +103,8 @@ class NatsStore(NatsReplica):
         self._connection = connection
         self._crossing: Crossing[Advance] = Crossing(thread, self._announce)
         subjects, publisher = NatsSubjects(self.address.name), Publisher(connection)
-        self._mark = NatsMark(thread, connection, (opened.events, opened.log), opened.notes, subjects.mark)
-        arrivals = Arrivals(thread, self._crossing, opened.events, subjects, self.tail, self._say)
+        self._mark = NatsMark(thread, connection, (opened.events, opened.log), opened.notes, subjects)
+        arrivals = Arrivals(thread, self._crossing, opened.events, subjects, self.tail, self._say, self._mark)
         claims = Claims(publisher, opened.events, opened.notes, subjects, arrivals.rows, self.journal_id)
         self._subjects = subjects
         self._claims = claims
@@ -253,6 +253,10 @@ class NatsStore(NatsReplica):
         """Save a snapshot durably; see `EventStore.save_snapshot`."""
         check = partial(self._arrivals.check_setbacks, self.tail.setbacks.known_to_caller())
         await self._run(lambda: self._snapshots.save(snapshot, check))
+
+    async def check_snapshots(self) -> None:
+        """Raise `CorruptJournalError` if snapshots may include lost events; see `mark.py`."""
+        await self._run(self._mark.check_snapshots, reading=True)
 
     async def load_snapshot(self, snapshot_id: str, *, through: int) -> StoredSnapshot | None:
         """Return the newest snapshot; see `EventStore.load_snapshot`."""

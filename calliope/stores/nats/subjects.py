@@ -17,6 +17,7 @@
     calliope.NAME.n.g.<level>.<number>                            which messages were removed: see `gaps.py`
     calliope.NAME.n.b.<group>.<block>                             the summary of a block: see `summaries.py`
     calliope.NAME.n.m                                             how much was acknowledged: see `mark.py`
+    calliope.NAME.n.w                                             the same, but it outlasts an accepted loss
     calliope.NAME.n.h                                             the node that holds the journal: see `lease.py`
     calliope.NAME.new                                             notifies other processes that there is something new
 
@@ -128,6 +129,7 @@ class NatsSubjects:
         summaries: the filter for all summaries of blocks.
         lease: the subject of the note about the node that holds the journal.
         mark: the subject of the note about how much was acknowledged.
+        witness: the subject of its second copy.
         events: the filter for all events.
         log: the filter for all commits of the log.
         log_of_events: the subject of commits with events.
@@ -149,6 +151,7 @@ class NatsSubjects:
         self.summaries = f"{self._notes}b.>"
         self.lease = f"{self._notes}h"
         self.mark = f"{self._notes}m"
+        self.witness = f"{self._notes}w"
         self.events = self.streams.all
         self.log_of_events = f"calliope.{name}.l.events"
         self.log_of_others = f"calliope.{name}.l.other"

@@ -80,7 +80,7 @@ async def test_no_kind_of_note_grows_when_old_events_are_removed(
     for day in range(days):
         await live_a_day(store, day, kept_days=kept)
         await summarise(store)
-    assert await notes(running, name) <= Counter(i=4 * kept, s=kept, r=1, m=1, g=2 * gaps.LEVELS, b=kept // 2 + 2)
+    assert await notes(running, name) <= Counter(i=4 * kept, s=kept, r=1, m=1, w=1, g=2 * gaps.LEVELS, b=kept // 2 + 2)
     assert (await asked(running, f"STREAM.INFO.{name}"))["state"]["messages"] == 4 * kept + 1
     assert len(await everything(store, LEFT)) == len(await backwards(store, LEFT)) == 4 * kept + 1
 

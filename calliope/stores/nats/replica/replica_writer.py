@@ -235,6 +235,8 @@ class NatsReplicaWriter:
         commit = self._commit_of(staged)
         if commit is None:
             return True
+        if not self._arrivals.mark.is_clear:
+            self._thread.run(self._arrivals.mark.check_writable())
         self._in_doubt = True
         stored = self._thread.run(self._stored(commit, pauses))
         if stored is None:

@@ -97,6 +97,18 @@ Published = tuple[str, bytes, dict[str, str] | None]
 """Subject, payload and headers of a message."""
 
 
+class _Client(Client):
+    """Drops unsent data when it closes.
+
+    nats-py would send them first. On a broken connection that fails, and it then neither ends its tasks nor reports
+    the disconnection.
+    """
+
+    async def _close(self, *args: Any, **options: Any) -> None:
+        self._pending, self._pending_data_size = [], 0
+        await super()._close(*args, **options)
+
+
 class NatsConnection:
     """Sends requests to servers. Use it in one asyncio event loop.
 
@@ -365,7 +377,7 @@ class NatsConnection:
                 await client.close()
 
     async def _new_client(self, pauses: Pauses) -> Client:
-        address, client = self.address, Client()
+        address, client = self.address, _Client()
         self._last_error = ""
         who: dict[str, Any] = {"user": address.user, "password": address.password, "token": address.token}
         if address.credentials is not None:

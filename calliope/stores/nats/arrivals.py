@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
 
-from calliope.errors import CalliopeError, CorruptJournalError
+from calliope.errors import CalliopeError, CorruptJournalError, StorageError
 from calliope.runtime.setbacks import REFUSED, SetbackError
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
@@ -101,7 +101,8 @@ class Arrivals:
         self._history = NatsHistory(log, self.rows)
         self._compared = 0  # the number of the connection that was checked
         self._last_compared = 0  # the last message that was published at that check
-        self._comparing, self._making_sure = asyncio.Lock(), asyncio.Lock()
+        self._failure: Exception | None = None  # of the last comparison
+        self._comparing = asyncio.Lock()
         self._reading = reading
         self._say = say
         self._thread = thread
@@ -157,24 +158,30 @@ class Arrivals:
 
     def is_as_after(self, setbacks: int) -> bool:
         """Return whether the server is known to have had exactly so many setbacks, and may be written."""
-        return setbacks == self.setbacks and not self._is_unsure and self.mark.is_clear
+        return setbacks == self.setbacks and self._is_checked and self.mark.is_clear
 
     async def make_sure(self) -> None:
-        """Return when a new connection was checked for lost messages."""
-        if self._is_unsure:
-            async with self._making_sure:
-                if self._is_unsure:
-                    with suppress(CalliopeError, NoAnswerError):  # the next read or write raises the same error
-                        await self._compare()
+        """Return when a new connection was checked for lost messages, or raise the error of that check."""
+        while not self._is_checked:
+            earlier = self._failure
+            async with self._comparing:
+                if self._failure is not None and self._failure is not earlier:
+                    raise self._failure  # otherwise each waiting caller would take the whole time again
+                if not self._is_checked:
+                    await self._compare()
 
     async def check_setbacks(self, known: int | None) -> None:
         """Raise `SetbackError` if the server has had more setbacks than a writer knows.
 
         Raises:
             CorruptJournalError: it has lost events, but not their notes.
+            StorageError: it cannot be checked now.
         """
-        await self.make_sure()
-        await self.mark.check_writable()
+        try:
+            await self.make_sure()
+            await self.mark.check_writable()
+        except NoAnswerError as error:  # its `was_sent` is not about the caller's message
+            raise StorageError(f"cannot check the server for lost events: {error}") from error
         if known not in (None, self.setbacks):
             raise SetbackError(REFUSED)
 
@@ -190,6 +197,11 @@ class Arrivals:
     def _is_unsure(self) -> bool:
         """Whether the server may have lost messages: there is a new connection, or a sign of a restore."""
         return self._compared != self._log.connection.number
+
+    @property
+    def _is_checked(self) -> bool:
+        """Whether writers may rely on `setbacks`. Unlike publication, they wait after a failed comparison too."""
+        return self._failure is None and not self._is_unsure
 
     @property
     def _source(self) -> tuple[int, int]:
@@ -313,7 +325,8 @@ class Arrivals:
     async def _look_once(self) -> None:
         try:
             if is_compared := self._is_unsure:
-                await self._compare()
+                async with self._comparing:
+                    await self._compare()
             source = self._source
             last, is_changed = await self._history.last_and_is_changed()
             if is_changed and not is_compared:  # a removed last message looks the same each time
@@ -331,20 +344,22 @@ class Arrivals:
         self._publish()
 
     async def _compare(self) -> int:
-        """Go back if the server has lost messages; return the sequence number of its last message."""
+        """Go back if the server has lost messages; return the number of its last message. Hold `_comparing`."""
         try:
-            async with self._comparing:
-                for sequence, records in self._arrived.items():  # acknowledged, so their loss counts too
-                    self._history.add(sequence, records)
-                last, stayed = await self._history.compare(max([self.sequence, *self._arrived]))
-                if stayed is not None:
-                    stayed = min(stayed, self.sequence)
-                    self._go_back(stayed, await self._last_position_of(stayed))
-                self._last_compared = self.sequence
-                return last
-        finally:  # also after an error, because callers wait for the publication
-            self._compared = self._log.connection.number
+            for sequence, records in self._arrived.items():  # acknowledged, so their loss counts too
+                self._history.add(sequence, records)
+            last, stayed = await self._history.compare(max([self.sequence, *self._arrived]))
+            if stayed is not None:
+                stayed = min(stayed, self.sequence)
+                self._go_back(stayed, await self._last_position_of(stayed))
+        except Exception as error:  # publication continues, because callers with stored messages wait for it
+            self._compared, self._failure = self._log.connection.number, error
+            raise
+        finally:
             self._advance_soon()
+        self._compared, self._failure = self._history.connection_number, None
+        self._last_compared = self.sequence
+        return last
 
     async def _last_position_of(self, sequence: int) -> int:
         """Return where a message ends. Views save the head, so it must be the one that other processes find."""
@@ -372,6 +387,7 @@ class Arrivals:
         """Look for messages of other processes, and for lost messages, again and again."""
         while True:
             with suppress(CalliopeError, NoAnswerError):  # the next read or write raises the same error
-                if await self._compare() > self.sequence:
-                    self.look()
+                async with self._comparing:
+                    if await self._compare() > self.sequence:
+                        self.look()
             await asyncio.sleep(LOOK_SECONDS)

@@ -66,6 +66,11 @@ class NatsHistory:
         self._since: dict[int, Content] = {}
         self._source = (0, "")
 
+    @property
+    def connection_number(self) -> int:
+        """The connection on which the last comparison began. It says nothing about a later one."""
+        return self._source[0]
+
     def add(self, sequence: int, records: list[StoredRecord]) -> None:
         """Remember the content of a message."""
         if len(self._since) < MESSAGES_MAX:

@@ -243,7 +243,7 @@ class _StreamLane:
         end = self._end
         if end is None or not end.sequence or any(pending.request.event_id is not None for pending in self._arrived):
             return None
-        if not self._writer.arrivals.is_as_after(self._setbacks):
+        if not (self._writer.log.connection.is_connected and self._writer.arrivals.is_as_after(self._setbacks)):
             return None
         composition, chosen, others = self._composed(self._arrived, end)
         if not chosen or not composition.is_one_message:
@@ -284,7 +284,7 @@ class _StreamLane:
         pauses = Pauses(self._writer.address.timeout_seconds)
         try:
             if tried is not None and self._end is not None:
-                left = await self._finished(tried, left, [], self._end, pauses)
+                left = await self._finished(tried, left, [], self._end, pauses, was_sent=True)
             while left:
                 left = await self._round(left, pauses)
         except Exception as error:
@@ -328,13 +328,22 @@ class _StreamLane:
             await self._pause(pauses)
 
     async def _finished(
-        self, composition: Composition, chosen: list[Pending], others: list[Pending], end: End, pauses: Pauses
+        self,
+        composition: Composition,
+        chosen: list[Pending],
+        others: list[Pending],
+        end: End,
+        pauses: Pauses,
+        *,
+        was_sent: bool = False,
     ) -> list[Pending]:
         """Publish a message; return the requests that still must be written."""
         try:
             sequence = await self._published(composition, end, pauses)
         except Exception as error:
             self._end = None
+            if was_sent and isinstance(error, NoAnswerError):  # it knows nothing of the attempt on the fast path
+                error.was_sent = True
             for pending in chosen:
                 self._fail(pending, error)
             return others

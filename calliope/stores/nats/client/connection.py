@@ -140,6 +140,11 @@ class NatsConnection:
         self._closed = False
         self._tasks: set[asyncio.Task[None]] = set()
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether a message would be sent at once."""
+        return self._client is not None and self._client.is_connected
+
     async def open(self) -> None:
         """Connect.
 

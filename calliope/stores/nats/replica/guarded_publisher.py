@@ -38,7 +38,7 @@ class GuardedPublisher(Publisher):
         self._window = publisher._window  # noqa: SLF001 - a member of the base class
         self._commits = commits
         self._seen_on, self._seen_at = 0, 0.0
-        self._checking = asyncio.Lock()
+        self._checking: asyncio.Event | None = None
 
     def rely_on(self, commit: StoredCommit, connection_number: int) -> None:
         """Take a commit as the basis. It was just read or written, on that connection or a later one."""
@@ -47,21 +47,29 @@ class GuardedPublisher(Publisher):
     async def check(self) -> None:
         """Raise `SetbackError` if the server has lost the basis."""
         asked_at = time.monotonic()
-        pauses = Pauses(self.connection.address.timeout_seconds)
-        async with self._checking:
-            basis, number = self.basis, self.connection.number
-            if number == self._seen_on and asked_at - self._seen_at < TRUST_SECONDS:
-                return
-            if pauses.over:  # otherwise each waiting message would take the whole time again
+        while self.connection.number != self._seen_on or asked_at - self._seen_at >= TRUST_SECONDS:
+            # Otherwise each waiting message would take the whole time again.
+            if time.monotonic() - asked_at >= self.connection.address.timeout_seconds:
                 raise NoAnswerError("the replica's log cannot be read", was_sent=True)
-            try:
-                _, is_lost = await self._commits.head_after(basis)
-            except NoAnswerError as error:  # an earlier attempt may have sent the message
-                raise NoAnswerError(str(error), was_sent=True) from error
-            if is_lost:
-                raise SetbackError(REFUSED)
-            if basis is self.basis:
-                self.rely_on(basis, number)
+            if self._checking is None:
+                await self._look_for_basis()
+                return
+            await self._checking.wait()  # a lock frees one message per turn of the loop, so each would be sent alone
+
+    async def _look_for_basis(self) -> None:
+        basis, number = self.basis, self.connection.number
+        self._checking = done = asyncio.Event()
+        try:
+            _, is_lost = await self._commits.head_after(basis)
+        except NoAnswerError as error:  # an earlier attempt may have sent the message
+            raise NoAnswerError(str(error), was_sent=True) from error
+        finally:
+            self._checking = None
+            done.set()
+        if is_lost:
+            raise SetbackError(REFUSED)
+        if basis is self.basis:
+            self.rely_on(basis, number)
 
     async def _publish(
         self, messages: Sequence[tuple[str, bytes, dict[str, str]]], pauses: Pauses | None, check: Check | None

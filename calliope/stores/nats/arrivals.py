@@ -170,16 +170,17 @@ class Arrivals:
                 if not self._is_checked:
                     await self._compare()
 
-    async def check_setbacks(self, known: int | None) -> None:
+    async def check_setbacks(self, known: int | None, *, writes: bool = True) -> None:
         """Raise `SetbackError` if the server has had more setbacks than a writer knows.
 
         Raises:
-            CorruptJournalError: it has lost events, but not their notes.
+            CorruptJournalError: it has lost events but not their notes, and the caller `writes`.
             StorageError: it cannot be checked now.
         """
         try:
             await self.make_sure()
-            await self.mark.check_writable()
+            if writes:
+                await self.mark.check_writable()
         except NoAnswerError as error:  # its `was_sent` is not about the caller's message
             raise StorageError(f"cannot check the server for lost events: {error}") from error
         if known not in (None, self.setbacks):

@@ -447,7 +447,7 @@ class _StreamLane:
     async def _refuse(self, pending: Pending, end: End) -> None:
         request = pending.request
         try:
-            await self._writer.arrivals.check_setbacks(pending.setbacks)
+            await self._writer.arrivals.check_setbacks(pending.setbacks, writes=False)  # copies look up ids this way
             if request.event_id is not None and request.kind == "plain":
                 records = await self._writer.claims.find(request.stream_id, request.event_id)
                 if records is not None:

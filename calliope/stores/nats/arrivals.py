@@ -140,7 +140,7 @@ class Arrivals:
             self._advance_soon()
 
     async def published(self, sequence: int) -> None:
-        """Return when everything up to a message is published, or is being published."""
+        """Return when everything up to a message is published or is being published, or at a setback."""
         if sequence > self.sequence:
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._awaiting.append((sequence, turn))
@@ -265,6 +265,10 @@ class Arrivals:
         waiting, self._waiting = self._waiting, []
         for _, call in waiting:
             self._crossing.finish(call)
+        awaiting, self._awaiting = self._awaiting, []
+        for _, turn in awaiting:
+            if not turn.done():
+                turn.set_result(None)
 
     def _wake(self) -> None:
         if self._waiting:

@@ -65,3 +65,16 @@ async def test_a_connection_that_breaks_with_unsent_data_leaves_no_task(url, mon
                 await task
     await connection.close()
     assert all(task.done() for task in tasks)
+
+
+async def test_a_wait_for_a_lost_message_ends_at_the_setback(url):
+    async with Journal.open(url) as journal:
+        arrivals = journal.store._arrivals
+
+        async def lose():
+            asyncio.get_running_loop().call_soon(arrivals._go_back, 0, 0)
+            async with asyncio.timeout(10):
+                await arrivals.published(5)
+
+        await journal.store._run(lose)
+        assert journal.store.tail.setbacks == [0]

@@ -20,13 +20,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
 
-from calliope.errors import CalliopeError, CorruptJournalError
+from calliope.errors import CalliopeError, CorruptJournalError, StorageError
 from calliope.runtime.setbacks import REFUSED, SetbackError
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.history import NatsHistory
 from calliope.stores.nats.log import Raw
+from calliope.stores.nats.mark import NatsMark
 from calliope.stores.nats.message import MessageRows, position_of, sequence_of
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StoredRecord
@@ -72,8 +73,10 @@ class Arrivals:
         subjects: the subjects of the journal.
         reading: tells whether a reader waits.
         say: notifies other processes that there is something new.
+        mark: detects losses that have spared the notes.
 
     Attributes:
+        mark: as given.
         rows: converts messages to records.
         sequence: the sequence number of the last published message.
         position: the position of the last published event.
@@ -88,7 +91,9 @@ class Arrivals:
         subjects: NatsSubjects,
         reading: Reading,
         say: Callable[[], None],
+        mark: NatsMark,
     ) -> None:
+        self.mark = mark
         self.rows = MessageRows()
         self.sequence = 0
         self.position = 0
@@ -96,7 +101,8 @@ class Arrivals:
         self._history = NatsHistory(log, self.rows)
         self._compared = 0  # the number of the connection that was checked
         self._last_compared = 0  # the last message that was published at that check
-        self._comparing, self._making_sure = asyncio.Lock(), asyncio.Lock()
+        self._failure: Exception | None = None  # of the last comparison
+        self._comparing = asyncio.Lock()
         self._reading = reading
         self._say = say
         self._thread = thread
@@ -134,7 +140,7 @@ class Arrivals:
             self._advance_soon()
 
     async def published(self, sequence: int) -> None:
-        """Return when everything up to a message is published, or is being published."""
+        """Return when everything up to a message is published or is being published, or at a setback."""
         if sequence > self.sequence:
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._awaiting.append((sequence, turn))
@@ -151,20 +157,32 @@ class Arrivals:
             await self._look_once()
 
     def is_as_after(self, setbacks: int) -> bool:
-        """Return whether the server is known to have had exactly so many setbacks."""
-        return setbacks == self.setbacks and not self._is_unsure
+        """Return whether the server is known to have had exactly so many setbacks, and may be written."""
+        return setbacks == self.setbacks and self._is_checked and self.mark.is_clear
 
     async def make_sure(self) -> None:
-        """Return when a new connection was checked for lost messages."""
-        if self._is_unsure:
-            async with self._making_sure:
-                if self._is_unsure:
-                    with suppress(CalliopeError, NoAnswerError):  # the next read or write raises the same error
-                        await self._compare()
+        """Return when a new connection was checked for lost messages, or raise the error of that check."""
+        while not self._is_checked:
+            earlier = self._failure
+            async with self._comparing:
+                if self._failure is not None and self._failure is not earlier:
+                    raise self._failure  # otherwise each waiting caller would take the whole time again
+                if not self._is_checked:
+                    await self._compare()
 
-    async def check_setbacks(self, known: int | None) -> None:
-        """Raise `SetbackError` if the server has had more setbacks than a writer knows."""
-        await self.make_sure()
+    async def check_setbacks(self, known: int | None, *, writes: bool = True) -> None:
+        """Raise `SetbackError` if the server has had more setbacks than a writer knows.
+
+        Raises:
+            CorruptJournalError: it has lost events but not their notes, and the caller `writes`.
+            StorageError: it cannot be checked now.
+        """
+        try:
+            await self.make_sure()
+            if writes:
+                await self.mark.check_writable()
+        except NoAnswerError as error:  # its `was_sent` is not about the caller's message
+            raise StorageError(f"cannot check the server for lost events: {error}") from error
         if known not in (None, self.setbacks):
             raise SetbackError(REFUSED)
 
@@ -180,6 +198,11 @@ class Arrivals:
     def _is_unsure(self) -> bool:
         """Whether the server may have lost messages: there is a new connection, or a sign of a restore."""
         return self._compared != self._log.connection.number
+
+    @property
+    def _is_checked(self) -> bool:
+        """Whether writers may rely on `setbacks`. Unlike publication, they wait after a failed comparison too."""
+        return self._failure is None and not self._is_unsure
 
     @property
     def _source(self) -> tuple[int, int]:
@@ -234,6 +257,7 @@ class Arrivals:
             max([self.sequence, *self._arrived]),
         )
         self.setbacks += 1
+        self.mark.note_setback()
         self.sequence, self.position = sequence, position
         self._arrived = {}
         self._log.removed.forget()
@@ -241,6 +265,10 @@ class Arrivals:
         waiting, self._waiting = self._waiting, []
         for _, call in waiting:
             self._crossing.finish(call)
+        awaiting, self._awaiting = self._awaiting, []
+        for _, turn in awaiting:
+            if not turn.done():
+                turn.set_result(None)
 
     def _wake(self) -> None:
         if self._waiting:
@@ -302,7 +330,8 @@ class Arrivals:
     async def _look_once(self) -> None:
         try:
             if is_compared := self._is_unsure:
-                await self._compare()
+                async with self._comparing:
+                    await self._compare()
             source = self._source
             last, is_changed = await self._history.last_and_is_changed()
             if is_changed and not is_compared:  # a removed last message looks the same each time
@@ -320,20 +349,22 @@ class Arrivals:
         self._publish()
 
     async def _compare(self) -> int:
-        """Go back if the server has lost messages; return the sequence number of its last message."""
+        """Go back if the server has lost messages; return the number of its last message. Hold `_comparing`."""
         try:
-            async with self._comparing:
-                for sequence, records in self._arrived.items():  # acknowledged, so their loss counts too
-                    self._history.add(sequence, records)
-                last, stayed = await self._history.compare(max([self.sequence, *self._arrived]))
-                if stayed is not None:
-                    stayed = min(stayed, self.sequence)
-                    self._go_back(stayed, await self._last_position_of(stayed))
-                self._last_compared = self.sequence
-                return last
-        finally:  # also after an error, because callers wait for the publication
-            self._compared = self._log.connection.number
+            for sequence, records in self._arrived.items():  # acknowledged, so their loss counts too
+                self._history.add(sequence, records)
+            last, stayed = await self._history.compare(max([self.sequence, *self._arrived]))
+            if stayed is not None:
+                stayed = min(stayed, self.sequence)
+                self._go_back(stayed, await self._last_position_of(stayed))
+        except Exception as error:  # publication continues, because callers with stored messages wait for it
+            self._compared, self._failure = self._log.connection.number, error
+            raise
+        finally:
             self._advance_soon()
+        self._compared, self._failure = self._history.connection_number, None
+        self._last_compared = self.sequence
+        return last
 
     async def _last_position_of(self, sequence: int) -> int:
         """Return where a message ends. Views save the head, so it must be the one that other processes find."""
@@ -361,6 +392,7 @@ class Arrivals:
         """Look for messages of other processes, and for lost messages, again and again."""
         while True:
             with suppress(CalliopeError, NoAnswerError):  # the next read or write raises the same error
-                if await self._compare() > self.sequence:
-                    self.look()
+                async with self._comparing:
+                    if await self._compare() > self.sequence:
+                        self.look()
             await asyncio.sleep(LOOK_SECONDS)

@@ -9,6 +9,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.retention.ledger import ledger_of, may_be_removed
 from calliope.retention.reader import WholeReader
 from calliope.retention.stamps import noted_stamp
+from calliope.stores.postgres.standby import head_after_standby
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.replica.log_state import is_node_log
@@ -77,6 +78,8 @@ async def is_same_event(reader: WholeReader, seen: Bookmark, title: str, restore
     """
     position = seen.number
     found, record = await _event_at(reader, position)
+    if found.is_bare and position <= await head_after_standby(reader, position, title):
+        found, record = await _event_at(reader, position)
     if (agrees := await _agrees(reader, seen, found, record, title)) is not None:
         return agrees and (restore is None or await _is_kept(reader.wrapped, position, record, restore))
     try:

@@ -12,6 +12,7 @@ from calliope.domain.reacting.own_streams import reserved_name
 from calliope.domain.receptors.commands import ReceptorCommand
 from calliope.errors import CalliopeError
 from calliope.journal import Journal
+from calliope.runtime.setbacks import SetbackError
 
 _logger = logging.getLogger(__name__)
 
@@ -56,5 +57,7 @@ class AnsweredCommands:
         try:
             if command_ids:
                 await self._snapshots.save_snapshot(self._snapshot_id, command_ids, sequence_number=1)
+        except SetbackError:
+            pass  # the store has logged the setback
         except CalliopeError as error:
             _logger.warning("%s was not saved, so some commands will be delivered again: %s", self._snapshot_id, error)

@@ -7,8 +7,8 @@ import anyio
 import psycopg
 import pytest
 
-from calliope import Journal, StorageError
-from calliope.domain import DerivedStream
+from calliope import Journal, Query, StorageError
+from calliope.domain import DerivedStream, InMemory
 from calliope.domain.projections.lineage import Lineage, anchor_at, belongs
 from calliope.domain.sql_view import SqlView
 from calliope.events.bookmark import Bookmark
@@ -102,6 +102,10 @@ async def test_a_standby_that_stays_behind_is_an_outage(servers, primary):
                 await why_stale(events, Bookmark(number))
         with pytest.raises(StorageError, match="promote"):
             await belongs(journal, "items", 1, Lineage(await anchor_at(primary, head)))
+        with pytest.raises(StorageError, match="promote"):
+            await listing(journal, InMemory(list)).wait_for(head, timeout=60)
+        with pytest.raises(StorageError, match="promote"):
+            await journal.read(Query(types=Bought), after=(await primary.read(Query(types=Bought))).position)
         assert not await belongs(journal, "items", head, Lineage("another-journal"))
 
 

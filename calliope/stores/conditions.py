@@ -86,6 +86,8 @@ class JointAppend(msgspec.Struct, frozen=True, gc=False):
             a later setback went below that position, because new records reuse the lost positions.
         listed: write nothing if a record after `after` has the tags of one of `unless`, and another type than these.
             A store may also refuse for such a record with other tags.
+        reconnections: for a store with an attribute of this name: write nothing, and raise `SetbackError`, if it no
+            longer has this value. The caller relies on other data of the store's server, which a failover may lose.
     """
 
     parts: Sequence[AppendRequest]
@@ -95,6 +97,7 @@ class JointAppend(msgspec.Struct, frozen=True, gc=False):
     unchecked: Unchecked | None = None
     setbacks: int | None = None
     listed: Listed | None = None
+    reconnections: int | None = None
 
 
 @runtime_checkable

@@ -39,11 +39,15 @@ class Database:
 
     If a SQLite file was deleted or replaced, a statement raises `StorageError`. The next one uses the new file, once
     there is one and the old file's write-ahead log, which would damage it, is gone.
+
+    Attributes:
+        is_postgres: whether the database is PostgreSQL.
     """
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
         self._awaited = connect() if isinstance(connect, AwaitedConnect) else None
+        self.is_postgres = self._awaited is not None or getattr(connect, "func", None) is BlockingConnection
         self._connection: Any = None
         self._file: OpenFile | None = None
         self._lock = threading.Lock()

@@ -35,6 +35,7 @@ from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import Clock, check_clock
 from calliope.journal import Journal
 from calliope.limits import POSITION_MAX
+from calliope.runtime.setbacks import SetbackError
 
 POLL_SECONDS = 0.25
 """The longest pause between two looks at an empty outbox, by default."""
@@ -170,7 +171,7 @@ class Relay:
                     pause_seconds *= 2
 
     async def _move(self, table: Table, outbox_id: str, turn: Turn, through: int) -> int | None:
-        """Move one batch; return the number of its rows, or None if another relay has taken over."""
+        """Try to move one batch; return the number of its rows, or None if another relay has taken over."""
         return await self._journal.store.tail.setbacks.retry(
             partial(self._try_to_move, table, outbox_id, turn, through)
         )
@@ -183,7 +184,9 @@ class Relay:
         rows = await table.batch(through)
         if not rows:
             return 0
-        await count_batch(self._journal, outbox_id, await table.begin(rows, storing.head))
+        if (number := await table.begin(rows, storing.head)) is None:
+            return len(rows)
+        await count_batch(self._journal, outbox_id, number)
         stored, failure = list[Row](), None
         try:
             await self._store(table, rows, storing, stored)
@@ -204,7 +207,7 @@ class Relay:
         if isinstance(failure, TurnLostError):
             _logger.warning("the relay of outbox %s stood still, and another one has taken over", self._name)
             return None
-        if failure is not None:
+        if failure is not None and not isinstance(failure, SetbackError):  # then the next batch reads the rows again
             raise failure
         return len(rows)
 

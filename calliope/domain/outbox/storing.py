@@ -8,6 +8,9 @@ A relay can stand still after its checks (`losses.py`), while another one stores
 removal is first recorded in the ledger, so each append expects the ledger's version from before the rows were read. If
 that has changed, the relay checks again, unless another one has begun a batch.
 
+The outbox may be in the journal's database. An append that waits through a failover would then store the event of a lost
+transaction. So it is valid only on the connection that the journal had before the rows were read.
+
 A store without conditions has only the turn, and the relay reports afterwards what it may have repeated. Expecting the
 version of the row's stream would not do: a deleted stream has version 0 again, and a busy one would starve the relay.
 """
@@ -59,6 +62,7 @@ class Storing:
         self._number = batches + 1
         self._conditional = journal.store if isinstance(journal.store, ConditionalStore) else None
         self._in_order = journal.store if isinstance(journal.store, _AppendsInOrder) else None
+        self._reconnections: int | None = getattr(journal.store, "reconnections", None)
         self._rows_at_once = BATCH_ROWS_MAX
         self._checked: dict[int, list[NewEvent] | Exception] = {}  # by the ids of rows, for this version of the ledger
 
@@ -77,6 +81,7 @@ class Storing:
         Raises:
             OutboxError, ValueError: the first row is refused, and would be refused again.
             TurnLostError: another relay has taken over.
+            SetbackError: the rows must be read again.
             JournalError: the journal cannot be used.
         """
         while True:
@@ -156,7 +161,8 @@ class Storing:
         await self._turn.check()
         try:
             if self._conditional is not None:
-                await self._conditional.append_jointly(JointAppend(parts, versions={LEDGER_ID: self._removals}))
+                joint = JointAppend(parts, versions={LEDGER_ID: self._removals}, reconnections=self._reconnections)
+                await self._conditional.append_jointly(joint)
             elif self._in_order is None or len(parts) == 1:
                 (request,) = parts
                 await self._journal.store.append(request)

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import accumulate
+from typing import Any
 from uuid import uuid4
 
 from calliope.domain.errors import OutboxError
@@ -21,6 +22,9 @@ PARKED_MAX = 1_000
 
 IN_DOUBT = "a relay may have stored this row before"
 """How the reason begins if a row is in doubt (`losses.py`). It is stored, so it must not change."""
+
+_SERVER = "extract(epoch FROM pg_postmaster_start_time())::text"
+"""Shows a failover that a pooler hides. Only writes ask for it, because a pooler may send queries to a standby."""
 
 
 @dataclass(frozen=True)
@@ -53,6 +57,8 @@ class Table:
     def __init__(self, database: Database, name: str, *, is_strict: bool = False) -> None:
         self.name = name
         self._execute = database.execute
+        self._returning = f" RETURNING {_SERVER}" if database.is_postgres else ""
+        self._server = ""  # on which the last batch began
         parked = f"FROM {name} WHERE error IS NOT NULL"
         self._ready = f"FROM {name} WHERE stream_id NOT IN (SELECT stream_id {parked})"
         if is_strict:  # with `min(id)`, the database would search the whole table and not the index of parked rows
@@ -108,16 +114,27 @@ class Table:
         found = await self._execute(f"SELECT id, stream_id, event_id, events, tried_after {first}", through, count)
         return [Row(*row) for row in found]
 
-    async def begin(self, rows: Sequence[Row], head: int) -> int:
-        """Record that the journal may get rows after a position; return the number of this batch."""
-        await self._change(f"UPDATE {self.name} SET tried_after = coalesce(tried_after, ?)", rows, head)
+    async def begin(self, rows: Sequence[Row], head: int) -> int | None:
+        """Record that the journal may get rows after a position.
+
+        Returns:
+            The number of this batch; None if a failover may have lost some of the rows since they were read.
+        """
+        marking = f"UPDATE {self.name} SET tried_after = coalesce(tried_after, ?)"
+        marked = await self._change(marking, rows, head, ending=self._returning)
         # The count rises after the rows are marked. So a backup that lacks the marks has a lower count.
-        await self._execute(f"UPDATE {self.name}_state SET batches = batches + 1, position = ?", head)
-        return (await self.state()).batches
+        counting = f"UPDATE {self.name}_state SET batches = batches + 1, position = ?"
+        counted = await self._execute(counting + (self._returning and f"{self._returning}, batches"), head)
+        if not counted:  # SQLite has RETURNING only since 3.35
+            return (await self.state()).batches
+        [(self._server, number)] = counted
+        return int(number) if marked == [(self._server,)] * len(rows) else None
 
     async def delete(self, rows: Sequence[Row]) -> None:
-        """Delete rows that the journal has."""
-        await self._change(f"DELETE FROM {self.name}", rows)
+        """Delete rows that the journal has. After a failover they stay, because the journal may have failed over too."""
+        await self._change(
+            f"DELETE FROM {self.name}", rows, ending=self._server and f" AND {_SERVER} = '{self._server}'"
+        )
 
     async def park(self, row: Row, error: str, untried: Sequence[Row]) -> None:
         """Park a row, and record that the journal has not got some rows after all."""
@@ -160,9 +177,10 @@ class Table:
         await self._execute(f"UPDATE {self.name} SET tried_after = ? WHERE tried_after IS NULL", position)
         await self._execute(f"UPDATE {self.name}_state SET batches = ? WHERE batches < ?", batches, batches)
 
-    async def _change(self, statement: str, rows: Sequence[Row], *values: object) -> None:
+    async def _change(self, statement: str, rows: Sequence[Row], *values: object, ending: str = "") -> list[Any]:
         """Change certain rows. An id alone is not enough: a restored database gives it to another row."""
-        if rows:
-            ids, places = ", ".join(str(row.id) for row in rows), ", ".join("?" * len(rows))
-            where = f"WHERE id IN ({ids}) AND event_id IN ({places})"
-            await self._execute(f"{statement} {where}", *values, *[row.event_id for row in rows])
+        if not rows:
+            return []
+        ids, places = ", ".join(str(row.id) for row in rows), ", ".join("?" * len(rows))
+        where = f"WHERE id IN ({ids}) AND event_id IN ({places})"
+        return await self._execute(f"{statement} {where}{ending}", *values, *[row.event_id for row in rows])

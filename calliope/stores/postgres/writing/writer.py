@@ -16,6 +16,7 @@ import psycopg
 
 from calliope.errors import StorageError
 from calliope.runtime.setbacks import REFUSED, SetbackError
+from calliope.stores.conditions import JointAppend
 from calliope.stores.postgres.advance import Advance
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_about_content, is_lost, is_read_only, may_pass, translated
@@ -50,6 +51,7 @@ class PostgresWriter:
         writer_id: identifies this writer among all that have the journal open.
         authorship: knows the log of this process.
         log_history: the newest state of the log that this process knows.
+        reconnections: how many connections it has opened after the first.
         when_moved: called when the server no longer accepts writes, so another one must be the primary.
         when_connected: called before a new connection writes.
     """
@@ -63,7 +65,7 @@ class PostgresWriter:
         self._transactions = Transactions(address, journal_id, connection)
         self.authorship = self._transactions.authorship
         self.log_history = self._transactions.log_history
-        self._batch = 0
+        self._batch = self.reconnections = 0
         self._in_doubt: Staged | None = None
         self._began_on_standby = connection.is_to_standby
         self._closing = False
@@ -155,6 +157,7 @@ class PostgresWriter:
             self._undo(lost=True)  # a standby accepts no writes; if it was promoted since, it has another lineage
         if self._connection is None:
             self._connection = self._address.connect()
+            self.reconnections += 1
             try:
                 self._transactions.use(self._connection)
             except Exception:
@@ -210,8 +213,8 @@ class PostgresWriter:
         if self._in_doubt is not None and self._was_committed(connection):
             return self._in_doubt
         self._in_doubt = None
-        if losses := len(self.history.losses):
-            batch = _without_outdated(batch, losses)
+        if (losses := len(self.history.losses)) or self.reconnections:
+            batch = _without_outdated(batch, losses, self.reconnections)
         transactions, noted = self._transactions, (self.writer_id, self._batch)
         batch = transactions.heed_log_losses(connection, batch)
         foreseen = transactions.foreseen(connection, batch)
@@ -227,11 +230,12 @@ class PostgresWriter:
         return staged
 
 
-def _without_outdated(batch: Requests, losses: int) -> Requests:
-    """Refuse the requests that rely on what was read before the last loss; return the others."""
+def _without_outdated(batch: Requests, losses: int, reconnections: int) -> Requests:
+    """Refuse the requests that rely on what was read before the last loss or connection; return the others."""
     left = []
     for pending in batch:
-        if pending.setbacks in (None, losses):
+        known = pending.request.reconnections if isinstance(pending.request, JointAppend) else None
+        if pending.setbacks in (None, losses) and known in (None, reconnections):
             left.append(pending)
         else:
             pending.reply, pending.error = None, SetbackError(REFUSED)

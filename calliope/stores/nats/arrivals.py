@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from calliope.errors import CalliopeError, CorruptJournalError, StorageError
-from calliope.runtime.setbacks import REFUSED, SetbackError
+from calliope.runtime.setbacks import REFUSED, REMEDY, SetbackError
 from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
@@ -251,10 +251,11 @@ class Arrivals:
         """Continue after an earlier message, because the server has lost those that followed it."""
         _logger.warning(
             "%s has lost the acknowledged messages %d to %d, as after a power failure; new messages reuse their numbers"
-            " and positions",
+            " and positions. %s",
             self._log.connection.address.shown,
             sequence + 1,
             max([self.sequence, *self._arrived]),
+            REMEDY,
         )
         self.setbacks += 1
         self.mark.note_setback()

@@ -18,6 +18,7 @@ import psycopg
 from calliope.errors import JournalClosedError
 from calliope.limits import POSITION_MAX
 from calliope.runtime.forks import fork_count
+from calliope.runtime.setbacks import REMEDY
 from calliope.stores.conditions import JointAppend
 from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.lanes.read_lane import ReadLane
@@ -287,9 +288,10 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
     def _announce_losses(self) -> None:
         for position in self._history.losses[len(self.tail.setbacks) :]:
             _logger.warning(
-                "%s has lost the acknowledged events after position %d; new events reuse their positions",
+                "%s has lost the acknowledged events after position %d; new events reuse their positions. %s",
                 self.address.shown,
                 position,
+                REMEDY,
             )
             self.tail.go_back(position)
 

@@ -24,7 +24,7 @@ async def next_message(body):
 
 
 @pytest.mark.parametrize("new", [[], ["jam", "rice"]], ids=["shorter", "longer"])
-async def test_an_open_feed_fails_only_if_its_client_has_seen_a_lost_event(servers, new):
+async def test_an_open_feed_fails_only_if_its_client_has_seen_a_lost_event(servers, new, caplog):
     async with servers.open() as journal:
         await buy(journal, "tea")
         await servers.back_up()
@@ -48,6 +48,7 @@ async def test_an_open_feed_fails_only_if_its_client_has_seen_a_lost_event(serve
                 assert "the journal was restored" in message
             await kept.persist(Bought("more"))
             assert "more" in await next_message(of_kept)
+    assert "or from a feed without records_of" in caplog.text
 
 
 async def test_a_derived_stream_gives_new_events_their_true_numbers(servers):

@@ -132,6 +132,11 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
         setbacks = self.tail.setbacks.known_to_caller()
         return self._lane.submit(request, setbacks)  # type: ignore[return-value] # the reply is a list of records
 
+    @property
+    def reconnections(self) -> int:
+        """See `JointAppend`."""
+        return self._writer.reconnections
+
     async def append_jointly(self, request: JointAppend) -> list[list[StoredRecord]]:
         """Write to several streams, or on a condition; see `ConditionalStore.append_jointly`."""
         self._check_usable()

@@ -8,8 +8,8 @@ A relay can stand still after its checks (`losses.py`), while another one stores
 removal is first recorded in the ledger, so each append expects the ledger's version from before the rows were read. If
 that has changed, the relay checks again, unless another one has begun a batch.
 
-The outbox may be in the journal's database. An append that waits through a failover would then store the event of a lost
-transaction. So it is valid only on the connection that the journal had before the rows were read.
+The outbox may be in the journal's database. An append that waits through a failover would then store the event of a
+lost transaction. So it is valid only on the connection that the journal had before the rows were read.
 
 A store without conditions has only the turn, and the relay reports afterwards what it may have repeated. Expecting the
 version of the row's stream would not do: a deleted stream has version 0 again, and a busy one would starve the relay.

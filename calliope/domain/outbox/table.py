@@ -131,10 +131,9 @@ class Table:
         return int(number) if marked == [(self._server,)] * len(rows) else None
 
     async def delete(self, rows: Sequence[Row]) -> None:
-        """Delete rows that the journal has. After a failover they stay, because the journal may have failed over too."""
-        await self._change(
-            f"DELETE FROM {self.name}", rows, ending=self._server and f" AND {_SERVER} = '{self._server}'"
-        )
+        """Delete rows that the journal has. After a failover they stay, because the journal may have lost them."""
+        same_server = f" AND {_SERVER} = '{self._server}'" if self._server else ""
+        await self._change(f"DELETE FROM {self.name}", rows, ending=same_server)
 
     async def park(self, row: Row, error: str, untried: Sequence[Row]) -> None:
         """Park a row, and record that the journal has not got some rows after all."""

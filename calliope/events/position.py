@@ -28,7 +28,8 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
     """A position up to which a read has seen all matching events. `pickle` and `copy` keep its attributes.
 
     Attributes:
-        bookmark: the last of these events, or a later removal. No event between it and this position matches.
+        bookmark: the last of these events, or a later removal. No event after it matches up to this position. A
+            removal can be beyond this position, as after a read with a limit.
         asked: the queries of the read.
         read_by: identifies the opening of the journal that has read.
         setbacks: see `JointAppend.setbacks`.
@@ -57,7 +58,7 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
 
     def bookmark_for(self, selections: Iterable[Selection]) -> Bookmark:
         """Return the bookmark if it holds for some selections. If they may select more than the read, it is bare."""
-        is_valid = self.bookmark.number == self or all(map(self._includes, selections))
+        is_valid = self.bookmark.number >= self or all(map(self._includes, selections))
         return self.bookmark if is_valid else Bookmark(int(self))
 
     def _includes(self, other: Selection) -> bool:

@@ -42,13 +42,6 @@ async def bookmark_at(reader: WholeReader, position: int) -> Bookmark:
     return found if found.is_bare else found.in_epoch((await load_epochs(reader)).name_at(position))
 
 
-async def bookmark_of_removals(reader: WholeReader, through: int, setbacks: int) -> Bookmark:
-    """Return a bookmark up to a position that a restore loses if it takes back a removal up to there."""
-    last = await reader.removals.last(through, setbacks)
-    # The ledger keeps only its newest record, so a later one hides where the one before it was.
-    return last if last.number <= through else await bookmark_at(reader, through)
-
-
 async def _event_at(reader: WholeReader, position: int) -> tuple[Bookmark, StoredRecord | None]:
     if position == 0:
         return Bookmark(0), None

@@ -46,7 +46,7 @@ class Matcher:
         reader: reads the journal and its archive.
         codecs: the codecs of the journal.
         is_same_event: returns whether the journal has or had the event of a bookmark.
-        last_removal: see `bookmark_of_removals`.
+        last_removal: see `RemovalCount.last`.
 
     Attributes:
         untagged: finds the events that lack declared tags.
@@ -93,10 +93,10 @@ class Matcher:
             bookmark = await bookmark_of(self._reader, found[-1].position, found[-1])
         else:
             bookmark = _bookmark_in(after, selections)
-        if 0 < bookmark.number < through and not bookmark.is_bare:
+        if 0 < bookmark.number < (newest := max(head, self._reader.tail.position)) and not bookmark.is_bare:
             # A restore that takes back a removal can bring back matching events before the last one.
-            removal = await self._last_removal(through, setbacks)
-            bookmark = removal if bookmark.number < removal.number and not removal.is_bare else bookmark
+            removal = await self._last_removal(newest, setbacks)
+            bookmark = removal if bookmark.number < removal.number else bookmark
         asked = tuple([(each.tags, each.types) for each in selections])
         position = (LocalPosition if is_local else Position)(through, bookmark, asked, self._id, setbacks)
         return Seen(found, position, through >= head, Condition(*queries, after=position))
@@ -128,7 +128,7 @@ class Matcher:
         """Check that an event is still the last match up to a position. Return that position, or an earlier end."""
         if last.number and not await self._is_same_event(last):
             raise ConditionFailedError(last.number, position, lost=True)
-        if last.number == position:
+        if last.number >= position:
             return position
         records, through, _ = await self.matches(queries, last.number, 1)
         if records and records[0].position <= position:

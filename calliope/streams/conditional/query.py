@@ -127,7 +127,9 @@ class Seen(Generic[E]):
 
         It names the last of the records, or else the place after which the read began; or a later removal of events.
         """
-        return str(self.position.bookmark if isinstance(self.position, Position) else self.position)
+        if not isinstance(position := self.position, Position):
+            return str(position)
+        return f"{position:d}.{position.bookmark}" if position < position.bookmark.number else str(position.bookmark)
 
     @property
     def events(self) -> list[E]:
@@ -141,9 +143,11 @@ def checked_after(after: int | str) -> int:
         return after
     if not isinstance(after, str):
         return checked_number("after", after)
-    if (bookmark := Bookmark.parse(after)) is None:
+    first, dot, second = after.partition(".")  # a position, and a removal beyond it
+    start, bookmark = Bookmark.parse(first), Bookmark.parse(second if dot else first)
+    if start is None or bookmark is None or (dot and (bookmark.is_bare or bookmark.number <= start.number)):
         raise ValueError(f"after must be a position or the bookmark of a read, not {shortened(after)}")
-    return Position(bookmark.number, bookmark)
+    return Position(start.number, bookmark)
 
 
 def checked_queries(queries: Query | Sequence[Query]) -> tuple[Query, ...]:

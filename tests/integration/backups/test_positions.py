@@ -161,3 +161,29 @@ async def test_a_lone_writer_and_decisions_do_not_ask_for_removals(tmp_path, mon
         decider = Decider(initial=0, decide=lambda command, state: [booked], evolve=lambda state, event: state)
         decisions = Decisions(journal, decider, UntypedEvent, reads=lambda command: query, stream=lambda command: "ben")
         assert (await decisions.execute(None)).position == 6
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("form", ["position", "bookmark"])
+async def test_the_next_page_notices_a_restore_that_brings_back_earlier_events(tmp_path, form):
+    query = Query(tags="seat")
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        for stream_id in ("ada", "ben", "cem", "dan"):
+            await journal.event_stream(stream_id, UntypedEvent).persist(UntypedEvent("Booked", 1), tags="seat")
+        await back_up(str(tmp_path / "shop.db"), tmp_path / "monday")
+        await journal.delete_stream("ada")
+        after = getattr(await journal.read(query, limit=1, event_type=UntypedEvent), form)
+        await journal.delete_stream("dan")
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        page = await journal.read(query, after=after, event_type=UntypedEvent)
+        assert [record.stream_id for record in page.records] == ["cem"]
+    await restore(tmp_path / "monday", str(tmp_path / "restored.db"))
+    async with Journal.open(tmp_path / "restored.db") as journal:
+        with pytest.raises(ValueError, match="from before a restore"):
+            await journal.read(query, after=after, event_type=UntypedEvent)
+
+
+@pytest.mark.parametrize("text", ["2.5", "2.", ".5--00000001", "5.2--00000001", "2.5--00000001.7"])
+def test_a_broken_bookmark_of_a_page_is_refused(text):
+    with pytest.raises(ValueError, match="bookmark of a read"):
+        Condition(Query(), after=text)

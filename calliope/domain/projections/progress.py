@@ -18,7 +18,7 @@ from calliope.runtime.waking import Changes
 
 __all__ = ["Parked", "Progress", "ProjectionState", "ProjectionStatus"]
 
-FRESH_SECONDS = 1.0
+FRESH_SECONDS = 0.1
 """How long a waiter trusts a position that the view has confirmed. Later its database may have gone back."""
 
 
@@ -92,11 +92,6 @@ class Progress:
         return self._seen if self._is_current else 0
 
     @property
-    def is_fresh(self) -> bool:
-        """Whether the view has confirmed `seen` just now."""
-        return time.monotonic() < self._fresh_until
-
-    @property
     def parked(self) -> Parked | None:
         """The event at which it has stopped."""
         return self._parked if self._parked and self._is_current else None
@@ -121,14 +116,18 @@ class Progress:
         self._is_live = self.is_fed = False
         self.start_at(0)
 
-    def confirm(self) -> None:
-        """Note that the view includes `seen`."""
-        self._fresh_until = time.monotonic() + FRESH_SECONDS
+    def is_fresh(self) -> bool:
+        """Return whether waiters may trust `seen` without asking the view."""
+        return time.monotonic() < self._fresh_until
+
+    def trust(self, seconds: float | None = None) -> None:
+        """Let waiters trust `seen` for some time, by default `FRESH_SECONDS`."""
+        self._fresh_until = max(self._fresh_until, time.monotonic() + (seconds or FRESH_SECONDS))
 
     def reach(self, position: int) -> None:
         """Increase the position, and wake the tasks that wait for it."""
         self._seen = max(self._seen, position)
-        self.confirm()
+        self.trust()
         self._moves.announce()
         for woken, wanted in self._waiting.items():
             if wanted <= self.seen:

@@ -149,6 +149,7 @@ async def test_a_target_that_cannot_be_rebuilt_stops_as_it_does_at_a_start(serve
 )
 async def test_a_view_whose_own_database_goes_back_catches_up(servers, new, is_awaited, monkeypatch, caplog):
     monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 60)
     monkeypatch.setattr(stored_view, "WATCH_SECONDS", 3_600 if is_awaited else 0.1)
     async with Journal.open("memory://") as journal, SqlView(servers.main.url, TABLE) as table:
         view, restores = Projection("items", journal, table), [servers.go_back]
@@ -178,6 +179,7 @@ async def test_a_view_whose_own_database_goes_back_catches_up(servers, new, is_a
 @pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])
 async def test_a_parked_view_whose_own_database_goes_back_catches_up(servers, monkeypatch):
     monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 60)
     async with Journal.open("memory://") as journal, SqlView(servers.main.url, TABLE) as table:
         await servers.back_up()
         await buy(journal, "tea", "bad")
@@ -190,6 +192,7 @@ async def test_a_parked_view_whose_own_database_goes_back_catches_up(servers, mo
 
 async def test_waiters_share_one_look_at_an_idle_view(tmp_path, monkeypatch):
     monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 3_600)
+    monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 60)
     async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
         await buy(journal, "tea")
         async with listing(journal, table).running() as view:
@@ -289,3 +292,22 @@ async def test_a_lost_start_does_not_move_now_behind_new_events(servers):
                 await buy(copy, "jam")
             await servers.go_back()
             assert await items_of(mails, await journal.head()) == ["jam"]
+
+
+@pytest.mark.parametrize("seconds", [0, 60])
+async def test_waiters_for_a_reached_position_may_hold_all_connections(tmp_path, monkeypatch, seconds):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    counts = []
+
+    async def request():
+        async with table.reading() as connection:
+            await view.wait_for(1, timeout=seconds)
+            counts.append((await connection.exec_driver_sql("SELECT count(*) FROM item")).scalar())
+
+    async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
+        await buy(journal, "tea")
+        async with listing(journal, table).running() as view, anyio.create_task_group() as tasks:
+            await view.wait_for(1, timeout=60)
+            for _ in range(20):
+                tasks.start_soon(request)
+    assert counts == [1] * 20

@@ -184,11 +184,13 @@ class NatsMark:
         return await self._loss(self._logs[0], await self._noted(self._subjects.witness)) is not None
 
     async def _has_snapshots(self) -> bool:
-        return await self._notes.last(self._subjects.snapshots.all) is not None
+        """The versions of a replicated stream count too: its next event would continue after the lost ones."""
+        kinds = self._subjects.snapshots, self._subjects.versions
+        return any([await self._notes.last(each.all) is not None for each in kinds])
 
     def _outdated_snapshots(self) -> str:
         return (
-            f"{self._connection.address.shown} has lost events that its offsets, snapshots and reports of erasures may"
+            f"{self._connection.address.shown} has lost events that its offsets, snapshots, versions and reports may"
             " still include. So it can only be read, and states from snapshots may be wrong. Make a new journal with"
             " `calliope copy --renumber`, and use that, or restore a backup of all three streams"
         )

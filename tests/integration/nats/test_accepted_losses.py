@@ -107,3 +107,19 @@ async def test_reports_of_lost_erasures_cover_no_new_one_in_the_copy(running, na
         assert [each.name for each in (await remains_of(copy, "ada")).views] == ["members"]
         assert (await erasure_reports(copy))["members"].erasures == 1
         assert [each.report.erasures for each in (await database_reports(copy)).values()] == [1]
+
+
+async def test_versions_of_lost_replicated_events_keep_the_journal_readable(running, name, url):
+    async with Journal.open(url) as journal:
+        shared = journal.replicated_event_stream("shared", Bought, replica_id="a")
+        await shared.persist(Bought("tea"))
+        restore = await saved_streams(running.url, name, ["", "_log"])
+        for item in ("lost", "gone"):
+            await shared.persist(Bought(item))
+    await restore()
+    await purge(running, name)
+    async with Journal.open(url) as journal:
+        with pytest.raises(CorruptJournalError, match="calliope copy --renumber"):
+            await journal.replicated_event_stream("shared", Bought, replica_id="a").persist(Bought("jam"))
+    async with Journal.open(url) as journal:
+        assert [each.data async for each in journal.records(event_type=Bought)] == [Bought("tea")]

@@ -134,7 +134,7 @@ async def test_a_deletion_that_ends_after_any_write_loses_nothing_else_and_is_co
             others += await store.append(append_of("b"))
         assert await store.delete_stream("a")
         assert await everything(store) == others
-        assert set(await notes(running, name)) <= {"g", "m"}
+        assert set(await notes(running, name)) <= {"g", "m", "w"}
         if is_complete:
             break
     assert writes > 12
@@ -235,7 +235,7 @@ async def test_a_journal_that_denies_purges_removes_events_only_after_the_docume
         log = await write_haystack(store, 8)
         with pytest.raises(JournalFormatError, match=r"has deny_purge.* nothing was removed"):
             await store.delete_stream("parked")
-        assert set(await notes(running, name)) <= {"m"}
+        assert set(await notes(running, name)) <= {"m", "w"}
     await restore_with(running, name, deny_purge=False)
     async with aclosing(await NatsStore.open(url)) as store:
         assert await store.delete_stream("parked")

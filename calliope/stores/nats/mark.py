@@ -91,7 +91,7 @@ class NatsMark:
         self,
         thread: NatsThread,
         connection: NatsConnection,
-        logs: tuple[NatsLog, ...],
+        logs: tuple[NatsLog, NatsLog],
         notes: NatsLog,
         subjects: NatsSubjects,
     ) -> None:
@@ -125,7 +125,7 @@ class NatsMark:
     async def check_snapshots(self) -> None:
         """Raise `CorruptJournalError` if snapshots may include lost events."""
         await self._logs[0].confirm()
-        if self._has_accepted_loss and await self._has_snapshots() and await self._is_witnessed():
+        if self._has_accepted_loss and await self._has_outdated_notes():
             raise CorruptJournalError(self._outdated_snapshots())
 
     async def check_writable(self) -> None:
@@ -160,14 +160,14 @@ class NatsMark:
                 if self._needs_check:
                     checked = self._connection.number, self._setbacks
                     self._losses, self._has_accepted_loss = await self._found()
-                    if self._has_accepted_loss and await self._has_snapshots():
+                    if self._has_accepted_loss and await self._has_outdated_notes():
                         _logger.warning("%s", self._outdated_snapshots())  # for programs that only read
                     self._checked = checked
         if stream in self._losses:
             raise copy(self._losses[stream])
 
     async def _found(self) -> tuple[dict[str, CorruptJournalError], bool]:
-        """Return the loss of each stream with a loss, and whether only the witness shows a loss of events.
+        """Return the loss of each stream with a loss, and whether only the witness shows a loss.
 
         A server of a cluster that reports too little is asked again.
         """
@@ -175,24 +175,32 @@ class NatsMark:
         while True:
             noted = await self._noted(self._subjects.mark)
             losses = {log.stream: loss for log in self._logs if (loss := await self._loss(log, noted)) is not None}
-            is_accepted = self._logs[0].stream not in losses and await self._is_witnessed()
-            if not (losses or is_accepted) or pauses.over:
-                return losses, is_accepted
+            is_witnessed = any(await self._witnessed())
+            if not (losses or is_witnessed):
+                return losses, False
+            if pauses.over:
+                if not is_witnessed:  # its writer kept no witness, or ended between the two notes
+                    await self._connection.publish_unrepeated(self._subjects.witness, _encode(noted))
+                return losses, is_witnessed and not losses
             await pauses.pause()
 
-    async def _is_witnessed(self) -> bool:
-        return await self._loss(self._logs[0], await self._noted(self._subjects.witness)) is not None
+    async def _witnessed(self) -> list[bool]:
+        """Return for each stream whether the witness shows a loss."""
+        noted = await self._noted(self._subjects.witness)
+        return [await self._loss(log, noted) is not None for log in self._logs]
 
-    async def _has_snapshots(self) -> bool:
-        """The versions of a replicated stream count too: its next event would continue after the lost ones."""
-        kinds = self._subjects.snapshots, self._subjects.versions
+    async def _has_outdated_notes(self) -> bool:
+        """Return whether there are notes that may be ahead of a stream. Those of lost commits are never replaced."""
+        subjects, (lacks_events, lacks_commits) = self._subjects, await self._witnessed()
+        kinds = [subjects.snapshots, subjects.versions] if lacks_events else []
+        kinds += [subjects.versions, subjects.states, subjects.facts] if lacks_commits else []
         return any([await self._notes.last(each.all) is not None for each in kinds])
 
     def _outdated_snapshots(self) -> str:
         return (
-            f"{self._connection.address.shown} has lost events that its offsets, snapshots, versions and reports may"
-            " still include. So it can only be read, and states from snapshots may be wrong. Make a new journal with"
-            " `calliope copy --renumber`, and use that, or restore a backup of all three streams"
+            f"{self._connection.address.shown} has lost writes that its offsets, snapshots, versions, keys and reports"
+            " may still include. So it can only be read, and states from snapshots may be wrong. Make a new journal"
+            " with `calliope copy --renumber`, and use that, or restore a backup of all three streams"
         )
 
     async def _noted(self, subject: str) -> dict[str, Place]:

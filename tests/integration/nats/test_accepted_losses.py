@@ -1,5 +1,7 @@
 """Only the stream of events goes back, and an operator follows the remedy to its end, or half of the way."""
 
+from contextlib import suppress
+
 import pytest
 
 from calliope import CorruptJournalError, Journal
@@ -123,3 +125,60 @@ async def test_versions_of_lost_replicated_events_keep_the_journal_readable(runn
             await journal.replicated_event_stream("shared", Bought, replica_id="a").persist(Bought("jam"))
     async with Journal.open(url) as journal:
         assert [each.data async for each in journal.records(event_type=Bought)] == [Bought("tea")]
+
+
+@pytest.mark.parametrize("last_stream", ["shared", "other"])
+@pytest.mark.parametrize("purged", ["m", "mw"])
+@pytest.mark.parametrize("restored", ["events", "log", "notes", "events log", "events notes", "log notes"])
+async def test_whichever_streams_go_back_no_write_is_dropped_and_the_rest_can_be_copied(
+    running, name, url, restored, purged, last_stream
+):
+    def stream(journal, stream_id="shared"):
+        return journal.replicated_event_stream(stream_id, Bought, replica_id="a")
+
+    async with Journal.open(url) as journal:
+        await buy(journal, "plain")
+        await stream(journal).persist(Bought("tea"))
+        restore = await saved_streams(
+            running.url, name, [f"_{each}".removesuffix("_events") for each in restored.split()]
+        )
+        for stream_id in ("shared", "shared", last_stream):
+            await stream(journal, stream_id).persist(Bought("later"))
+    await restore()
+    for note in purged:
+        await purge(running, name, note)
+    acknowledged = []
+    for item in ("jam", "rice"):
+        with suppress(CorruptJournalError):
+            async with Journal.open(url) as journal:
+                await stream(journal).persist(Bought(item))
+                acknowledged.append(item)
+    async with Journal.open(url, read_only=True) as journal, Journal.open("memory://") as copy:
+        items = [each.data.item async for each in journal.records(event_type=Bought)]
+        assert [each for each in items if each != "later"] == ["plain", "tea", *acknowledged]
+        await copy_journal(journal, copy, renumber=True, plain_only=True)
+        assert await mails(copy) == ["plain"]
+
+
+async def test_a_loss_is_still_known_after_the_purge_if_the_writer_kept_no_second_note(running, name, url):
+    restore = await mail_after_backup(running, name, url)
+    await purge(running, name, "w")
+    await restore()
+    with pytest.raises(CorruptJournalError, match="lacks acknowledged messages"):
+        async with Journal.open(url) as journal:
+            await buy(journal, "jam")
+    await purge(running, name)
+    async with Journal.open(url) as journal:
+        with pytest.raises(CorruptJournalError, match="calliope copy --renumber"):
+            await buy(journal, "jam")
+
+
+async def test_no_state_is_acknowledged_that_the_note_of_a_lost_commit_would_hide(running, name, url):
+    async with Journal.open(url) as journal:
+        restore = await saved_streams(running.url, name, ["_log"])
+        await journal.store.remember("fact", b"lost")
+    await restore()
+    await purge(running, name)
+    async with Journal.open(url) as journal:
+        with pytest.raises(CorruptJournalError, match="calliope copy --renumber"):
+            await journal.store.remember("fact", b"new")

@@ -11,9 +11,12 @@ may happen twice without harm:
   `state_writer.py` says why it does not come back.
 
 Invariant: the effects of all commits except the last one are complete.
+
+A server can break that by losing messages of only some of the journal's three streams. The first rule would then drop
+new events or leave a gap, so a writer compares the numbers before it stores a commit.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
@@ -41,6 +44,10 @@ BATCH_BYTES_MAX = 8 * 1024 * 1024
 
 ENDS_REMEMBERED_MAX = 65_536
 """The maximum number of streams whose end is remembered."""
+
+
+class MisnumberedError(CorruptJournalError):
+    """A commit does not continue a replicated stream where that ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +118,17 @@ class Redo:
         await self._note(commit, changes, versions)
         return records
 
+    async def check_numbers(self, first_numbers: Mapping[str, int]) -> None:
+        """Raise `MisnumberedError` unless each stream ends just before its number. Then it is read again next time."""
+        await self._look_up(first_numbers)
+        for stream_id, first in first_numbers.items():
+            if first != self._ends[stream_id].version + 1:
+                raise self._misnumbered(stream_id, first)
+
+    def patience(self) -> Pauses:
+        """Return how long to wait for the right end of a stream. Only a server of a cluster can be behind."""
+        return Pauses(self._publisher.connection.address.timeout_seconds if self._events.is_replicated else 0.0)
+
     def forget(self) -> None:
         """Forget the ends of all streams and notes, because other processes have written."""
         self._ends.clear()
@@ -133,16 +151,15 @@ class Redo:
     async def _stored(self, additions: Sequence[_Addition]) -> list[StoredRecord]:
         """Store the messages that are not stored yet, all or nothing; return the records that this call stored."""
         pauses, was_refused = Pauses(self._publisher.connection.address.timeout_seconds), False
+        patience = self.patience()
         while True:
-            left = await self._lacking(additions)
-            if left is None:  # the answer came from a server that is behind, or messages were lost
+            try:
+                left = await self._lacking(additions)
+            except MisnumberedError:
                 await self._publisher.check()
-                if pauses.over:
-                    raise CorruptJournalError(
-                        f"the replica's log says that number {additions[0].first} is next in stream"
-                        f" {additions[0].stream_id!r}, or in others, but the events before it are missing"
-                    )
-                await pauses.pause()
+                if patience.over:
+                    raise
+                await patience.pause()
                 continue
             if not left:
                 return []
@@ -164,11 +181,9 @@ class Redo:
                 await pauses.pause()  # another message is being stored
             was_refused = True
 
-    async def _lacking(self, additions: Sequence[_Addition]) -> list[_Addition] | None:
-        """Return the messages that are not stored yet; None if events before them are missing."""
-        unknown = {addition.stream_id for addition in additions} - self._ends.keys()
-        for stream_id, end in await together([self._looked_up(stream_id) for stream_id in sorted(unknown)]):
-            self._ends[stream_id] = end
+    async def _lacking(self, additions: Sequence[_Addition]) -> list[_Addition]:
+        """Return the messages that are not stored yet; raise `MisnumberedError` if events before them are missing."""
+        await self._look_up(addition.stream_id for addition in additions)
         numbers = {addition.stream_id: self._ends[addition.stream_id].version for addition in additions}
         left: list[_Addition] = []
         for addition in additions:
@@ -176,11 +191,22 @@ class Redo:
             if addition.last <= number:
                 continue
             if addition.first != number + 1:
-                del self._ends[addition.stream_id]
-                return None
+                raise self._misnumbered(addition.stream_id, addition.first)
             numbers[addition.stream_id] = addition.last
             left.append(addition)
         return left
+
+    def _misnumbered(self, stream_id: str, first: int) -> MisnumberedError:
+        last, shown = self._ends.pop(stream_id).version, self._publisher.connection.address.shown
+        return MisnumberedError(
+            f"the replicated stream {stream_id!r} ends with event {last}, but the replica's log and notes continue it"
+            f" with event {first}. {shown} has lost messages of only some of its three streams, so this stream cannot"
+            " be written. Save what is left with `calliope export`, and then restore a backup of all three"
+        )
+
+    async def _look_up(self, stream_ids: Iterable[str]) -> None:
+        if unknown := set(stream_ids) - self._ends.keys():
+            self._ends.update(await together([self._looked_up(stream_id) for stream_id in sorted(unknown)]))
 
     async def _looked_up(self, stream_id: str) -> tuple[str, _End]:
         raw = await self._events.last(self._subjects.of_stream(stream_id, "replicated"))

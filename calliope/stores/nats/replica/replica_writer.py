@@ -16,6 +16,7 @@ The decisions run in the thread of the commit lane, which sends its requests to 
 """
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -48,7 +49,7 @@ from calliope.stores.nats.replica.commits import NOTHING_STORED, NatsCommits, St
 from calliope.stores.nats.replica.guarded_publisher import GuardedPublisher
 from calliope.stores.nats.replica.lease import taken_over
 from calliope.stores.nats.replica.notes import NatsNotes
-from calliope.stores.nats.replica.redo import Redo
+from calliope.stores.nats.replica.redo import MisnumberedError, Redo
 from calliope.stores.nats.replica.replicated import NatsReplicated, Staged
 from calliope.stores.record import StoredRecord
 from calliope.stores.replica.authorship import Authorship
@@ -72,6 +73,8 @@ OVERTAKEN_SECONDS = 0.002
 
 ENTRIES_REMEMBERED_MAX = 256
 """The maximum number of remembered entries. Entries that are received again can be compared with them immediately."""
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +125,7 @@ class NatsReplicaWriter:
             NATS.
 
     Attributes:
-        head: the last known commit. Its effects are complete.
+        head: the last known commit. Its effects are complete, unless earlier events are lost.
         authorship: knows the log of this process.
         losses: the losses of commits so far.
         is_open: whether the state of the log is known.
@@ -156,7 +159,7 @@ class NatsReplicaWriter:
         self._holder = ""
         self._written = self.head, self.head.commit.state  # our last commit; its state has `LogState.checksum`
         self.is_open = False
-        self._in_doubt = False
+        self._in_doubt = self._cannot_complete = False
         self._held: dict[tuple[str, int], LogEntry] = {}
 
     def commit(self, batch: Requests) -> LogAdvance:
@@ -235,9 +238,6 @@ class NatsReplicaWriter:
         commit = self._commit_of(staged)
         if commit is None:
             return True
-        if not self._arrivals.mark.is_clear:
-            self._thread.run(self._arrivals.mark.check_writable())
-        self._in_doubt = True
         stored = self._thread.run(self._stored(commit, pauses))
         if stored is None:
             self._forget()
@@ -264,11 +264,31 @@ class NatsReplicaWriter:
 
     async def _stored(self, commit: Commit, pauses: Pauses) -> StoredCommit | None:
         """Do what `_published_commit` does, and let the effects rely on the stored commit."""
-        number = self._publisher.connection.number
+        if not await self._may_follow(commit):
+            return None
+        number, self._in_doubt = self._publisher.connection.number, True
         stored = await self._published_commit(commit, pauses)
         if stored is not None:
             self._publisher.rely_on(stored, number)
         return stored
+
+    async def _may_follow(self, commit: Commit) -> bool:
+        """Return False if another writer was faster; raise `CorruptJournalError` if a loss forbids the commit."""
+        if not self._arrivals.mark.is_clear:
+            await self._arrivals.mark.check_writable()
+            self._redo.forget()
+        patience = self._redo.patience()
+        while True:
+            try:
+                await self._redo.check_numbers(commit.first_numbers)
+            except MisnumberedError:
+                if (await self._commits.head()).commit.name != self.head.commit.name:
+                    return False
+                if patience.over:
+                    raise
+                await patience.pause()
+            else:
+                return True
 
     async def _published_commit(self, commit: Commit, pauses: Pauses) -> StoredCommit | None:
         """Store a commit after the head; return None if another commit is there.
@@ -313,16 +333,23 @@ class NatsReplicaWriter:
     def _catch_up(self, advance: LogAdvance, *, for_reading: bool) -> None:
         """Read the state of the log; complete the effects of the last commit if another process wrote it.
 
-        If the storage is too full for that, readers get the state before that commit.
+        If the storage is too full for that, readers get the state before that commit. If earlier events are lost, they
+        get what is left, and only writers try again.
         """
         head, known = self._thread.run(self._head_now()), self.head
         is_lost = self._head_losses != self.losses.count
-        if head.last == known.last and not is_lost:
+        if head.last == known.last and not is_lost and (for_reading or not self._cannot_complete):
             self.is_open = True
             return
         self._forget()
         try:
             self._thread.run(self._redo.carry_out(head.commit, {}))
+            self._cannot_complete = False
+        except MisnumberedError as error:
+            if not for_reading:
+                raise
+            self._cannot_complete = True
+            _logger.warning("%s. Until then, no replicated stream can be written", error)
         except StorageFullError:
             if not for_reading:
                 raise

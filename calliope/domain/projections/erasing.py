@@ -22,6 +22,7 @@ from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
 from calliope.runtime.waking import first_of
+from calliope.stores.postgres.standby import is_on_standby
 
 View = TypeVar("View")
 
@@ -134,7 +135,7 @@ class Erasing(Generic[View]):
                 self._awaits_rebuild = True
             elif not is_clean and await self._drop_earlier_data():
                 is_clean = await self._erase_files() is None
-            if is_clean and not self._stop.requested:
+            if is_clean and not self._stop.requested and not await is_on_standby(parts.journal.store):
                 await self._report(ErasureReport(0, has_personal_data=False))
         except JournalError as error:  # without the report, tools only say that they do not know this view
             _logger.debug("%s cannot report that it has no personal data: %s", parts.log.title, error)

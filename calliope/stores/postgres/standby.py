@@ -36,15 +36,24 @@ class Standby:
     timeout: float
 
 
+def _standby_of(store: EventStore) -> Standby | None:
+    while isinstance(store, ReadOnlyStore):
+        store = store.wrapped
+    return standby if isinstance(standby := getattr(store, "standby", None), Standby) else None
+
+
+async def is_on_standby(store: EventStore) -> bool:
+    """Return whether a store has found no primary, so that a write would wait for one."""
+    return (standby := _standby_of(store)) is not None and await standby.is_in_use()
+
+
 async def wait_for_standby(store: EventStore, has_arrived: Callable[[], Awaitable[bool]], title: str) -> None:
     """Return when an event has arrived, or when the store does not read from a standby. `title` names the caller.
 
     Raises:
         StorageError: the standby still lacks the event after the URL's `timeout`.
     """
-    while isinstance(store, ReadOnlyStore):
-        store = store.wrapped
-    if not isinstance(standby := getattr(store, "standby", None), Standby):
+    if (standby := _standby_of(store)) is None:
         return
     pauses, has_warned = Pauses(standby.timeout), False
     while not await has_arrived() and await standby.is_in_use():

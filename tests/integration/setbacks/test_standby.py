@@ -117,3 +117,12 @@ async def test_a_journal_that_writes_to_the_returned_primary_reads_and_listens_t
         assert await journal.event_stream("order-rice", Bought).version() == 1
         await buy(primary, "salt")
         await until(lambda: journal.store.tail.position == primary.store.tail.position)
+
+
+async def test_a_view_does_not_wait_for_a_primary_and_a_write_says_that_it_does(servers, primary, caplog):
+    async with Journal.open(f"{servers.spare.url}&timeout=600") as journal:
+        with anyio.fail_after(120):
+            async with (view := listing(journal, InMemory(list))).running():
+                assert await items_of(view, 1) == ["tea"]
+                await until(lambda: "read_only=True" in caplog.text)  # the worker's note
+    assert caplog.text.count("read_only=True") == 1

@@ -8,6 +8,7 @@ an unknown outcome only if the server cannot be reached for as long as the `time
 `transactions.py` contains the content of a transaction.
 """
 
+import logging
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,6 +18,7 @@ import psycopg
 from calliope.errors import StorageError
 from calliope.runtime.setbacks import REFUSED, SetbackError
 from calliope.stores.conditions import JointAppend
+from calliope.stores.postgres import standby
 from calliope.stores.postgres.advance import Advance
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_about_content, is_lost, is_read_only, may_pass, translated
@@ -37,6 +39,13 @@ from calliope.stores.retry import Pauses
 
 _BATCH = "SELECT batch FROM writer WHERE writer_id = %s"
 _FORGET_WRITERS = "DELETE FROM writer WHERE writer_id = %s OR committed < now() - interval '7 days'"
+
+_NO_PRIMARY = (
+    "a write waits because no server at %s accepts writes. If this program only reads from a standby, open its journal"
+    " with read_only=True"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class PostgresWriter:
@@ -68,6 +77,7 @@ class PostgresWriter:
         self._batch = self.reconnections = 0
         self._in_doubt: Staged | None = None
         self._began_on_standby = connection.is_to_standby
+        self._should_warn = connection.is_to_standby
         self._closing = False
 
     @property
@@ -134,6 +144,9 @@ class PostgresWriter:
                 self._undo(lost=lost or read_only)
                 retry = lost or in_doubt or read_only or may_pass(error)
                 if retry and not self._closing and pauses.allows_another():
+                    if self._should_warn and pauses.passed >= standby.SILENT_SECONDS:
+                        self._should_warn = False
+                        _logger.warning(_NO_PRIMARY, self._address.shown)
                     continue
                 if len(batch) > 1 and not in_doubt and is_about_content(error):
                     half = len(batch) // 2  # repeated halving isolates the request that the server rejects
@@ -141,6 +154,7 @@ class PostgresWriter:
                 self._fail(batch, error, in_doubt=in_doubt)
                 return Advance([], losses=len(self.history.losses))
             else:
+                self._should_warn = False
                 return self._transactions.committed(staged, (self.writer_id, self._batch))
 
     def close(self) -> None:

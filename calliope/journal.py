@@ -26,7 +26,7 @@ from calliope.retention.closed import set_closed
 from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.remover import Removed, Remover
-from calliope.retention.same_event import is_same_event
+from calliope.retention.same_event import is_same_for_condition
 from calliope.retention.stream_ends import last_record
 from calliope.runtime.shown_url import without_password
 from calliope.shared_keys.opening import open_keys
@@ -158,7 +158,7 @@ class Journal:
             raise
         self._stores.push_async_callback(self._opened.aclose)
         self._reader = WholeReader(self._opened)
-        is_same = partial(is_same_event, self._reader, title="a condition")
+        is_same = partial(is_same_for_condition, self._reader)
         matcher = Matcher(self._reader, self._codecs, is_same, self._reader.removals.last)
         self._joint = JointWriter(self._opened, matcher, self.keyring, LEDGER_ID, last_record)
         try:

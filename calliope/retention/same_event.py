@@ -85,6 +85,12 @@ async def is_same_event(reader: WholeReader, seen: Bookmark, title: str, restore
     return False
 
 
+async def is_same_for_condition(reader: WholeReader, seen: Bookmark) -> bool:
+    """Do what `is_same_event` does. A condition also relies on the events that its reader has not found."""
+    await reader.removals.warn_of_unfinished_deletion()
+    return await is_same_event(reader, seen, "a condition")
+
+
 async def agrees_at(reader: WholeReader, position: int, seen: Bookmark, title: str) -> bool | None:
     """Return whether a bookmark with any number names the event at a position; None if they cannot be compared."""
     return await _agrees(reader, seen, *await _event_at(reader, position), title)

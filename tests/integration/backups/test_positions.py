@@ -1,8 +1,10 @@
 """The position of a read carries a bookmark, and still goes wherever an int goes."""
 
 import copy
+import gzip
 import inspect
 import json
+import re
 import sqlite3
 from contextlib import closing
 from dataclasses import dataclass
@@ -19,6 +21,7 @@ from calliope.domain import Decider, Decisions, JournalOffsets
 from calliope.events.position import Position
 from calliope.streams.conditional.matching import Matcher
 from crdts import GCounter, LWWRegister, ORSet
+from tests.samples import STORED
 
 SEVEN = Position(7, (5, 1, 2))
 
@@ -148,6 +151,33 @@ async def test_a_bookmark_includes_what_another_process_has_just_deleted(tmp_pat
 
 
 @pytest.mark.anyio
+async def test_a_backup_from_within_a_deletion_causes_a_warning_until_that_is_completed(tmp_path, monkeypatch, caplog):
+    async def delete_after_backup(*arguments, **named):
+        await back_up(str(tmp_path / "shop.db"), tmp_path / "monday")
+        deleted = await delete(*arguments, **named)
+        bookmarks.append((await journal.read(query, event_type=UntypedEvent)).bookmark)
+        return deleted
+
+    async def warnings_of_two_reads():
+        caplog.clear()
+        async with Journal.open(tmp_path / "restored.db") as restored:
+            for _ in range(2):
+                await restored.read(query, after=bookmarks[0], event_type=UntypedEvent)
+            await restored.delete_stream("ada")
+        return caplog.text.count("has not finished the deletion of 1 streams")
+
+    query, bookmarks = Query(tags="seat"), []
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        for stream_id in ("ada", "prices"):
+            await journal.event_stream(stream_id, UntypedEvent).persist(UntypedEvent("Booked", 1), tags="seat")
+        delete = journal.store.delete_stream
+        monkeypatch.setattr(journal.store, "delete_stream", delete_after_backup)
+        await journal.delete_stream("ada")
+    await restore(tmp_path / "monday", str(tmp_path / "restored.db"))
+    assert [await warnings_of_two_reads(), await warnings_of_two_reads()] == [1, 0]
+
+
+@pytest.mark.anyio
 async def test_a_lone_writer_and_decisions_do_not_ask_for_removals(tmp_path, monkeypatch):
     query, booked = Query(tags="seat"), UntypedEvent("Booked", 1)
     async with Journal.open(tmp_path / "shop.db") as journal, Journal.open(tmp_path / "shop.db") as other:
@@ -187,3 +217,14 @@ async def test_the_next_page_notices_a_restore_that_brings_back_earlier_events(t
 def test_a_broken_bookmark_of_a_page_is_refused(text):
     with pytest.raises(ValueError, match="bookmark of a read"):
         Condition(Query(), after=text)
+
+
+@pytest.mark.anyio
+async def test_stored_bookmarks_continue_their_reads(tmp_path, caplog):
+    (tmp_path / "shop.db").write_bytes(gzip.decompress((STORED / "bookmarks-1.db.gz").read_bytes()))
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        texts = (await journal.snapshots.load_snapshot("bookmarks", list[str])).state
+        pages = [await journal.read(Query(tags="seat"), after=text, event_type=UntypedEvent) for text in texts]
+    assert [re.sub("[0-9a-f]{8}", "x", text) for text in texts] == ["2-x-x", "3.6--x", "6--x"]
+    assert [[record.stream_id for record in page.records] for page in pages] == [["cem", "dan"], ["dan"], []]
+    assert not caplog.records

@@ -120,9 +120,9 @@ class Progress:
         """Return whether waiters may trust `seen` without asking the view."""
         return time.monotonic() < self._fresh_until
 
-    def trust(self, seconds: float | None = None) -> None:
-        """Let waiters trust `seen` for some time, by default `FRESH_SECONDS`."""
-        self._fresh_until = max(self._fresh_until, time.monotonic() + (seconds or FRESH_SECONDS))
+    def trust(self) -> None:
+        """Let waiters trust `seen` for `FRESH_SECONDS`."""
+        self._fresh_until = time.monotonic() + FRESH_SECONDS
 
     def reach(self, position: int) -> None:
         """Increase the position, and wake the tasks that wait for it."""

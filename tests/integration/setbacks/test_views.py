@@ -1,6 +1,7 @@
 """Views that keep running while the server of their journal, or their own database, goes back."""
 
 from contextlib import AsyncExitStack
+from functools import partial
 
 import anyio
 import pytest
@@ -193,19 +194,63 @@ async def test_a_parked_view_whose_own_database_goes_back_catches_up(servers, mo
 async def test_waiters_share_one_look_at_an_idle_view(tmp_path, monkeypatch):
     monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 3_600)
     monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 60)
+    monkeypatch.setattr(stored_view, "WATCH_SECONDS", 3_600)
     async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
         await buy(journal, "tea")
         async with listing(journal, table).running() as view:
-            progress, offset, askers = view._run.parts.view.progress, table.offset, []
-            await until(lambda: progress.is_live)
-            monkeypatch.setattr(
-                table, "offset", lambda name: askers.append(anyio.get_current_task().name) or offset(name)
-            )
-            progress._fresh_until = 0
+            stored, looks = view._run.parts.view, []
+            await until(lambda: stored.progress.is_live)
+            monkeypatch.setattr(stored, "_offset_if_any", partial(counted, looks, stored._offset_if_any))
+            stored.progress._fresh_until = 0
             async with anyio.create_task_group() as tasks:
                 for _ in range(200):
-                    tasks.start_soon(view.wait_for, 1, name="waiter")
-    assert askers.count("waiter") == 1
+                    tasks.start_soon(view.wait_for, 1)
+    assert len(looks) == 1
+
+
+async def counted(calls, call):
+    calls.append(None)
+    return await call()
+
+
+async def test_one_look_tells_all_waiters_of_a_loss(tmp_path, monkeypatch):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 60)
+
+    async def ask():
+        answers.append(await stored.has_lost_progress())
+
+    async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
+        await buy(journal, "tea")
+        await (view := listing(journal, table)).catch_up()
+        async with table.transaction("items", 1) as restoring:
+            restoring.reached = 0
+        stored, looks, answers = view._run.parts.view, [], []
+        monkeypatch.setattr(stored, "_offset_if_any", partial(counted, looks, stored._offset_if_any))
+        async with anyio.create_task_group() as tasks:
+            for _ in range(200):
+                tasks.start_soon(ask)
+    assert (len(looks), answers) == (1, [True] * 200)
+
+
+async def test_a_silent_database_holds_no_waiter_and_is_logged(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 0)
+
+    async def silent():
+        with anyio.move_on_after(60, shield=True) as waiting:
+            await may_answer.wait()
+        assert not waiting.cancelled_caught
+
+    may_answer = anyio.Event()
+    async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
+        await buy(journal, "tea")
+        await (view := listing(journal, table)).catch_up()
+        monkeypatch.setattr(view._run.parts.view, "_offset_if_any", silent)
+        for _ in range(2):
+            await view.wait_for(1)
+        may_answer.set()
+    assert caplog.text.count("gave no answer") == 1
 
 
 @pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])

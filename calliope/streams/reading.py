@@ -93,10 +93,12 @@ class Reading:
         self.place_of: Callable[[StoredRecord], int] = attrgetter("position" if whole else "sequence_number")
         self._last_place: Callable[[Run], int] = attrgetter("last_position" if whole else "last_sequence_number")
 
-    async def next_page(self, limit: int) -> Page:
+    async def next_page(self, limit: int, *, is_live: bool = False) -> Page:
         """Read the next page and move past it."""
         if self.selection.stream_id is not None:
             page = await self._page_of(self.selection.stream_id, limit)
+            if is_live and self.after and not page.run and self._may_be_replicated():
+                await self._find_last_position(self.selection.stream_id, page)
             if self._may_be_replicated():
                 await check_not_replicated(self.store, self.selection.stream_id, page)
         else:
@@ -117,6 +119,13 @@ class Reading:
                     raise
                 self.after, self._last_position = error.through, 0
 
+    async def _find_last_position(self, stream_id: str, empty: Page) -> None:
+        """Look up where a reader begins. By its number alone, it would skip events of a new stream with this id."""
+        with suppress(EventsRemovedError, CorruptRecordError):
+            last = (await self.store.read_stream(stream_id, after=self.after - 1, limit=1, kind="plain")).run
+            if last and last.last_position <= empty.through:
+                self._last_position = last.last_position
+
     async def go_back(self, position: int) -> None:
         """Continue after an earlier position, because the store has lost all records after it."""
         stream_id, kind = self.selection.stream_id, self.selection.kind
@@ -136,7 +145,7 @@ class Reading:
     async def next_live_page(self, limit: int) -> Page:
         """Like `next_page`, but start again if the stream was deleted and its id was used for a new one."""
         before = self.after, self._last_position
-        page = await self.next_page(limit)
+        page = await self.next_page(limit, is_live=True)
         behind = self.after, self._last_position
         self.after, self._last_position = before  # so that an error below skips nothing
         if await self._was_replaced():  # asked after the page was read, so a deletion in between is noticed too

@@ -7,6 +7,7 @@ from calliope import ArchiveError, Journal, UntypedEvent
 from calliope.copying import CopyError, CopyRefusedError, copy_journal
 from calliope.errors import EventsRemovedError
 from calliope.testing.removal_contract import removing
+from tests.outboxes import until
 from tests.unit.retention.journals import Site, numbers, read, write
 
 pytestmark = pytest.mark.anyio
@@ -127,6 +128,25 @@ async def test_a_live_query_of_a_deleted_stream_continues_with_the_new_one(site,
     await (site.store if elsewhere else bare).delete_stream("a")
     again = await write(bare, "aaa")
     assert await records.pull(10) == again
+    await records.aclose()
+
+
+@pytest.mark.parametrize("elsewhere", [False, True])
+@pytest.mark.parametrize("after", [2, 3], ids=["at the end", "beyond the end"])
+async def test_a_live_query_that_has_yielded_nothing_continues_with_the_new_stream(site, bare, elsewhere, after):
+    await write(bare, "aab")
+    records, found = bare.event_stream("a", UntypedEvent).live_records(after).open(), []
+
+    async def pull():
+        found.extend(await records.pull(10))
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(pull)
+        await until(lambda: site.store.tail.awaited)
+        if after == 2:
+            await (site.store if elsewhere else bare).delete_stream("a")
+        written = await write(bare, "aaaa")
+    assert found[0] == written[0 if after == 2 else 1]
     await records.aclose()
 
 

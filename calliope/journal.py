@@ -432,7 +432,7 @@ class Journal:
         """Yield the stored records of all streams in the order of their positions, then end.
 
         Args:
-            after: start after this position.
+            after: start after this position. A `Seen.position` from before a restore ends in `ValueError`.
             until: the last position to yield.
             tags: yield only records that have all of these tags.
             types: yield only records of these types, given as stored names or as classes. A class includes its
@@ -448,7 +448,8 @@ class Journal:
         The source raises `UnknownEventTypeError` for an event without a known class. It never skips one.
         """
         selection = selection_of(tags, types, prefix, since, before, skip_removed=skip_removed)
-        return stored_source(self.reader, selection, after, until, self._codecs.decoder(event_type, prefix, self.id))
+        found = stored_source(self.reader, selection, after, until, self._codecs.decoder(event_type, prefix, self.id))
+        return if_open(self._joint).matcher.checking(after, selection, found)
 
     def newest_records(
         self,
@@ -480,7 +481,8 @@ class Journal:
     ) -> Source[RecordedEvent[R]]:
         """Yield the same records as `records`, then new records as they are committed, forever."""
         selection = selection_of(tags, types, prefix, skip_removed=skip_removed)
-        return live_source(self.reader, selection, after, self._codecs.decoder(event_type, prefix, self.id))
+        found = live_source(self.reader, selection, after, self._codecs.decoder(event_type, prefix, self.id))
+        return if_open(self._joint).matcher.checking(after, selection, found)
 
     def streams(self, prefix: str = "", after: str = "") -> Source[StreamSummary]:
         """Yield a summary of every stream whose id starts with a prefix, in the order of the ids.

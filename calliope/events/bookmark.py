@@ -7,6 +7,9 @@ After a restore, or after a stream was deleted, new events get numbers that a re
   For a replicated event, a bookmark adds the name of its epoch; see `calliope/streams/epochs.py`.
 
 The text is `<number>-<checksum>-<stamp>`, such as `17-9f3a01bc-5d20e7aa`. A part that is not known is left out.
+
+A restore can also take back a removal, and so bring back events before a reader's last one. So a bookmark of several
+streams names a later removal too, after a dot: `17-9f3a01bc-5d20e7aa.25--0c41d9e6`.
 """
 
 import re
@@ -17,7 +20,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.limits import POSITION_MAX
 from calliope.stores.record import StoredRecord
 
-_TEXT = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8})?(?:-([0-9a-f]{8}))?(?<!-))?")
+_TEXT = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8})?(?:-([0-9a-f]{8}))?(?<!-))?(?:[.]([0-9]{1,19})--([0-9a-f]{8}))?")
 
 
 def stamp_of(record: StoredRecord) -> int:
@@ -31,6 +34,7 @@ class Bookmark(NamedTuple):
     number: int
     checksum: int | None = None
     stamp: int | None = None
+    removal: "Bookmark | None" = None
 
     @classmethod
     def of(cls, number: int, record: RecordedEvent[object]) -> Self:
@@ -43,12 +47,19 @@ class Bookmark(NamedTuple):
         found = _TEXT.fullmatch(text)
         if found is None or not ("-" in text) <= int(found[1]) <= POSITION_MAX:  # no event has the number 0
             return None
-        return cls(int(found[1]), *[int(part, 16) if part else None for part in found.group(2, 3)])
+        if found[4] and not int(found[1]) < int(found[4]) <= POSITION_MAX:
+            return None
+        checksum, stamp, of_removal = [int(part, 16) if part else None for part in found.group(2, 3, 5)]
+        return cls(int(found[1]), checksum, stamp, cls(int(found[4]), stamp=of_removal) if found[4] else None)
 
     @property
     def is_bare(self) -> bool:
         """Whether it is only a number."""
-        return self.checksum is None and self.stamp is None
+        return self.checksum is None and self.stamp is None and self.removal is None
+
+    def before(self, removal: "Bookmark") -> Self:
+        """Return the bookmark with a journal's last removal, if that is later."""
+        return self._replace(removal=removal) if 0 < self.number < removal.number else self
 
     def in_epoch(self, name: int) -> Self:
         """Return the bookmark with the name of an epoch in its stamp."""
@@ -63,4 +74,4 @@ class Bookmark(NamedTuple):
     def __str__(self) -> str:
         checksum = "" if self.checksum is None else f"{self.checksum:08x}"
         stamp = "" if self.stamp is None else f"{self.stamp:08x}"
-        return f"{self.number}-{checksum}-{stamp}".rstrip("-")
+        return f"{self.number}-{checksum}-{stamp}".rstrip("-") + (f".{self.removal}" if self.removal else "")

@@ -54,7 +54,7 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Position, (int(self), tuple(self.bookmark), self.asked, self.read_by, self.setbacks)
+        return Position, (int(self), self.bookmark[:3], self.asked, self.read_by, self.setbacks)
 
     def bookmark_for(self, selections: Iterable[Selection]) -> Bookmark:
         """Return the bookmark if it holds for some selections. If they may select more than the read, it is bare."""

@@ -69,6 +69,7 @@ async def is_same_event(reader: WholeReader, seen: Bookmark, title: str, restore
         title: names the caller in the warning.
         restore: the name of the journal's last restore at that time, if the caller knows it.
     """
+    seen = seen.removal or seen  # it is later, and never comes again
     position = seen.number
     found, record = await _event_at(reader, position)
     if found.is_bare and position <= await head_after_standby(reader, position, title):

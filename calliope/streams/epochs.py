@@ -10,10 +10,10 @@ Other processes write and read while an epoch begins. So it is announced first, 
 Invariant: unless the journal was restored, a bookmark names the epoch of its position or a later one.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from secrets import randbelow
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 import anyio
@@ -21,15 +21,11 @@ import msgspec
 
 from calliope.events.bookmark import Bookmark
 from calliope.events.recorded_event import RecordedEvent
-from calliope.flow.inlet import Inlet
-from calliope.flow.source import Source
 from calliope.limits import POSITION_MAX
 from calliope.stores.notes import EPOCHS_ID
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import StoredType, encode_plain
 from calliope.stores.tail import Tail
-
-T = TypeVar("T")
 
 EPOCHS_MAX = 1_024
 """The most epochs that a journal keeps. Then the older half becomes one epoch."""
@@ -103,28 +99,6 @@ async def epochs_of(store: EventStore, records: Sequence[RecordedEvent[object]])
 async def bookmark_of(store: EventStore, number: int, record: RecordedEvent[object]) -> Bookmark:
     """Return the bookmark of a record that has this number."""
     return (await epochs_of(store, [record])).bookmark(number, record)
-
-
-def with_epochs(
-    store: EventStore, elements: Source[T], record_in: Callable[[T], RecordedEvent[object] | None]
-) -> Source[tuple[T, Epochs]]:
-    """Pair each element with the epochs for the bookmark of its record, without a task for each."""
-    return Source.from_inlet(lambda: _WithEpochs(store, elements.open(), record_in))
-
-
-@dataclass
-class _WithEpochs(Generic[T]):
-    store: EventStore
-    upstream: Inlet[T]
-    record_in: Callable[[T], RecordedEvent[object] | None]
-
-    async def pull(self, limit: int, /) -> list[tuple[T, Epochs]]:
-        chunk = await self.upstream.pull(limit)
-        epochs = await epochs_of(self.store, [each for each in map(self.record_in, chunk) if each is not None])
-        return [(element, epochs) for element in chunk]
-
-    async def aclose(self) -> None:
-        await self.upstream.aclose()
 
 
 async def load_epochs(store: EventStore) -> Epochs:

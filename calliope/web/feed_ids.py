@@ -4,22 +4,31 @@ A bare number is valid too, but shows a restore only until the new events reach 
 """
 
 import logging
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import Any
+from operator import attrgetter
+from typing import Any, Generic, TypeVar
 
 from calliope.domain.derived.stream import DerivedStream
 from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.events.bookmark import Bookmark
+from calliope.events.recorded_event import RecordedEvent
+from calliope.flow import Inlet, Source
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.retention.reader import WholeReader
 from calliope.retention.same_event import agrees_at, bookmark_at, is_same_event, warn_of_uncompared
 from calliope.retention.stream_ends import last_removed
 from calliope.stores.postgres.standby import wait_for_standby
+from calliope.stores.protocol import head_of
 from calliope.stores.record import Selection, StreamKind
+from calliope.streams.epochs import epochs_of
 from calliope.streams.event_stream import EventStream
 from calliope.streams.reading import UNDECODED, stored_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
+
+T = TypeVar("T")
 
 BEYOND_THE_END = "is beyond the last event: the stream was removed, or the journal was restored; open a new feed"
 REPLACED = "names an event that was replaced: the stream was deleted, or the journal was restored; open a new feed"
@@ -49,7 +58,54 @@ async def feed_id(events: Numbered, number: int) -> str:
 
 async def id_at(events: Numbered, number: int) -> Bookmark:
     """Return the id for a number. It is bare if no event has this number, or if that event is damaged."""
-    return (await bookmark_at(reader_of(events), await _position_of(events, number)))._replace(number=number)
+    reader = reader_of(events)
+    found = (await bookmark_at(reader, await _position_of(events, number)))._replace(number=number)
+    return found.before(await _last_removal(reader)) if number and isinstance(events, Journal) else found
+
+
+def numbering_of(events: Numbered) -> Callable[[Any], int]:
+    """Return a function that gives the number of a record."""
+    return attrgetter("position" if isinstance(events, Journal) else "sequence_number")
+
+
+def with_ids(
+    events: Numbered,
+    elements: Source[T],
+    number_of: Callable[[T], int],
+    record_in: Callable[[T], RecordedEvent[object] | None],
+) -> Source[tuple[T, Bookmark]]:
+    """Pair each element with its id, without a task for each. The id of an element without a record is bare."""
+    return Source.from_inlet(lambda: _WithIds(events, elements.open(), number_of, record_in))
+
+
+@dataclass
+class _WithIds(Generic[T]):
+    events: Numbered
+    upstream: Inlet[T]
+    number_of: Callable[[T], int]
+    record_in: Callable[[T], RecordedEvent[object] | None]
+    reached: int = -1
+
+    async def pull(self, limit: int, /) -> list[tuple[T, Bookmark]]:
+        reader, chunk, removal = reader_of(self.events), await self.upstream.pull(limit), Bookmark(0)
+        records = list(map(self.record_in, chunk))
+        epochs = await epochs_of(reader, [each for each in records if each is not None])
+        if chunk and isinstance(self.events, Journal):
+            # A reader of the tail has missed nothing by a removal that the tail does not know yet.
+            removal = await _last_removal(reader, is_live=reader.tail.covers(self.reached))
+            self.reached = self.number_of(chunk[-1])
+        return [
+            (element, Bookmark(number) if record is None else epochs.bookmark(number, record).before(removal))
+            for element, number, record in zip(chunk, map(self.number_of, chunk), records, strict=True)
+        ]
+
+    async def aclose(self) -> None:
+        await self.upstream.aclose()
+
+
+async def _last_removal(reader: WholeReader, *, is_live: bool = False) -> Bookmark:
+    setbacks = len(reader.tail.setbacks)
+    return await reader.removals.last(reader.tail.position if is_live else await head_of(reader), setbacks)
 
 
 def reader_of(events: Numbered) -> WholeReader:

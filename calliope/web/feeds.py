@@ -14,7 +14,6 @@ data: {"error": "…"}
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial
-from operator import attrgetter
 from typing import Any, TypeVar
 
 import anyio
@@ -28,11 +27,19 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
 from calliope.journal import Journal
 from calliope.limits import checked_number
-from calliope.streams.epochs import Epochs, with_epochs
 from calliope.streams.event_stream import EventStream
 from calliope.streams.reopening import reopened_at_setbacks
 from calliope.streams.replicated_stream import ReplicatedEventStream
-from calliope.web.feed_ids import REPLACED, Numbered, id_at, reader_of, warn_of_bare_id, why_stale
+from calliope.web.feed_ids import (
+    REPLACED,
+    Numbered,
+    id_at,
+    numbering_of,
+    reader_of,
+    warn_of_bare_id,
+    why_stale,
+    with_ids,
+)
 from calliope.web.protocol import header
 from calliope.web.responses import framework_of, scope_of, streaming_response
 from calliope.web.stopping import until_stopped
@@ -136,27 +143,25 @@ def feed(
     if start.number and start.is_bare:
         warn_of_bare_id("Pass `records_of`" if last else "Give the page a text from `feed_id`, and pass it as `after`")
 
-    def id_of(element: T, epochs: Epochs | None = None) -> Bookmark:
+    def id_of(element: T) -> Bookmark:
         record, found = _record_in(element), number_of(element)
-        if record is None:
-            return Bookmark(found)
-        return Bookmark.of(found, record) if epochs is None else epochs.bookmark(found, record)
+        return Bookmark(found) if record is None else Bookmark.of(found, record)
 
-    def with_ids(events: Numbered, after: int) -> Source[tuple[T, Bookmark]]:
+    def pairs_after(events: Numbered, after: int) -> Source[tuple[T, Bookmark]]:
         # A user's generator may keep a task group open between two pulls. The buffer gives it a task of its own.
         elements = query(after) if records_of is None else query(after).buffer(_AHEAD)
-        pairs = with_epochs(reader_of(events), elements, _record_in).map(lambda pair: (pair[0], id_of(*pair)))
+        pairs = with_ids(events, elements, number_of, _record_in)
         return pairs if number is None else pairs.map_async(partial(_looked_up, events), 1)
 
     if events is None:
         first, setbacks = _continued(query, start, id_of).map(lambda element: (element, id_of(element))), 0
     else:
-        first, setbacks = with_ids(events, start.number), len(reader_of(events).tail.setbacks)
+        first, setbacks = pairs_after(events, start.number), len(reader_of(events).tail.setbacks)
 
     def body_after(head: Bookmark) -> Source[bytes]:
         pairs = first
         if events is not None:
-            again = partial(_after_setback, events, with_ids, head)
+            again = partial(_after_setback, events, pairs_after, head)
             pairs = reopened_at_setbacks(reader_of(events).tail, first, again, setbacks)
         messages = pairs.map(lambda pair: f"id: {pair[1]}\n".encode() + _message(data(pair[0])))
         return body(f"id: {head}\n\n".encode(), messages)
@@ -185,7 +190,7 @@ def _number_in(query: object, events: Numbered | None) -> Callable[[Any], int]:
             f"a feed cannot know where to continue {query!r:.100}: pass `live_records` of a stream or a journal, "
             "or add an argument such as `records_of=journal`"
         )
-    return attrgetter("position" if isinstance(events, Journal) else "sequence_number")
+    return numbering_of(events)
 
 
 def _numbered_by(query: object, records_of: object) -> Numbered | None:
@@ -213,14 +218,14 @@ async def _looked_up(events: Numbered, pair: tuple[T, Bookmark]) -> tuple[T, Boo
 
 async def _after_setback(
     events: Numbered,
-    with_ids: Callable[[Numbered, int], Source[tuple[T, Bookmark]]],
+    pairs_after: Callable[[Numbered, int], Source[tuple[T, Bookmark]]],
     start: Bookmark,
     last: tuple[T, Bookmark] | None,
     _position: int,
 ) -> Source[tuple[T, Bookmark]]:
     """Treat a connected client like one that reconnects."""
     seen = await _checked_start(events, 0, start if last is None else last[1])
-    return with_ids(events, seen.number)
+    return pairs_after(events, seen.number)
 
 
 def _continued(query: Callable[[int], Source[T]], start: Bookmark, id_of: Callable[[T], Bookmark]) -> Source[T]:

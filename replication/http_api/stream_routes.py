@@ -1,7 +1,7 @@
 """`/streams`, `/events` and `/feed`: the events of a node."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any, NoReturn
@@ -23,11 +23,19 @@ from calliope.events.bookmark import Bookmark
 from calliope.limits import RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import Selection, StreamKind
-from calliope.streams.epochs import Epochs, with_epochs
 from calliope.streams.following import Follows
 from calliope.streams.reading import UNDECODED, live_source, stored_source
 from calliope.streams.reopening import reopened_at_setbacks
-from calliope.web.feed_ids import REPLACED, Numbered, id_at, last_number, warn_of_bare_id, why_stale
+from calliope.web.feed_ids import (
+    REPLACED,
+    Numbered,
+    id_at,
+    last_number,
+    numbering_of,
+    warn_of_bare_id,
+    why_stale,
+    with_ids,
+)
 from crdts import VersionVector
 from replication.http_api import shapes
 from replication.http_api.answers import RefusedRequestError, answer, refusing
@@ -98,7 +106,7 @@ async def list_events(request: web.Request) -> web.Response:
     after, limit = _after_in(request), limit_in(request)
     stream = await _existing(request)
     await _check_page_start(request, stream, after)
-    return await _page_of(request, stream.records(after.number), limit, lambda record: record.sequence_number)
+    return await _page_of(request, stream, stream.records(after.number), limit)
 
 
 @routes.post("/streams/{stream}/events")
@@ -157,7 +165,7 @@ async def follow_stream(request: web.Request) -> web.StreamResponse:
         start = await _start_in(request, stream, 0 if kind is None else await last_number(stream))
         kinds = _coming_kind(node, stream_id) if kind is None else Source.single(kind)
         records = kinds.flat_map(lambda found: _stream(node, stream_id, found).live_records(start.number))
-    return await _feed_of(request, records, lambda record: record.sequence_number, start)
+    return await _feed_of(request, stream, records, start)
 
 
 @routes.get("/events")
@@ -170,7 +178,7 @@ async def list_all_events(request: web.Request) -> web.Response:
     with refusing():
         await _check_page_start(request, journal, after)
         source: Source[Record] = journal.records(after.number, **_selection(request), event_type=UntypedEvent)
-    return await _page_of(request, source, limit, lambda record: record.position)
+    return await _page_of(request, journal, source, limit)
 
 
 @routes.get("/feed")
@@ -183,7 +191,7 @@ async def follow_all(request: web.Request) -> web.StreamResponse:
     with refusing():
         start = await _start_in(request, journal, journal.store.tail.position)
         source: Source[Record] = journal.live_records(start.number, **_selection(request), event_type=UntypedEvent)
-    return await _feed_of(request, source, lambda record: record.position, start)
+    return await _feed_of(request, journal, source, start)
 
 
 @contextmanager
@@ -281,19 +289,17 @@ async def _is_hidden(request: web.Request, events: Numbered, number: int) -> boo
     return record is None or not rights.covers(record.stream_id)
 
 
-async def _page_of(
-    request: web.Request, records: Source[Record], limit: int, number_of: Callable[[Record], int]
-) -> web.Response:
-    shown = _with_ids(request, records, number_of)
+async def _page_of(request: web.Request, events: Numbered, records: Source[Record], limit: int) -> web.Response:
+    shown = _with_ids(request, events, records)
     return answer(await page("events", shown, limit, itemgetter(1), lambda at: at[1].get("feed_id", at[0].number)))
 
 
 async def _feed_of(
-    request: web.Request, records: Source[Record], number_of: Callable[[Record], int], start: Bookmark
+    request: web.Request, events: Numbered, records: Source[Record], start: Bookmark
 ) -> web.StreamResponse:
     """Send records. Name the start first if a client that reconnects before its first event needs more than the URL."""
     is_checked = flag_in(request, "checked_ids")
-    source = _with_ids(request, records, number_of)
+    source = _with_ids(request, events, records)
     if is_checked:  # a client with bare numbers could miss events if it reconnected, so its live query goes back
         source = reopened_at_setbacks(request.app[NODE].journal.store.tail, source, _end_at_setback)
     return await feed(request, source, start if is_checked or request.query.get("after") == "now" else None)
@@ -306,17 +312,17 @@ async def _end_at_setback(_last: object, position: int) -> NoReturn:
 
 
 def _with_ids(
-    request: web.Request, records: Source[Record], number_of: Callable[[Record], int]
+    request: web.Request, events: Numbered, records: Source[Record]
 ) -> Source[tuple[Bookmark, dict[str, Any]]]:
+    number_of = numbering_of(events)
     if not flag_in(request, "checked_ids"):
         return records.map(lambda record: (Bookmark(number_of(record)), record_as_json(record)))
 
-    def with_id(pair: tuple[Record, Epochs]) -> tuple[Bookmark, dict[str, Any]]:
-        record, epochs = pair
-        found = epochs.bookmark(number_of(record), record)
+    def shown(pair: tuple[Record, Bookmark]) -> tuple[Bookmark, dict[str, Any]]:
+        record, found = pair
         return found, record_as_json(record) | {"feed_id": str(found)}  # pages and JSON lines have no other place
 
-    return with_epochs(request.app[NODE].journal.store, records, lambda record: record).map(with_id)
+    return with_ids(events, records, number_of, lambda record: record).map(shown)
 
 
 def _kind_in(request: web.Request) -> StreamKind | None:

@@ -5,13 +5,16 @@ Each query is a read of its own. If they ended at different positions, no positi
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
 from secrets import token_bytes
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from calliope.errors import ConditionFailedError, EventsRemovedError
 from calliope.events.bookmark import Bookmark
 from calliope.events.position import LocalPosition, Position
+from calliope.flow import Source
 from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.codecs import Codecs
@@ -21,11 +24,19 @@ from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
 from calliope.streams.epochs import bookmark_of
+from calliope.streams.reading import UNDECODED, stored_source
+
+T = TypeVar("T")
 
 _BARE_NUMBER = (
     "a condition or a read has after=%d, which journal %s cannot check. If the journal was restored since that number"
     " was read, it overlooks events. Pass seen.position of a read with the same queries, or seen.bookmark where the"
     " value goes through JSON, a form or a database"
+)
+
+_REMOVED = (
+    "a condition or a read has after=%d, and journal %s has since removed events that it would compare. If the journal"
+    " was restored since that position was read, it may overlook removed events: read again from the start"
 )
 
 _logger = logging.getLogger(__name__)
@@ -64,7 +75,7 @@ class Matcher:
         self._id = token_bytes(8)  # differs for each opening of a journal
         self._is_same_event = is_same_event
         self._last_removal = last_removal
-        self._has_warned = False
+        self._warnings = set[str]()
         self._reader = reader
         self._codecs = codecs
         self.spelling = Spelling()
@@ -111,18 +122,58 @@ class Matcher:
         """
         number, setbacks = int(after), self._reader.tail.setbacks[:]
         if isinstance(after, Position) and after.read_by == self._id:
-            is_lost = min(setbacks[after.setbacks :], default=number) < number  # then the store refuses the write
-            return number, after.setbacks if is_lost else len(setbacks)
-        if number == 0 or (type(after) is int and self._has_warned):
+            left = min(setbacks[after.setbacks :], default=POSITION_MAX)
+            if number <= left < after.bookmark.number:  # a removal was taken back
+                raise ConditionFailedError(left + 1, number, lost=True)
+            return number, after.setbacks if left < number else len(setbacks)  # then the store refuses the write
+        if number == 0 or (type(after) is int and _BARE_NUMBER in self._warnings):
             return number, len(setbacks)
-        bookmark = _bookmark_in(after, [query.selection for query in queries])
-        if not bookmark.is_bare or bookmark.number == 0:
-            with suppress(EventsRemovedError):  # the reader may have seen these events, and then needs none of them
-                return await self._unchanged_through(queries, bookmark, number), len(setbacks)
-        if not self._has_warned:
-            self._has_warned = True
-            _logger.warning(_BARE_NUMBER, number, self._reader.journal_id)
+        selections = [query.selection for query in queries]
+        bookmark = _bookmark_in(after, selections)
+        if bookmark.is_bare and bookmark.number:
+            self._warn(_BARE_NUMBER, number)
+            return number, len(setbacks)
+        try:
+            return await self._unchanged_through(queries, bookmark, number), len(setbacks)
+        except EventsRemovedError:  # the ledger may report too much, and then the reader needs none of these events
+            if found := await self._first_left(selections, bookmark.number, number):
+                raise ConditionFailedError(found, bookmark.number) from None
+        self._warn(_REMOVED, number)
         return number, len(setbacks)
+
+    def checking(self, after: int, selection: Selection, records: Source[T]) -> Source[T]:
+        """Return the records of a selection. If `after` is from a read before a restore, raise `ValueError` instead."""
+        if not isinstance(after, Position):
+            return records
+        return Source.single(after).map_async(partial(self._check_position, selection), 1).flat_map(lambda _: records)
+
+    async def _check_position(self, selection: Selection, after: Position) -> None:
+        last = after.bookmark
+        if after.read_by == self._id:
+            left = min(self._reader.tail.setbacks[after.setbacks :], default=POSITION_MAX)
+            changed = left + 1 if left < max(after, last.number) else 0
+        elif not last.is_bare and not await self._is_same_event(last):
+            changed = last.number
+        elif (last := after.bookmark_for([selection])).is_bare and last.number:
+            self._warn(_BARE_NUMBER, after)
+            return
+        else:
+            changed = await self._first_left([replace(selection, or_replicated=None)], last.number, after)
+        if changed:
+            raise _stale(after, changed)
+
+    async def _first_left(self, selections: Sequence[Selection], after: int, through: int) -> int:
+        """Return the position of a selected event between two positions that is not removed; 0 if there is none."""
+        for selection in selections:
+            left = stored_source(self._reader, replace(selection, skip_removed=True), after, through, UNDECODED)
+            if (record := await left.run_first(None)) is not None:
+                return record.position
+        return 0
+
+    def _warn(self, message: str, after: int) -> None:
+        if message not in self._warnings:
+            self._warnings.add(message)
+            _logger.warning(message, after, self._reader.journal_id)
 
     async def _unchanged_through(self, queries: Sequence[Query], last: Bookmark, position: int) -> int:
         """Check that an event is still the last match up to a position. Return that position, or an earlier end."""

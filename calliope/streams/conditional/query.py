@@ -143,11 +143,9 @@ def checked_after(after: int | str) -> int:
         return after
     if not isinstance(after, str):
         return checked_number("after", after)
-    first, dot, second = after.partition(".")  # a position, and a removal beyond it
-    start, bookmark = Bookmark.parse(first), Bookmark.parse(second if dot else first)
-    if start is None or bookmark is None or (dot and (bookmark.is_bare or bookmark.number <= start.number)):
+    if (bookmark := Bookmark.parse(after)) is None:
         raise ValueError(f"after must be a position or the bookmark of a read, not {shortened(after)}")
-    return Position(start.number, bookmark)
+    return Position(bookmark.number, bookmark.removal or bookmark)
 
 
 def checked_queries(queries: Query | Sequence[Query]) -> tuple[Query, ...]:

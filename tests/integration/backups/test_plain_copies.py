@@ -12,6 +12,7 @@ from calliope import Condition, ConditionFailedError, Journal, Query
 from calliope.copying import back_up, restore
 from calliope.domain import InMemory
 from calliope.domain.projections.lineage import Lineage
+from calliope.events.bookmark import Bookmark
 from calliope.retention import stamps
 from calliope.retention.ledger import Ledger, ledger_of
 from calliope.retention.same_event import bookmark_at
@@ -109,7 +110,7 @@ def test_a_stored_lineage_and_a_stored_position_are_read():
     assert str(Lineage.parse(text)) == text
     assert int(text.partition(" forgotten=")[2]) == 2, "as earlier releases read it"
     position = pickle.loads(bytes.fromhex(SAMPLE["position"]))
-    assert (position, position.bookmark_for([SEAT.selection])) == (9, (7, 123, 5))
+    assert (position, position.bookmark_for([SEAT.selection])) == (9, Bookmark(7, 123, 5))
 
 
 async def test_what_stays_of_a_deleted_event_does_not_depend_on_its_payload():

@@ -4,6 +4,7 @@ import copy
 import gzip
 import inspect
 import json
+import pickle
 import re
 import sqlite3
 from contextlib import closing
@@ -18,6 +19,7 @@ import pytest
 from calliope import Condition, ConditionFailedError, Journal, Query, UntypedEvent
 from calliope.copying import back_up, restore
 from calliope.domain import Decider, Decisions, JournalOffsets
+from calliope.events.bookmark import Bookmark
 from calliope.events.position import Position
 from calliope.streams.conditional.matching import Matcher
 from crdts import GCounter, LWWRegister, ORSet
@@ -69,7 +71,7 @@ def test_yaml_writes_a_position_as_its_number():
 
 
 def test_a_copy_keeps_the_bookmark():
-    assert copy.copy(SEVEN).bookmark == copy.deepcopy(SEVEN).bookmark == (5, 1, 2)
+    assert copy.copy(SEVEN).bookmark == copy.deepcopy(SEVEN).bookmark == Bookmark(5, 1, 2)
 
 
 def test_sqlite_stores_a_position():
@@ -228,3 +230,46 @@ async def test_stored_bookmarks_continue_their_reads(tmp_path, caplog):
     assert [re.sub("[0-9a-f]{8}", "x", text) for text in texts] == ["2-x-x", "3.6--x", "6--x"]
     assert [[record.stream_id for record in page.records] for page in pages] == [["cem", "dan"], ["dan"], []]
     assert not caplog.records
+
+
+async def book(journal, stream_id, tag, count=1):
+    for _ in range(count):
+        await journal.event_stream(stream_id, UntypedEvent).persist(UntypedEvent("Booked", 1), tags=tag)
+
+
+async def position_before_restore(folder):
+    """Return a pickled position whose last match is in the backup that becomes `restored.db`."""
+    async with Journal.open(folder / "shop.db") as journal:
+        await book(journal, "ada", "seat")
+        await back_up(str(folder / "shop.db"), folder / "monday")
+        await book(journal, "news", "news", 4)
+        position = (await journal.read(Query(tags="seat"), event_type=UntypedEvent)).position
+    await restore(folder / "monday", str(folder / "restored.db"))
+    return pickle.loads(pickle.dumps(position))
+
+
+@pytest.mark.anyio
+async def test_a_removal_hides_no_stored_event_from_a_position(tmp_path):
+    changed = Condition(Query(tags="seat"), after=await position_before_restore(tmp_path))
+    async with Journal.open(tmp_path / "restored.db") as journal:
+        await book(journal, "ben", "seat", 2)
+        await book(journal, "news", "news", 4)
+        await journal.delete_events(stream_id="ben")
+        with pytest.raises(ConditionFailedError):
+            await journal.event_stream("cem", UntypedEvent).persist(UntypedEvent("Booked", 1), unless=changed)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("method", ["records", "live_records"])
+async def test_records_after_a_position_notice_a_restore(tmp_path, method, caplog):
+    async def first_after(name, **selection):
+        async with Journal.open(tmp_path / name) as journal:
+            await book(journal, "ben", "seat", 5)
+            return (await getattr(journal, method)(position, event_type=UntypedEvent, **selection).run_first()).position
+
+    position = await position_before_restore(tmp_path)
+    with pytest.raises(ValueError, match="from before a restore"):
+        await first_after("restored.db", tags="seat")
+    assert (await first_after("shop.db", tags="seat"), caplog.text) == (6, "")
+    assert await first_after("restored.db") == 6
+    assert "cannot check" in caplog.text

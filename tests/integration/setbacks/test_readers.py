@@ -103,3 +103,17 @@ async def test_a_read_that_outlasts_a_setback_does_not_jump_to_a_lost_message(se
             await servers.go_back()
         assert (store.tail.position, store.tail.setbacks) == (0, [0])
         tasks.cancel_scope.cancel()
+
+
+async def test_a_page_of_an_open_journal_notices_that_a_deletion_was_lost(servers):
+    async with servers.open() as journal:
+        await buy(journal, "tea", "jam", "rice")
+        await servers.back_up()
+        await journal.delete_stream("order-tea")
+        position = (await journal.read(Query(types=Bought), limit=1)).position
+        await servers.go_back()
+        await until(lambda: journal.store.tail.setbacks)
+        with pytest.raises(ValueError, match="from before a restore"):
+            await journal.read(Query(types=Bought), after=position)
+        with pytest.raises(ValueError, match="from before a restore"):
+            await journal.records(position, types=Bought).run_collect()

@@ -11,7 +11,7 @@ import pytest
 from django.core.handlers.wsgi import WSGIRequest
 from starlette.requests import Request
 
-from calliope import Journal, Source
+from calliope import Journal, Query, Source
 from calliope.copying import back_up, restore
 from calliope.domain import DerivedStream
 from calliope.events.bookmark import Bookmark
@@ -305,3 +305,27 @@ async def test_a_query_may_hold_a_task_group_between_its_elements(journal):
     response = feed(request(), lambda after: Source.from_async(records(after)), records_of=journal)
     text = await whole(response)
     assert (text.count("data:"), text.count("failure")) == (6, 0)
+
+
+@pytest.mark.parametrize("source", ["feed", "feed_id", "bookmark"])
+async def test_an_id_notices_a_restore_that_takes_back_a_deletion(tmp_path, source):
+    async def next_message(name):
+        async with Journal.open(tmp_path / name) as journal:
+            await journal.event_stream("order-3", Said).persist(Said("new"))
+            return (await first(feed(request(last), partial(journal.live_records, prefix="order-")), 2))[1]
+
+    async with Journal.open(tmp_path / "shop.db") as journal, Journal.open(tmp_path / "shop.db") as other:
+        for stream_id in ("order-1", "order-2"):
+            await journal.event_stream(stream_id, Said).persist(Said("old"))
+        await back_up(str(tmp_path / "shop.db"), tmp_path / "monday")
+        await other.delete_stream("order-1")
+        if source == "feed":
+            last = (await first(feed(request(), partial(journal.live_records, prefix="order-")), 2))[1].split()[1]
+        elif source == "feed_id":
+            last = await feed_id(journal, 2)
+        else:
+            last = (await journal.read(Query(types=Said), limit=1)).bookmark
+        await other.delete_stream("order-2")
+    await restore(tmp_path / "monday", str(tmp_path / "restored.db"))
+    assert "order-3" in await next_message("shop.db")
+    assert "the journal was restored" in await next_message("restored.db")

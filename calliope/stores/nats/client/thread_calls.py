@@ -76,7 +76,9 @@ class NatsThread:
             while left := asyncio.all_tasks(self.loop):
                 for task in left:
                     task.cancel()
-                self.loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
+                # Cancel again soon: Python 3.11's `wait_for` drops a cancellation that comes with its result.
+                ended = asyncio.gather(*left, return_exceptions=True)
+                self.loop.run_until_complete(asyncio.wait([ended], timeout=0.1))
             self.loop.end_connections()
             self.loop.run_until_complete(self.loop.shutdown_asyncgens())
         finally:

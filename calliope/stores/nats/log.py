@@ -234,8 +234,8 @@ class NatsLog:
                 raise
             if following is None and answer.left:
                 raise self._damage(None)  # the server counted a message that it left out, and no other one follows
-            if following is None:
-                return found, 0
+            if following is None or len(found) >= limit:
+                return found, int(following is not None)
             missing = await self._first_missing([following], subject, begin)
             if missing is not None and not found:
                 raise self._damage(missing)

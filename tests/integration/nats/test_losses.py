@@ -5,6 +5,7 @@ import json
 import shutil
 from typing import Any
 
+import msgspec
 import nats
 import pytest
 
@@ -259,3 +260,17 @@ async def asked(running: OwnServer, what: str, **question: object) -> dict[str, 
         return dict(json.loads(answer.data))
     finally:
         await client.close()
+
+
+async def test_a_read_keeps_its_limit_if_a_message_arrives_meanwhile(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def overtaken(*arguments):
+        answer = await read(*arguments)
+        return msgspec.structs.replace(answer, left=0)
+
+    async with Journal.open(url) as journal:
+        await write_ten(journal)
+        events = journal.store._mark._logs[0]
+        read = events._read
+        monkeypatch.setattr(events, "_read", overtaken)
+        found, left = await journal.store._run(lambda: events.read(events.everything, 2, 3))
+    assert ([raw.sequence for raw in found], left) == ([2, 3, 4], 1)

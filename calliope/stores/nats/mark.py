@@ -19,6 +19,7 @@ import asyncio
 import logging
 from contextlib import suppress
 from copy import copy
+from datetime import datetime
 from functools import partial
 
 import msgspec
@@ -43,6 +44,20 @@ within this time."""
 
 CLOSING_SECONDS = 2.0
 """How long the last note may take when the journal is closed."""
+
+UNNOTED_SECONDS = 10.0
+"""If the events after the note were written over a longer time, the stream of notes has probably gone back."""
+
+_LOST_NOTES = (
+    "%s seems to have lost what its stream %r got after %s, but not the events. Requests since then are stored again if"
+    " they are repeated, and followers repeat their work. If you have restored that stream alone, restore all three"
+)
+
+_LOST_STATES = (
+    "%s seems to have lost the end of its stream %r, but not that of the replica's log. Its keys may then lack"
+    " acknowledged changes for ever. Compare them with another replica's. If they differ, replace this replica, or"
+    " restore a backup of all three streams"
+)
 
 
 class Place(msgspec.Struct, frozen=True, array_like=True):
@@ -85,6 +100,11 @@ class NatsMark:
         logs: the covered streams: the journal's events and the replica's log. Their `confirm` is set.
         notes: the stream that contains the note.
         subjects: the subjects of the journal.
+
+    Attributes:
+        noted_commits: the last message of the replica's log according to the note, at the last comparison; None if
+            there was no note. A loss of events and notes together does not show in the commits after it.
+        comparisons: how often the note was compared without finding a loss.
     """
 
     def __init__(
@@ -103,7 +123,9 @@ class NatsMark:
         self._checking = asyncio.Lock()
         self._setbacks = 0
         self._checked = (0, 0)
-        self._has_accepted_loss = False
+        self.noted_commits: int | None = None
+        self.comparisons = 0
+        self._has_accepted_loss = self._has_warned = False
         self._losses: dict[str, CorruptJournalError] = {}
         self._due: asyncio.TimerHandle | None = None
         for log in logs:
@@ -145,9 +167,10 @@ class NatsMark:
         """Write a scheduled note now, if a server answers quickly."""
         if self._due is not None:
             self._due.cancel()
+            self._due = None
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLOSING_SECONDS):
-                    await self._write()
+                    await self.write()
 
     async def _confirm(self, stream: str) -> None:
         """Check that a stream contains everything up to the note.
@@ -163,6 +186,7 @@ class NatsMark:
                     if self._has_accepted_loss and await self._has_outdated_notes():
                         _logger.warning("%s", self._outdated_snapshots())  # for programs that only read
                     self._checked = checked
+                    self.comparisons += not self._losses
         if stream in self._losses:
             raise copy(self._losses[stream])
 
@@ -175,14 +199,26 @@ class NatsMark:
         while True:
             noted = await self._noted(self._subjects.mark)
             losses = {log.stream: loss for log in self._logs if (loss := await self._loss(log, noted)) is not None}
+            self.noted_commits = place.sequence if (place := noted.get(self._logs[1].stream)) else None
             is_witnessed = any(await self._witnessed())
             if not (losses or is_witnessed):
+                await self._warn_of_old_notes(noted)
                 return losses, False
             if pauses.over:
                 if not is_witnessed:  # its writer kept no witness, or ended between the two notes
                     await self._connection.publish_unrepeated(self._subjects.witness, _encode(noted))
                 return losses, is_witnessed and not losses
             await pauses.pause()
+
+    async def _warn_of_old_notes(self, noted: dict[str, Place]) -> None:
+        events = self._logs[0]
+        place, state = noted.get(events.stream), (await events.info()).state
+        if place is None or state.last_seq <= place.sequence + 1:
+            return
+        if (first := await events.at(place.sequence + 1)) is not None:
+            span = datetime.fromisoformat(state.last_ts) - datetime.fromisoformat(first.time)
+            if span.total_seconds() > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness):
+                _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, first.time)
 
     async def _witnessed(self) -> list[bool]:
         """Return for each stream whether the witness shows a loss."""
@@ -223,11 +259,21 @@ class NatsMark:
             " new journal with `calliope copy --renumber`, and use that"
         )
 
-    def _write_soon(self) -> None:
-        self._thread.spawn(self._write())
+    async def warn_unless_noted(self, deleted: int) -> None:
+        """Log an error if the note is older than a deleted message of the log. Its deleter has written a newer one."""
+        noted = await self._noted(self._subjects.mark)
+        # Only a writer of the witness does that.
+        is_older = noted.get(self._logs[1].stream, Place()).sequence < deleted
+        if is_older and not self._has_warned and noted == await self._noted(self._subjects.witness):
+            self._has_warned = True
+            _logger.error(_LOST_STATES, self._connection.address.shown, self._notes.stream)
 
-    async def _write(self) -> None:
+    def _write_soon(self) -> None:
         self._due = None
+        self._thread.spawn(self.write())
+
+    async def write(self) -> None:
+        """Write the note now, if a server answers. Call this before messages of the log are deleted."""
         with suppress(CalliopeError, NoAnswerError):  # with an older note only less is detected
             number = self._connection.number
             await self.check_writable()

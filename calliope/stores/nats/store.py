@@ -239,6 +239,7 @@ class NatsStore(NatsReplica):
         self._trimmer.is_done = False
         await self._run(lambda: self._allow_removals("replicated"))
         await self._write(entry_removal(after, archived))
+        await self._run(self._mark.write)
         await self._in_steps(lambda: self._trimmer.step(self._head))
 
     async def stream(self, stream_id: str, *, kind: StreamKind | None = None) -> StreamSummary | None:

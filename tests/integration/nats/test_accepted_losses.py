@@ -10,6 +10,7 @@ from calliope.domain import Projection, SqlView
 from calliope.domain.projections.erasures.reports import database_reports, erasure_reports
 from calliope.inspection import remains_of
 from calliope.stores.nats.client.address import NatsAddress
+from calliope.testing.log_entries import operations
 from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.nats.test_losses import asked
 from tests.integration.setbacks.test_in_place import saved_streams
@@ -182,3 +183,79 @@ async def test_no_state_is_acknowledged_that_the_note_of_a_lost_commit_would_hid
     async with Journal.open(url) as journal:
         with pytest.raises(CorruptJournalError, match="calliope copy --renumber"):
             await journal.store.remember("fact", b"new")
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_the_log_brings_back_events_that_were_lost_with_their_notes(running, name, url, is_open):
+    def stream(journal, stream_id):
+        return journal.replicated_event_stream(stream_id, Bought, replica_id="a")
+
+    async with Journal.open(url) as journal:
+        await stream(journal, "a").persist(Bought("tea"))
+    restore = await saved_streams(running.url, name, ["_notes", ""])
+    async with Journal.open(url) as journal:
+        for stream_id, item in [("a", "jam"), ("a", "rice"), ("b", "salt")]:
+            await stream(journal, stream_id).persist(Bought(item))
+        if is_open:
+            await until(lambda: journal.store._mark._due is None)
+            await restore()
+            await until(lambda: journal.store.tail.setbacks)
+            await stream(journal, "a").persist(Bought("new"))
+    if not is_open:
+        await restore()
+    async with Journal.open(url) as journal:
+        items = [each.data.item async for each in journal.records(event_type=Bought)]
+    assert items == ["tea", "jam", "rice", "salt", *["new"] * is_open]
+
+
+async def test_what_is_left_of_replicated_events_can_be_read_before_the_purge(running, name, url):
+    async with Journal.open(url) as journal:
+        await journal.replicated_event_stream("shared", Bought, replica_id="a").persist(Bought("tea"))
+        restore = await saved_streams(running.url, name, [""])
+        await buy(journal, "lost")
+    await restore()
+    async with Journal.open(url) as journal:
+        assert (await journal.records(event_type=Bought).run_first()).data == Bought("tea")
+        with pytest.raises(CorruptJournalError, match="lacks acknowledged messages"):
+            await journal.records(event_type=Bought).run_collect()
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_notes_that_are_older_than_compacted_commits_are_reported(
+    running, name, url, monkeypatch, caplog, is_lost
+):
+    async def count(journal):
+        for counter in (1, 2):
+            await journal.store.remember("fact", b"new")
+            await journal.store.append_operations([operations(counter)])
+        await journal.store.save_states([], checkpoint=journal.store.log_tail.position)
+        await journal.store.forget_operations(through=journal.store.checkpoint)
+
+    async with Journal.open(url) as journal:
+        await journal.store.use_log("paris~1")
+    restore = await saved_streams(running.url, name, ["_notes"])
+    monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
+    async with Journal.open(url) as journal:
+        await count(journal)
+        if not is_lost:
+            async with Journal.open(url):
+                pass
+    if is_lost:
+        await restore()
+        async with Journal.open(url):
+            pass
+    assert caplog.text.count("Its keys may then lack") == is_lost
+
+
+async def test_notes_that_are_much_older_than_the_events_are_reported(running, name, url, monkeypatch, caplog):
+    monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 0)
+    async with Journal.open(url) as journal:
+        await buy(journal, "tea")
+    restore = await saved_streams(running.url, name, ["_notes"])
+    async with Journal.open(url) as journal:
+        await buy(journal, "jam", "rice")
+    async with Journal.open(url):
+        assert not caplog.text
+    await restore()
+    async with Journal.open(url):
+        assert "stored again" in caplog.text

@@ -13,7 +13,8 @@ may happen twice without harm:
 Invariant: the effects of all commits except the last one are complete.
 
 A server can break that by losing messages of only some of the journal's three streams. The first rule would then drop
-new events or leave a gap, so a writer compares the numbers before it stores a commit.
+new events or leave a gap, so a writer compares the numbers before it stores a commit. And each new connection
+completes all commits after the mark, which the server loses together with the other notes.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -26,6 +27,7 @@ from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import Composition
 from calliope.stores.nats.replica.commit import Commit
+from calliope.stores.nats.replica.commits import NatsCommits, StoredCommit
 from calliope.stores.nats.replica.guarded_publisher import GuardedPublisher
 from calliope.stores.nats.replica.notes import NatsNotes, together
 from calliope.stores.nats.replica.state_writer import StateWriter
@@ -89,16 +91,24 @@ class Redo:
         subjects: the subjects of the journal.
         arrivals: publishes stored records to readers.
         notes: the notes.
+        commits: the log.
     """
 
     def __init__(
-        self, publisher: GuardedPublisher, events: NatsLog, subjects: NatsSubjects, arrivals: Arrivals, notes: NatsNotes
+        self,
+        publisher: GuardedPublisher,
+        events: NatsLog,
+        subjects: NatsSubjects,
+        arrivals: Arrivals,
+        notes: NatsNotes,
+        commits: NatsCommits,
     ) -> None:
         self._publisher = publisher
         self._events = events
         self._subjects = subjects
         self._arrivals = arrivals
         self._notes = notes
+        self._commits = commits
         self._states = StateWriter(publisher, notes.stream, subjects)
         self._ends: dict[str, _End] = {}
 
@@ -117,6 +127,19 @@ class Redo:
         records = await self._add(additions, in_order=received)
         await self._note(commit, changes, versions)
         return records
+
+    async def complete(self, head: StoredCommit, *, also_unnoted: bool) -> None:
+        """Complete the last commit, and perhaps all after the mark: the server may have lost only their effects."""
+        mark = self._arrivals.mark
+        after = mark.noted_commits if also_unnoted else None
+        while after is not None and after + 1 < head.first and (found := await self._commits.following(after)):
+            for stored in found:
+                if stored.first > after + 1:
+                    await mark.warn_unless_noted(stored.first - 1)
+                if stored.last < head.first:
+                    await self.carry_out(stored.commit, {})
+                after = stored.last
+        await self.carry_out(head.commit, {})
 
     async def check_numbers(self, first_numbers: Mapping[str, int]) -> None:
         """Raise `MisnumberedError` unless each stream ends just before its number. Then it is read again next time."""

@@ -70,7 +70,8 @@ class NatsReplica(ReplicaBacked):
         self._guarded = guarded = GuardedPublisher(publisher, NatsCommits(publisher, log, subjects))
         notes = NatsNotes(guarded, notes_log, subjects)
         commits = NatsCommits(guarded, log, subjects, notes)
-        redo = Redo(guarded, events, subjects, arrivals, notes)
+        redo = Redo(guarded, events, subjects, arrivals, notes, commits)
+        self._note_ends = arrivals.mark.write
         streams = NatsReplicated(thread, events, reader, subjects, notes)
         self.log_tail = LogTail()
         self._log = LogState()
@@ -119,6 +120,7 @@ class NatsReplica(ReplicaBacked):
         """
         await super().forget_operations(through=through)
         head = self._head
+        await self._run(self._note_ends)
         await self._run(lambda: self._log_reader.forget(head))
 
     @asynccontextmanager

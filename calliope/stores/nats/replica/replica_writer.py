@@ -160,6 +160,7 @@ class NatsReplicaWriter:
         self._written = self.head, self.head.commit.state  # our last commit; its state has `LogState.checksum`
         self.is_open = False
         self._in_doubt = self._cannot_complete = False
+        self._comparisons = 0
         self._held: dict[tuple[str, int], LogEntry] = {}
 
     def commit(self, batch: Requests) -> LogAdvance:
@@ -186,7 +187,8 @@ class NatsReplicaWriter:
         """Return what others have added to the log; None if there is nothing new or no quick answer."""
         before, advance = self.head, LogAdvance(self.head, losses=self._head_losses)
         with suppress(CalliopeError, NoAnswerError, TimeoutError):  # the next read or write raises the same error
-            if self._thread.run(self._last_name()) != before.commit.name:
+            name = self._thread.run(self._last_name())
+            if name != before.commit.name or self._comparisons != self._arrivals.mark.comparisons:
                 self._catch_up(advance, for_reading=True)
         return None if self.head is before else advance
 
@@ -338,15 +340,17 @@ class NatsReplicaWriter:
         """
         head, known = self._thread.run(self._head_now()), self.head
         is_lost = self._head_losses != self.losses.count
-        if head.last == known.last and not is_lost and (for_reading or not self._cannot_complete):
+        comparisons = self._arrivals.mark.comparisons
+        is_compared, is_complete = comparisons == self._comparisons, for_reading or not self._cannot_complete
+        if head.last == known.last and not is_lost and is_compared and is_complete:
             self.is_open = True
             return
         self._forget()
         try:
-            self._thread.run(self._redo.carry_out(head.commit, {}))
+            self._thread.run(self._redo.complete(head, also_unnoted=not (is_compared and is_complete)))
             self._cannot_complete = False
-        except MisnumberedError as error:
-            if not for_reading:
+        except CorruptJournalError as error:
+            if not for_reading or (self._arrivals.mark.is_clear and not isinstance(error, MisnumberedError)):
                 raise
             self._cannot_complete = True
             _logger.warning("%s. Until then, no replicated stream can be written", error)
@@ -354,6 +358,7 @@ class NatsReplicaWriter:
             if not for_reading:
                 raise
             head = self._thread.run(self._commits.before(head))
+        self._comparisons = comparisons
         position, end = known.commit.fields.position, head.commit.fields.position
         entries: list[tuple[int, LogEntry]] = []
         if self.is_open and end > position and not is_lost:

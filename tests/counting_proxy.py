@@ -18,6 +18,7 @@ class CountingProxy:
         trips: for each "ready for a query" of the server, the statements that it has answered, joined by "; ".
         connections: how many are open.
         most_connections: how many were open at once.
+        is_silent: set it to keep statements from the server, as a pooler without a free session does.
     """
 
     def __init__(self, url: str) -> None:
@@ -25,6 +26,7 @@ class CountingProxy:
         self.trips: list[str] = []
         self.connections = self.most_connections = 0
         self._given = PostgresUrl.parse(url)
+        self.is_silent = False
         self._breaks = 0
         self._fatal: str | None = None
 
@@ -90,6 +92,8 @@ class CountingProxy:
                 message = await _message(requests)
                 if breaks != self._breaks:
                     return
+                if self.is_silent:
+                    continue
                 kind, (first, second, *_) = message[:1], [*message[5:].split(b"\0", 2), b""]
                 if kind == b"P":
                     prepared[first] = second

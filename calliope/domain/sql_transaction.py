@@ -2,6 +2,8 @@
 
 import logging
 from collections.abc import Awaitable, Collection, Sequence
+from copy import copy
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, TypeVar, cast
 
@@ -12,6 +14,9 @@ except ModuleNotFoundError as error:
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.errors import OffsetMovedError
+from calliope.domain.projections.sql.engine import run_sql
+from calliope.domain.projections.sql.offsets import entry_of
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
@@ -30,6 +35,14 @@ _DROPPED = (
     "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
     " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
 )
+
+_ROLLED_BACK = (
+    "SQLite has rolled back the whole batch, as for ON CONFLICT ROLLBACK, and a handler caught that error. The event is"
+    " tried again without the earlier ones"
+)
+
+_COMMON = frozenset([int, str, float, bool, bytes, type(None)])
+_WRAPPED = {"psycopg.types.json": "obj", "psycopg2._json": "adapted"}
 
 _logger = logging.getLogger(__name__)
 
@@ -61,6 +74,7 @@ class SqlTransaction:
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
         self._dropped_after: Executable | None = None
+        self._sqlite: _SqliteGuard | None = None
 
     def write(self, statement: str | Executable, /, **values: Any) -> None:
         """Queue a statement. It is sent, in order, before the batch is committed.
@@ -68,9 +82,11 @@ class SqlTransaction:
         Args:
             statement: SQL with `:names`, or a SQLAlchemy statement. Keep the latter in a constant: it is sent
                 together only with neighbouring writes of the same object.
-            values: the values of the names.
+            values: the values of the names. Lists, dicts and sets are copied, so you may change them afterwards.
         """
         executable = _text(statement) if isinstance(statement, str) else statement
+        if not _COMMON.issuperset(map(type, values.values())):
+            values = _frozen(values)
         if self._objects is not None:
             self._objects.before_queuing(executable, values)
         last = self._queue[-1] if self._queue else None
@@ -121,6 +137,7 @@ class SqlTransaction:
         """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
         if self._failure is not None:
             raise InvalidRequestError(_LOST_OBJECTS) from self._failure
+        await self._check_transaction()
         if self._dropped_after is not None:  # only now it is certain that the handler has caught the error
             _logger.warning(_DROPPED, str(self._dropped_after))
             self._dropped_after = None
@@ -141,6 +158,26 @@ class SqlTransaction:
                 ):
                     self._dropped_after = step[0]
                 raise
+            await self._check_transaction()
+
+    async def _guard(self, name: str, offset: int) -> None:
+        if self._connection.dialect.name == "sqlite":
+            self._sqlite = _SqliteGuard((await self._connection.get_raw_connection()).driver_connection, name, offset)
+
+    async def _check_transaction(self) -> None:
+        """Notice an error that has ended the transaction. SQLite would commit each further statement by itself."""
+        if (guard := self._sqlite) is None:
+            return
+        if guard.is_lost or (guard.was_open and not guard.driver.in_transaction):
+            if guard.is_lost or guard.handled:
+                guard.is_lost = True
+                raise InvalidRequestError(_ROLLED_BACK)
+            guard.is_lost = True  # until it is certain that only the writes of the failing event are gone
+            await run_sql(self._connection, "BEGIN IMMEDIATE")
+            if (position := (await entry_of(self._connection, guard.name)).position) != guard.offset:
+                raise OffsetMovedError(guard.name, guard.offset, position)
+            guard.is_lost = False
+        guard.was_open, guard.handled = guard.driver.in_transaction, self._handled
 
     async def _run(self, step: Writes | Changes) -> None:
         if isinstance(step, Changes):
@@ -163,6 +200,7 @@ class SqlTransaction:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
         if self._earlier_failure is not None:
             raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
+        await self._check_transaction()
         # An event that fails is tried alone in the end, and its error must name the statement and the values.
         has_several = self._handled > 1 and len(self._queue) > 1
         if has_several and self._objects is None and self._failure is None and can_send_together(self._connection):
@@ -182,6 +220,33 @@ class SqlTransaction:
         if self._objects is None:
             self._objects = Objects(self._connection, self._tables, self._routines, self._queue, self.flush)
         return self._objects
+
+
+@dataclass
+class _SqliteGuard:
+    """The transaction of a batch as it was before the last statement, when `handled` events were complete."""
+
+    driver: Any
+    name: str
+    offset: int
+    was_open: bool = False
+    handled: int = 0
+    is_lost: bool = False
+
+
+def _frozen(value: Any) -> Any:
+    """Return a value that later changes of its containers do not reach."""
+    if isinstance(value, dict | list):
+        copied, assign = copy(value), cast(Any, dict if isinstance(value, dict) else list).__setitem__
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            if type(item) not in _COMMON and (frozen := _frozen(item)) is not item:
+                assign(copied, key, frozen)  # a subclass may refuse assignments
+        return copied
+    if type(value) is tuple:
+        return tuple(map(_frozen, value))
+    if type(value).__name__ in ("Json", "Jsonb") and (name := _WRAPPED.get(type(value).__module__)):
+        setattr(value := copy(value), name, _frozen(getattr(value, name)))
+    return copy(value) if isinstance(value, set | bytearray) else value
 
 
 @lru_cache(maxsize=256)

@@ -11,6 +11,7 @@ them. Readers in all processes see the old view until that transaction commits. 
 
 import asyncio
 import os
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
@@ -31,7 +32,7 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
-from calliope.domain.projections.sql.engine import options_of, sqlite_engine, transaction
+from calliope.domain.projections.sql.engine import named_file, options_of, sqlite_engine, sqlite_file_of, transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
 from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
@@ -43,7 +44,7 @@ from calliope.domain.projections.sql.offsets import (
     keep_offset,
     place_on_server,
 )
-from calliope.domain.projections.sql.one_connection import warn_of_one_connection
+from calliope.domain.projections.sql.one_connection import connection_in_turn, warn_of_one_connection
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.orm.routines import Routines
@@ -56,29 +57,41 @@ from calliope.domain.projections.sql.postgres import (
     until_planned_anew,
 )
 from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
-from calliope.domain.projections.sql.postgres_pool import READERS, Kind, SharedPool, holding_connection, join_pool
+from calliope.domain.projections.sql.postgres_pool import (
+    FILE_READERS,
+    READERS,
+    Kind,
+    ReaderTurns,
+    SharedPool,
+    holding_connection,
+    is_holding_connection,
+    join_pool,
+)
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
-from calliope.domain.projections.sql.sqlite_place import DjangoConnection, SqlitePlace, path_beside
+from calliope.domain.projections.sql.sqlite_place import (
+    DjangoConnection,
+    SqlitePlace,
+    is_open_here,
+    note_closing,
+    note_opening,
+    path_beside,
+)
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
 from calliope.domain.projections.sql.together import allow_sending_together
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sqlite_files import is_journal_or_keys
-from calliope.errors import StorageError
 from calliope.flow.arguments import check_count
-from calliope.runtime.forks import fork_count
 from calliope.runtime.needs_asyncio import check_asyncio
+from calliope.runtime.waking import SharedReads
 from calliope.stores.sqlite.files.open_file import OpenFile
 
 __all__ = ["SqlView"]
 
 T = TypeVar("T")
-
-_open_views: "dict[SqlView, tuple[int, str | None]]" = {}
-"""For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
 
 _in_batch: dict[object, set[Table]] = {}
 """For each task that handles a batch of a view of mapped classes: their tables."""
@@ -95,8 +108,8 @@ class SqlView:
             you must dispose of. It can be the URL of the journal, once that exists. For "shop.db", the view is then in
             "shop.db-views". With "memory://" it is in a temporary file, which is deleted when the view is closed.
         definitions: the tables: each a mapped class, a `Table`, or SQL such as `CREATE TABLE IF NOT EXISTS …`.
-        readers: on PostgreSQL, how many queries run at once, and how many blocks of `reading`; others wait. This holds
-            for all views with the same `database` and `readers` together. An `AsyncEngine` has its own limits instead.
+        readers: how many queries run at once, and how many blocks of `reading`; others wait. On PostgreSQL, views with
+            the same `database` and `readers` share them. SQLite allows at least 15. An `AsyncEngine` ignores it.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -122,6 +135,8 @@ class SqlView:
         self._routines, self._options = Routines(), options_of(database)
         self._pooled = database if needs_postgres_engine(database) else None
         self._pool: SharedPool | None = None
+        self._turns: ReaderTurns | None = None
+        self._entries = defaultdict[str, SharedReads[Entry]](SharedReads)
         if self._pooled is not None:
             database = postgres_engine(database)  # to check it now; the open view has the engine of its pool
         self._sqlite = None if isinstance(database, AsyncEngine) else SqlitePlace(database)
@@ -140,17 +155,17 @@ class SqlView:
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
         if self._sqlite is None:
-            if (file := _file_of(_opened(self._engine))) is not None and is_journal_or_keys(file):
+            if (file := sqlite_file_of(_opened(self._engine))) is not None and is_journal_or_keys(file):
                 raise ValueError(f"a view would damage the journal or keys in {file}: give the path, not an engine")
-            self._note_opening(_named_file(_opened(self._engine)))
+            note_opening(self, named_file(_opened(self._engine)))
             warn_of_one_connection(_opened(self._engine))
             if self._pooled is not None:
-                self._pool = join_pool(self, self._pooled, self._readers)
+                self._turns = self._pool = join_pool(self, self._pooled, self._readers)
                 self._engine = self._pool.engine
             self._writing = self._reading = self._engine
         else:
             self.path = self._sqlite.open()
-            self._note_opening(self.path)
+            note_opening(self, self.path)
             self._writing = sqlite_engine(
                 self.path, begin="IMMEDIATE", foreign_keys=needs_enforcing(self._mapped_tables), **self._options
             )
@@ -158,8 +173,10 @@ class SqlView:
                 allow_sending_together(self._writing)
             # In shared memory, a reader that waits within a transaction would keep a switch from ending.
             self._reading = sqlite_engine(
-                self.path, begin=None if is_shared_memory(self.path) else "DEFERRED", **self._options
+                self.path, begin=None if is_shared_memory(self.path) else "DEFERRED", max_overflow=-1, **self._options
             )
+            self._turns = ReaderTurns(readers := max(self._readers, FILE_READERS))
+            self._turns.join(self, readers)
         try:
             for engine in (self._writing, self._reading):
                 survive_cancellations(_opened(engine))
@@ -186,7 +203,7 @@ class SqlView:
     @property
     def is_open(self) -> bool:
         """Whether this process is within the view's `async with` block."""
-        return self in _open_views and _open_views[self][0] == fork_count()
+        return is_open_here(self)
 
     @asynccontextmanager
     async def reading(self) -> AsyncIterator[AsyncConnection]:
@@ -239,6 +256,10 @@ class SqlView:
     async def lineage(self, name: str) -> str | None:
         """Return what the view reflects; see `Traceable`."""
         return (await self._entry(name)).lineage
+
+    async def offset_and_lineage(self, name: str) -> tuple[int, str | None]:
+        """Return both with one read."""
+        return (entry := await self._entry(name)).position, entry.lineage
 
     async def is_replaced(self, name: str) -> bool:
         """Return whether the view was rebuilt with later definitions than these."""
@@ -296,6 +317,7 @@ class SqlView:
             if self._mapped_tables:
                 self._routines = await connection.run_sync(self._routines.current)
             rows = SqlTransaction(connection, self._mapped_tables, self._routines)
+            await rows._guard(name, offset)  # noqa: SLF001 - not for handlers
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, is_replaced
@@ -390,17 +412,6 @@ class SqlView:
         except (TimeoutError, PermissionError) as error:
             raise ProjectionError(name, str(error)) from None
 
-    def _note_opening(self, path: Path | None) -> None:
-        """Refuse what a parent process had open: its connections are not ours, and SQLite would take no locks."""
-        file = None if path is None else os.path.realpath(path)
-        for view, (forks, other) in _open_views.copy().items():
-            if forks != fork_count() and (view is self or (file is not None and file == other)):
-                raise StorageError(
-                    f"this process was forked while its parent had the view {file or 'in this database'} open, so it"
-                    " cannot open that view; close the view before the fork, or use multiprocessing's method 'spawn'"
-                )
-        _open_views[self] = fork_count(), file
-
     def _usable(self, engine: AsyncEngine | None) -> AsyncEngine:
         """Return an open engine, unless its next connection would create an empty file or open a replacement."""
         if self._open_file is not None:
@@ -408,7 +419,7 @@ class SqlView:
         return _opened(engine)
 
     def _turn(self, kind: Kind) -> AbstractAsyncContextManager[None]:
-        return nullcontext() if self._pool is None else self._pool.turn(self, kind)
+        return nullcontext() if self._turns is None else self._turns.turn(self, kind)
 
     def _querying(self, *, is_select: bool = False) -> AbstractAsyncContextManager[AsyncConnection]:
         engine = self._usable(self._reading)
@@ -418,7 +429,7 @@ class SqlView:
 
     def _file(self) -> Path | None:
         """Return the SQLite file, even if the view was given an engine."""
-        return _file_of(self._usable(self._writing))
+        return sqlite_file_of(self._usable(self._writing))
 
     def _claim(self, name: str) -> Claim:
         return Claim(name, self._tables, self._shape)
@@ -441,8 +452,13 @@ class SqlView:
             return await until_planned_anew(loaded)
 
     async def _entry(self, name: str) -> Entry:
-        async with self._turn("offset"), self._querying(is_select=True) as connection:
-            return await entry_of(connection, name)
+        async def read() -> Entry:
+            async with self._turn("offset"), self._querying(is_select=True) as connection:
+                return await entry_of(connection, name)
+
+        # A caller with a connection must not wait for another caller's read, which may be waiting for that connection.
+        has_connection = is_holding_connection() or connection_in_turn(_opened(self._reading))
+        return await (read() if has_connection else self._entries[name].latest(read))
 
     @asynccontextmanager
     async def _rebuilding_in_schema(self, name: str) -> "AsyncIterator[SqlView]":
@@ -464,7 +480,8 @@ class SqlView:
     async def _dispose(self) -> None:
         self._open_file = None
         engines, self._writing, self._reading = (self._writing, self._reading), None, None
-        pool, self._pool = self._pool, None
+        pool, self._pool, self._turns = self._pool, None, None
+        self._entries.clear()
         with anyio.CancelScope(shield=True):
             if pool is not None:
                 await pool.leave(self)
@@ -473,20 +490,10 @@ class SqlView:
                     await engine.dispose()
         if self._sqlite is not None and self.is_open:  # a forked process leaves the files of its parent alone
             self._sqlite.close()
-        _open_views.pop(self, None)
+        note_closing(self)
 
 
 def _opened(engine: AsyncEngine | None) -> AsyncEngine:
     if engine is None:
         raise RuntimeError("the view is not open: use `async with SqlView(…) as view`")
     return engine
-
-
-def _file_of(engine: AsyncEngine) -> Path | None:
-    path = _named_file(engine)
-    return path if path is not None and path.is_file() else None
-
-
-def _named_file(engine: AsyncEngine) -> Path | None:
-    name = engine.url.database or ":memory:"
-    return Path(name) if engine.dialect.name == "sqlite" and name != ":memory:" else None

@@ -4,8 +4,11 @@ To wake a single task, use `Signal` of `calliope.flow.running.pump`. It is there
 """
 
 from collections.abc import Awaitable, Callable
+from typing import Generic, TypeVar
 
 import anyio
+
+T = TypeVar("T")
 
 
 class Changes:
@@ -24,6 +27,25 @@ class Changes:
         if self._next is not None:
             self._next.set()
             self._next = None
+
+
+class SharedReads(Generic[T]):
+    """Lets a crowd share reads of one thing. Each caller gets the result of a read that began after its call."""
+
+    _result: T
+
+    def __init__(self) -> None:
+        self._lock = anyio.Lock(fast_acquire=True)
+        self._begun = self._ended = 0
+
+    async def latest(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Return the result of `read`, or that of another caller. An error or a cancellation is not shared."""
+        earlier = self._begun
+        async with self._lock:
+            if self._ended <= earlier:
+                self._begun += 1
+                self._result, self._ended = await read(), self._begun
+            return self._result
 
 
 async def first_of(*waits: Callable[[], Awaitable[object]]) -> None:

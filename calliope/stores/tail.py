@@ -41,14 +41,22 @@ class Tail:
     Args:
         position: the journal's highest position.
         when_awaited: called when a reader has begun to wait.
+        check: raises an error if the store knows that its positions may now belong to other events.
 
     Attributes:
+        check: as given. Call it before you answer from positions in memory.
         position: the highest position that readers may see.
         setbacks: the positions to which the journal went back because its server lost all later records. New records
             reuse the lost positions.
     """
 
-    def __init__(self, position: int = 0, when_awaited: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        position: int = 0,
+        when_awaited: Callable[[], None] = lambda: None,
+        check: Callable[[], None] = lambda: None,
+    ) -> None:
+        self.check = check
         self._when_awaited = when_awaited
         self.position = position
         self.setbacks = Setbacks()
@@ -136,6 +144,7 @@ class Tail:
         wakeup = self._wakeups.get(stream_id) or self._wakeups.setdefault(stream_id, _Wakeup())
         wakeup.waiting += 1
         try:
+            self.check()  # no record would come
             self._when_awaited()
             await wakeup.event.wait()
         finally:

@@ -68,7 +68,7 @@ class ProjectionTimeoutError(ProjectionError, TimeoutError):
         self.wanted = wanted
         self.seen = seen
         self.seconds = seconds
-        goal = f"reach position {wanted}" if seen < wanted else "put its view in the agreed order"
+        goal = f"reach position {wanted}" if seen < wanted else "confirm that its view is in the agreed order"
         super().__init__(name, f"did not {goal} within {seconds} seconds; it is at {seen}")
 
 

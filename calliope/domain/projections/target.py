@@ -130,6 +130,10 @@ class Claimable(Protocol):
         """
         ...
 
+    async def offset_and_lineage(self, name: str) -> tuple[int, str | None]:
+        """Return both with one read."""
+        ...
+
     async def is_replaced(self, name: str) -> bool:
         """Return whether the view was rebuilt with definitions that came after those of this target."""
         ...

@@ -110,6 +110,11 @@ def is_surely_a_copy(path: Path, mark: HighWaterMark) -> bool:
     return was_rewritten(first_page) and (not mark.path.exists() or is_backup(first_page))
 
 
+def is_new_backup(path: Path) -> bool:
+    """Return whether one of SQLite's tools made the file as a copy, and this library has not opened it yet."""
+    return was_rewritten(first_page := _first_page(path)) and is_backup(first_page)
+
+
 def _damages(view: SqliteView, marked: Marked | None) -> Iterator[Damage]:
     yield from damaged_log(view, marked)
     yield from damaged_pages(view)

@@ -10,9 +10,13 @@ one. The pause between two looks doubles while they find nothing.
 Invariant: the watch is set before each look that a long pause follows. So a commit is either seen or reported.
 """
 
+import logging
 import os
 from collections.abc import Callable
 
+import apsw
+
+from calliope.errors import CorruptJournalError
 from calliope.stores.sqlite.files.changes import TOUCHED, WRITTEN, FileWatch
 
 POLL_SECONDS = 0.01
@@ -23,6 +27,13 @@ POLL_IDLE_SECONDS = 0.05
 
 POLL_WATCHED_SECONDS = 2.0
 """The longest pause where it does."""
+
+_UNREADABLE = (
+    "live queries and views of %s stand still, because it cannot be read: %s. If a backup was restored into the file,"
+    " restart this process. Otherwise run `calliope verify`"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class Lookout:
@@ -43,7 +54,8 @@ class Lookout:
         self._poll = poll
         self._watch = FileWatch(reported)
         self._pause_seconds = POLL_WATCHED_SECONDS
-        self._has_failed = False
+        self._path = path
+        self._has_failed = self._has_warned = False
 
     def look(self) -> float:
         """Look once, and return the number of seconds until the next look."""
@@ -54,10 +66,13 @@ class Lookout:
         is_watched = not writes_alone and not self._has_failed and self._set_watch()
         try:
             found = self._poll()
-        except Exception:  # the next read or write raises the same error; the next look starts at the same place
+        except Exception as error:  # the next read or write raises it too; the next look starts at the same place
+            if self._has_failed and not self._has_warned and isinstance(error, CorruptJournalError | apsw.CorruptError):
+                self._has_warned = True
+                _logger.error(_UNREADABLE, self._path, error)
             self._has_failed = True  # opening the files again and again would itself be reported as a change
             return POLL_IDLE_SECONDS
-        self._has_failed = False
+        self._has_failed = self._has_warned = False
         self._pause_seconds = POLL_SECONDS if found else min(2 * self._pause_seconds, POLL_WATCHED_SECONDS)
         if writes_alone:
             return POLL_SECONDS

@@ -17,7 +17,7 @@ import apsw
 
 from calliope.errors import CorruptJournalError, JournalFormatError, StorageError
 from calliope.stores.files import may
-from calliope.stores.sqlite.adopting import adopt, is_surely_a_copy, mended, opened_as_what_it_is
+from calliope.stores.sqlite.adopting import adopt, is_new_backup, is_surely_a_copy, mended, opened_as_what_it_is
 from calliope.stores.sqlite.connection import (
     Connect,
     WritingConnection,
@@ -131,7 +131,7 @@ class _Progress:
             return False
         held = _read_without_log(self._path, self._vfs, held_by)
         if held is None:  # as after a checkpoint that readers have held back
-            return True
+            return not is_new_backup(self._path)
         if (head and held[0] != journal_id) or held[2] < other_writes:  # an empty journal may take another id
             return False
         if held[1] < head and not self._goes_on_after(held[1]):

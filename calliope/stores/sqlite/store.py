@@ -78,7 +78,7 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
     def __init__(self, path: Path, writer: SqliteWriter, readers: SqliteReaders) -> None:
         self.path = path
         self.journal_id = writer.journal_id
-        self.tail = Tail(writer.head, self._when_awaited)
+        self.tail = Tail(writer.head, self._wake_lane, writer.history.check)
         self.log_tail = LogTail(writer.log.position, self._wake_lane)
         self._log: LogState = writer.log
         self._authorship = writer.authorship
@@ -257,10 +257,6 @@ class SqliteStore(ReaderBacked[SqliteReader], ReplicaBacked):
             self.log_tail.reset(advance.log_jumped_to)
         self.log_tail.publish(advance.entries)
         self.tail.publish(advance.records)
-
-    def _when_awaited(self) -> None:
-        self._writer.history.check()  # no record would come
-        self._wake_lane()
 
     def _wake_lane(self) -> None:
         """Let the lane call `_when_idle` again. Any thread may call this, after it has made work for that method."""

@@ -9,10 +9,11 @@ import anyio
 import psycopg2
 import pytest
 from sqlalchemy import text
-from sqlalchemy.exc import ResourceClosedError
+from sqlalchemy.exc import IntegrityError, ResourceClosedError
+from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal
-from calliope.domain import Projection, ProjectionParkedError
+from calliope.domain import Projection, ProjectionParkedError, sql_view
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.projections.sql import postgres_engines, postgres_pool
 from calliope.domain.projections.stored_view import StoredView
@@ -245,3 +246,92 @@ async def test_readers_within_a_transaction_do_not_wait_for_those_outside(place,
                 is_locked.set()
                 await until(lambda: "readers=…" in caplog.text)
                 assert await view.fetch("SELECT 1") == [(1,)]
+
+
+@everywhere
+async def test_a_crowd_of_waiters_without_a_run_shares_its_reads(journal, database, monkeypatch):
+    await order(journal, range(200))
+    async with SqlView(database, SOLD) as view:
+        await sales(journal, view).catch_up()
+        reads, entry_of, waiting = [], sql_view.entry_of, sales(journal, view)
+        monkeypatch.setattr(sql_view, "entry_of", lambda *arguments: reads.append(None) or entry_of(*arguments))
+        await asyncio.gather(*[waiting.wait_for(each, timeout=PATIENCE_SECONDS) for each in range(1, 201)])
+    assert 0 < len(reads) < 200
+
+
+@everywhere
+async def test_a_crowd_can_fetch_within_its_blocks(database):
+    async def read():
+        async with view.reading():
+            return await view.fetch("SELECT n FROM sold")
+
+    async with SqlView(database, SOLD) as view:
+        assert await asyncio.gather(*[read() for _ in range(50)]) == [[]] * 50
+
+
+@each_driver
+async def test_a_queued_write_keeps_the_values_that_it_was_given(journal, database):
+    def walk(record, rows):
+        path = []
+        for number in range(3):
+            path.append(number)
+            rows.write("INSERT INTO walk VALUES (:path)", path=path)
+
+    await order(journal, [1])
+    async with SqlView(database, "CREATE TABLE IF NOT EXISTS walk (path INTEGER[] PRIMARY KEY)") as view:
+        await sales(journal, view, walk).catch_up()
+        assert await view.fetch("SELECT path FROM walk ORDER BY path") == [([0],), ([0, 1],), ([0, 1, 2],)]
+
+
+@with_libpq
+async def test_a_queued_write_keeps_the_json_that_it_was_given(journal, database, driver):
+    wrap = pytest.importorskip("psycopg2.extras" if driver == "psycopg2" else "psycopg.types.json").Json
+
+    def note(record, rows):
+        content = {"steps": [1]}
+        rows.write("INSERT INTO noted VALUES (1, :content)", content=wrap(content))
+        content["steps"].append(2)
+
+    await order(journal, [1])
+    async with SqlView(database, "CREATE TABLE IF NOT EXISTS noted (n INTEGER PRIMARY KEY, content JSON)") as view:
+        await sales(journal, view, note).catch_up()
+        assert await view.fetch("SELECT content FROM noted") == [({"steps": [1]},)]
+
+
+@pytest.mark.parametrize("has_engine", [False, True])
+async def test_a_caught_error_that_rolls_sqlite_back_loses_no_other_event(journal, tmp_path, has_engine):
+    async def add(record, rows):
+        try:
+            await rows.execute(INSERT, n=record.data.number)
+        except IntegrityError:
+            await rows.execute(UPDATE, n=record.data.number, more="!")
+
+    await order(journal, [1, 2, 3, 3, 4])
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
+    table = SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")
+    async with SqlView(engine if has_engine else tmp_path / "view.db", table) as view:
+        projection = Projection("sold", journal, view)
+        projection.on(Placed)(add)
+        await projection.catch_up()
+        assert await view.fetch("SELECT * FROM sold") == [(1, "100%"), (2, "100%"), (3, "100%!"), (4, "100%")]
+    await engine.dispose()
+
+
+@each_driver
+async def test_a_setting_of_the_session_beside_a_local_one_ends_with_its_block(database, caplog):
+    async with SqlView(database, SOLD) as view:
+        async with view.reading() as reader:
+            await reader.execute(text("SELECT set_config('app.a', 'x', false), set_config('app.b', 'y', true)"))
+        assert await view.fetch("SELECT current_setting('app.a', true)") == [(None,)]
+    assert "Use SET LOCAL" in caplog.text
+
+
+@pytest.mark.parametrize("driver", [each for each in DRIVERS if each != "psycopg2"])
+async def test_a_ping_without_an_answer_can_be_cancelled(proxy, monkeypatch):
+    monkeypatch.setattr(postgres_engines, "TRUSTED_SECONDS", -1)
+    async with asyncio.timeout(PATIENCE_SECONDS), SqlView(proxy.url, SOLD) as view:
+        proxy.is_silent = True
+        with anyio.move_on_after(0.1) as waiting:
+            await view.fetch("TABLE sold")
+        proxy.is_silent = False
+        assert (waiting.cancelled_caught, await view.fetch("TABLE sold")) == (True, [])

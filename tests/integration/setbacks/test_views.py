@@ -9,6 +9,7 @@ import pytest
 from calliope import Journal, UntypedEvent
 from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffsets, Projection, ProjectionParkedError
 from calliope.domain.projections import stored_view
+from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
@@ -356,3 +357,19 @@ async def test_waiters_for_a_reached_position_may_hold_all_connections(tmp_path,
             for _ in range(20):
                 tasks.start_soon(request)
     assert counts == [1] * 20
+
+
+async def test_a_view_that_goes_back_to_before_its_rebuild_is_rebuilt_again(tmp_path, monkeypatch):
+    monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
+    monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 60)
+    async with Journal.open("memory://") as journal, SqlView(tmp_path / "view.db", TABLE) as table:
+        await buy(journal, "tea")
+        await listing(journal, table).catch_up()
+        old = Lineage.parse(await table.lineage("items"))
+        async with listing(journal, table, version=2).running() as view:
+            await view.wait_for(1, timeout=60)
+            await until(lambda: view._run.parts.view.progress.is_live)
+            async with table.transaction("items", 1) as restoring:
+                restoring.view.write("UPDATE item SET name = 'old'")
+                restoring.reflected = old
+            assert await items_of(view, 1) == ["tea"]

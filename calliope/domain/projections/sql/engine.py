@@ -1,5 +1,6 @@
 """The transactions of a view, and engines for SQLite files, configured for one writer and many readers."""
 
+import asyncio
 import sqlite3
 import time
 from collections.abc import AsyncIterator, Mapping
@@ -21,6 +22,9 @@ from calliope.stores.sqlite.files.open_file import MAIN_FILE, OpenFile
 BUSY_SECONDS = 10
 """How long a transaction waits for the write lock while another process writes to the file."""
 
+SILENT_SECONDS = 2.0
+"""How long a cancellation waits for a ping, and a view for its connections to close. A proxy may not answer."""
+
 _CHECKED = "calliope_checked_for_pooler"
 _FILE = "calliope_open_file"
 
@@ -31,6 +35,18 @@ def options_of(database: object) -> dict[str, Any]:
         return {}
     of_json = {name: getattr(database.dialect, f"_{name}", None) for name in ("json_serializer", "json_deserializer")}
     return {"echo": database.echo, "hide_parameters": database.hide_parameters, **of_json}
+
+
+def sqlite_file_of(engine: AsyncEngine) -> Path | None:
+    """Return the SQLite file of an engine, if it exists."""
+    path = named_file(engine)
+    return path if path is not None and path.is_file() else None
+
+
+def named_file(engine: AsyncEngine) -> Path | None:
+    """Return the path in the URL of an engine for SQLite."""
+    name = engine.url.database or ":memory:"
+    return Path(name) if engine.dialect.name == "sqlite" and name != ":memory:" else None
 
 
 def sqlite_engine(
@@ -110,8 +126,7 @@ async def transaction(engine: AsyncEngine, *, level: str = "READ COMMITTED") -> 
 
 @asynccontextmanager
 async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator[None]:
-    with anyio.CancelScope(shield=True):
-        await connection.start()
+    await _start(connection)
     try:
         if connection.dialect.name == "postgresql":
             # Never the engine's level. Rows and offset must change together, which AUTOCOMMIT would prevent. A strict
@@ -139,6 +154,17 @@ async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator
         with anyio.CancelScope(shield=True):
             # Unlike `close`, this is also safe from `asyncio.timeout` and `Task.cancel`, which ignore anyio's shield.
             await connection.__aexit__(None, None, None)
+
+
+async def _start(connection: AsyncConnection) -> None:
+    # psycopg2 keeps Python's global lock while it cancels a statement, so a silent server would stop all threads.
+    stays_shielded = connection.sync_engine.dialect.driver not in ("psycopg", "asyncpg")
+    with anyio.CancelScope(shield=True) as scope:
+        late = asyncio.get_running_loop().call_later(SILENT_SECONDS, setattr, scope, "shield", stays_shielded)
+        try:
+            await connection.start()
+        finally:
+            late.cancel()
 
 
 async def _file_of(connection: AsyncConnection) -> OpenFile | None:

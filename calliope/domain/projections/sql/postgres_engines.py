@@ -29,7 +29,7 @@ TRUSTED_SECONDS = 1.0
 
 _WAITING = (
     *("do_execute", "do_executemany", "do_execute_no_params", "do_commit", "do_rollback", "do_ping"),
-    *("get_isolation_level", "set_isolation_level"),
+    *("get_isolation_level", "set_isolation_level", "_hstore_oids"),
 )
 """The methods of a dialect that can wait for the server."""
 
@@ -121,7 +121,7 @@ def _threaded_engine(driver: str, connect: Callable[[], Any], **options: Any) ->
         **options,
     )
     dialect: Any = engine.dialect
-    for name in _WAITING:
+    for name in filter(partial(hasattr, dialect), _WAITING):
         setattr(dialect, name, partial(_in_thread, getattr(dialect, name)))
     dialect.has_terminate, dialect.do_terminate = True, _terminate
     return AsyncEngine(engine)

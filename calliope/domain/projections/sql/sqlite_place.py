@@ -1,4 +1,4 @@
-"""`SqlitePlace`: the SQLite database of a view that opens its own connections."""
+"""`SqlitePlace`: the SQLite database of a view that opens its own connections; and which views are open."""
 
 import os
 import shutil
@@ -11,10 +11,15 @@ from sqlalchemy import Engine
 
 from calliope.domain.projections.sql.places import file_for_view
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
+from calliope.errors import StorageError
+from calliope.runtime.forks import fork_count
 from calliope.runtime.shown_url import without_password
 from calliope.stores.postgres.client.lent import is_of_django
 
 IN_MEMORY = "memory://"
+
+_open_views: dict[object, tuple[int, str | None]] = {}
+"""For each open view: the `fork_count` of the process that opened it, and its SQLite file."""
 
 
 class DjangoConnection(Protocol):
@@ -88,3 +93,25 @@ def _path_of(database: Any) -> Path:
             " AsyncEngine for another database"
         )
     return Path(path) if is_shared_memory(path) else Path(path).absolute()
+
+
+def note_opening(view: object, path: Path | None) -> None:
+    """Refuse what a parent process had open: its connections are not ours, and SQLite would take no locks."""
+    file = None if path is None else os.path.realpath(path)
+    for earlier, (forks, other) in _open_views.copy().items():
+        if forks != fork_count() and (earlier is view or (file is not None and file == other)):
+            raise StorageError(
+                f"this process was forked while its parent had the view {file or 'in this database'} open, so it"
+                " cannot open that view; close the view before the fork, or use multiprocessing's method 'spawn'"
+            )
+    _open_views[view] = fork_count(), file
+
+
+def note_closing(view: object) -> None:
+    """Forget a view."""
+    _open_views.pop(view, None)
+
+
+def is_open_here(view: object) -> bool:
+    """Return whether this process has opened a view, and not closed it."""
+    return view in _open_views and _open_views[view][0] == fork_count()

@@ -10,10 +10,12 @@ import apsw
 import pytest
 
 from calliope import Journal, StorageError, UntypedEvent
+from calliope.domain import InMemory, Projection
 from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.sqlite.connection import connected
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.sqlite.sessions import SESSIONS, SESSIONS_MAX, session_at
+from tests.outboxes import Placed, until
 from tests.unit.calliope.sqlite.test_lost_files import copy_with_backup_api, count_of, delete_all, persist
 
 pytestmark = [
@@ -221,3 +223,37 @@ async def test_stored_sessions_are_read_and_continued(path):
         sessions = connection.execute(SESSIONS).get
     assert [session_at(sessions, position).after for position in (1, 2, 3, 4)] == [0, 1, 1, 3]
     assert session_at(sessions, 3) == (1, 473110385, 16)
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+async def test_a_view_confirms_no_position_of_a_replaced_file(path, tmp_path, read_only):
+    async with Journal.open(path, read_only=read_only) as journal:
+        view = Projection("items", journal, InMemory(list))
+        view.on(Placed)(lambda record, items: items.append(record.position))
+        await view.catch_up()
+        await view.wait_for(3, timeout=60)
+        replace(tmp_path / "backup.db", path)
+        with pytest.raises(StorageError, match="was replaced"):
+            await journal.head()
+        with pytest.raises(StorageError, match="was replaced"):
+            await view.wait_for(3, timeout=60)
+
+
+async def test_a_live_query_that_cannot_read_a_restored_copy_is_logged(path, tmp_path, caplog):
+    copy_with_backup_api(tmp_path / "backup.db", tmp_path / "copy.db")
+    async with Journal.open(path, read_only=True) as journal, anyio.create_task_group() as tasks:
+        tasks.start_soon(journal.live_records(event_type=UntypedEvent).run_drain)
+        await until(lambda: journal.store.tail.awaited)
+        replace(tmp_path / "copy.db", path)
+        await until(lambda: "stand still" in caplog.text)
+        tasks.cancel_scope.cancel()
+    assert "restart this process" in caplog.text
+
+
+async def test_nothing_is_acknowledged_after_a_copy_of_sqlites_tools_has_overwritten_the_file(path, tmp_path):
+    copy_with_backup_api(tmp_path / "backup.db", tmp_path / "copy.db")
+    async with Journal.open(path) as journal:
+        await journal.delete_stream("s")
+        await anyio.run_process(["cp", tmp_path / "copy.db", path])
+        with pytest.raises(StorageError, match="overwritten"):
+            await journal.event_stream("t", UntypedEvent).persist(UntypedEvent("New", 1))

@@ -1,9 +1,9 @@
 """`SqlTransaction`: lets a projection's handler change a SQL view."""
 
 import logging
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Awaitable, Collection, Sequence
 from copy import copy
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, TypeVar, cast
 
@@ -14,9 +14,6 @@ except ModuleNotFoundError as error:
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.errors import OffsetMovedError
-from calliope.domain.projections.sql.engine import run_sql
-from calliope.domain.projections.sql.offsets import entry_of
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
@@ -34,11 +31,6 @@ _LOST_WRITES = "a write of an earlier event may have failed, and a handler caugh
 _DROPPED = (
     "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
     " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
-)
-
-_ROLLED_BACK = (
-    "SQLite has rolled back the whole batch, as for ON CONFLICT ROLLBACK, and a handler caught that error. The event is"
-    " tried again without the earlier ones"
 )
 
 _COMMON = frozenset([int, str, float, bool, bytes, type(None)])
@@ -74,7 +66,6 @@ class SqlTransaction:
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
         self._dropped_after: Executable | None = None
-        self._sqlite: _SqliteGuard | None = None
 
     def write(self, statement: str | Executable, /, **values: Any) -> None:
         """Queue a statement. It is sent, in order, before the batch is committed.
@@ -82,7 +73,7 @@ class SqlTransaction:
         Args:
             statement: SQL with `:names`, or a SQLAlchemy statement. Keep the latter in a constant: it is sent
                 together only with neighbouring writes of the same object.
-            values: the values of the names. Lists, dicts and sets are copied, so you may change them afterwards.
+            values: the values of the names. Lists, dicts and sets are copied; do not change other objects afterwards.
         """
         executable = _text(statement) if isinstance(statement, str) else statement
         if not _COMMON.issuperset(map(type, values.values())):
@@ -137,7 +128,6 @@ class SqlTransaction:
         """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
         if self._failure is not None:
             raise InvalidRequestError(_LOST_OBJECTS) from self._failure
-        await self._check_transaction()
         if self._dropped_after is not None:  # only now it is certain that the handler has caught the error
             _logger.warning(_DROPPED, str(self._dropped_after))
             self._dropped_after = None
@@ -158,26 +148,6 @@ class SqlTransaction:
                 ):
                     self._dropped_after = step[0]
                 raise
-            await self._check_transaction()
-
-    async def _guard(self, name: str, offset: int) -> None:
-        if self._connection.dialect.name == "sqlite":
-            self._sqlite = _SqliteGuard((await self._connection.get_raw_connection()).driver_connection, name, offset)
-
-    async def _check_transaction(self) -> None:
-        """Notice an error that has ended the transaction. SQLite would commit each further statement by itself."""
-        if (guard := self._sqlite) is None:
-            return
-        if guard.is_lost or (guard.was_open and not guard.driver.in_transaction):
-            if guard.is_lost or guard.handled:
-                guard.is_lost = True
-                raise InvalidRequestError(_ROLLED_BACK)
-            guard.is_lost = True  # until it is certain that only the writes of the failing event are gone
-            await run_sql(self._connection, "BEGIN IMMEDIATE")
-            if (position := (await entry_of(self._connection, guard.name)).position) != guard.offset:
-                raise OffsetMovedError(guard.name, guard.offset, position)
-            guard.is_lost = False
-        guard.was_open, guard.handled = guard.driver.in_transaction, self._handled
 
     async def _run(self, step: Writes | Changes) -> None:
         if isinstance(step, Changes):
@@ -200,7 +170,6 @@ class SqlTransaction:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
         if self._earlier_failure is not None:
             raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
-        await self._check_transaction()
         # An event that fails is tried alone in the end, and its error must name the statement and the values.
         has_several = self._handled > 1 and len(self._queue) > 1
         if has_several and self._objects is None and self._failure is None and can_send_together(self._connection):
@@ -222,31 +191,41 @@ class SqlTransaction:
         return self._objects
 
 
-@dataclass
-class _SqliteGuard:
-    """The transaction of a batch as it was before the last statement, when `handled` events were complete."""
-
-    driver: Any
-    name: str
-    offset: int
-    was_open: bool = False
-    handled: int = 0
-    is_lost: bool = False
-
-
 def _frozen(value: Any) -> Any:
     """Return a value that later changes of its containers do not reach."""
+    kind = type(value)
+    if kind in _COMMON:
+        return value
+    if kind in (list, tuple):
+        return kind(map(_frozen, value))
+    if kind is dict:
+        return {key: _frozen(item) for key, item in value.items()}
     if isinstance(value, dict | list):
-        copied, assign = copy(value), cast(Any, dict if isinstance(value, dict) else list).__setitem__
-        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            if type(item) not in _COMMON and (frozen := _frozen(item)) is not item:
-                assign(copied, key, frozen)  # a subclass may refuse assignments
-        return copied
-    if type(value) is tuple:
-        return tuple(map(_frozen, value))
-    if type(value).__name__ in ("Json", "Jsonb") and (name := _WRAPPED.get(type(value).__module__)):
-        setattr(value := copy(value), name, _frozen(getattr(value, name)))
-    return copy(value) if isinstance(value, set | bytearray) else value
+        return _frozen_subclass(value)
+    for each in kind.__mro__:
+        if each.__name__ in ("Json", "Jsonb") and (name := _WRAPPED.get(each.__module__)):
+            setattr(value := copy(value), name, _frozen(getattr(value, name)))
+            return value
+    return copy(value) if kind in (set, bytearray, deque) else value
+
+
+def _frozen_subclass(value: Any) -> Any:
+    """Copy without any method of the subclass: it may have its own constructor, refuse changes, or hide items."""
+    kind = type(value)
+    base: Any = next(each for each in (OrderedDict, defaultdict, dict, list) if issubclass(kind, each))
+    if any(vars(each).get("__slots__") for each in kind.__mro__):
+        return value
+    try:
+        copied = base.__new__(kind)
+    except TypeError:  # a class of an extension module
+        return value
+    if base is list:
+        list.extend(copied, map(_frozen, list.copy(value)))
+    for key, item in () if base is list else base.items(value):
+        base.__setitem__(copied, key, _frozen(item))
+    if kind.__dictoffset__:
+        vars(copied).update(vars(value))
+    return copied
 
 
 @lru_cache(maxsize=256)

@@ -32,13 +32,21 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
-from calliope.domain.projections.sql.engine import named_file, options_of, sqlite_engine, sqlite_file_of, transaction
+from calliope.domain.projections.sql.engine import (
+    SILENT_SECONDS,
+    named_file,
+    options_of,
+    sqlite_engine,
+    sqlite_file_of,
+    transaction,
+)
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
 from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
 from calliope.domain.projections.sql.offsets import (
     Entry,
     entry_of,
+    guard_against_rollbacks,
     has_place_on_server,
     identify,
     keep_offset,
@@ -314,10 +322,11 @@ class SqlView:
             if entry.position != offset:
                 await connection.commit()  # nothing has changed, and psycopg forgets its statements at a rollback
                 raise OffsetMovedError(name, offset, entry.position, None if is_replaced else entry.lineage)
+            if connection.dialect.name == "sqlite":
+                await guard_against_rollbacks(connection, name, offset)
             if self._mapped_tables:
                 self._routines = await connection.run_sync(self._routines.current)
             rows = SqlTransaction(connection, self._mapped_tables, self._routines)
-            await rows._guard(name, offset)  # noqa: SLF001 - not for handlers
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, is_replaced
@@ -478,10 +487,12 @@ class SqlView:
             yield view
 
     async def _dispose(self) -> None:
+        with anyio.move_on_after(SILENT_SECONDS, shield=True):  # a waiter may have left its look running
+            while self._entries:
+                await self._entries.popitem()[1].wait_until_idle()
         self._open_file = None
         engines, self._writing, self._reading = (self._writing, self._reading), None, None
         pool, self._pool, self._turns = self._pool, None, None
-        self._entries.clear()
         with anyio.CancelScope(shield=True):
             if pool is not None:
                 await pool.leave(self)

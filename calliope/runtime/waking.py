@@ -47,6 +47,11 @@ class SharedReads(Generic[T]):
                 self._result, self._ended = await read(), self._begun
             return self._result
 
+    async def wait_until_idle(self) -> None:
+        """Return when the reads of all earlier callers have ended."""
+        async with self._lock:
+            pass
+
 
 async def first_of(*waits: Callable[[], Awaitable[object]]) -> None:
     """Return when the first of several waits has ended, and cancel the others."""

@@ -2,13 +2,14 @@
 
 import asyncio
 import math
-from contextlib import AsyncExitStack, closing
+from collections import defaultdict
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import replace
 
 import anyio
 import psycopg2
 import pytest
-from sqlalchemy import text
+from sqlalchemy import JSON, Column, Integer, MetaData, Table, text
 from sqlalchemy.exc import IntegrityError, ResourceClosedError
 from sqlalchemy.ext.asyncio import create_async_engine
 
@@ -298,13 +299,23 @@ async def test_a_queued_write_keeps_the_json_that_it_was_given(journal, database
         assert await view.fetch("SELECT content FROM noted") == [({"steps": [1]},)]
 
 
+@pytest.mark.parametrize("keeps_connection", [False, True])
 @pytest.mark.parametrize("has_engine", [False, True])
-async def test_a_caught_error_that_rolls_sqlite_back_loses_no_other_event(journal, tmp_path, has_engine):
+async def test_a_caught_error_that_rolls_sqlite_back_loses_no_other_event(
+    journal, tmp_path, has_engine, keeps_connection
+):
     async def add(record, rows):
+        connection = await rows.connection()
+
+        def run(statement, **values):
+            return (
+                connection.execute(text(statement), values) if keeps_connection else rows.execute(statement, **values)
+            )
+
         try:
-            await rows.execute(INSERT, n=record.data.number)
+            await run(INSERT, n=record.data.number)
         except IntegrityError:
-            await rows.execute(UPDATE, n=record.data.number, more="!")
+            await run(UPDATE, n=record.data.number, more="!")
 
     await order(journal, [1, 2, 3, 3, 4])
     engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
@@ -335,3 +346,36 @@ async def test_a_ping_without_an_answer_can_be_cancelled(proxy, monkeypatch):
             await view.fetch("TABLE sold")
         proxy.is_silent = False
         assert (waiting.cancelled_caught, await view.fetch("TABLE sold")) == (True, [])
+
+
+async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_path):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=1)
+        with suppress(IntegrityError):
+            await rows.execute(INSERT, n=1)
+
+    await order(journal, [1])
+    async with SqlView(tmp_path / "view.db", SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")) as view:
+        with pytest.raises(ProjectionParkedError, match="Use ABORT"):
+            await sales(journal, view, add).catch_up()
+
+
+async def test_a_queued_write_copies_subclasses_without_calling_them(journal, tmp_path):
+    class Tally(defaultdict):
+        def __init__(self):
+            super().__init__(list)
+
+    class ReadOnly(list):
+        append = extend = __setitem__ = None
+
+    def count(record, rows):
+        tally = Tally()
+        for number in (1, 2):
+            tally["a"].append(number)
+            rows.write(table.insert(), n=number, content=ReadOnly([tally]))
+
+    table = Table("counted", MetaData(), Column("n", Integer, primary_key=True), Column("content", JSON))
+    await order(journal, [1])
+    async with SqlView(tmp_path / "view.db", table) as view:
+        await sales(journal, view, count).catch_up()
+        assert await view.fetch(table.select()) == [(1, [{"a": [1]}]), (2, [{"a": [1, 2]}])]

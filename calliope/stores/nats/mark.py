@@ -21,6 +21,7 @@ from contextlib import suppress
 from copy import copy
 from datetime import datetime
 from functools import partial
+from itertools import pairwise
 
 import msgspec
 
@@ -45,8 +46,8 @@ within this time."""
 CLOSING_SECONDS = 2.0
 """How long the last note may take when the journal is closed."""
 
-UNNOTED_SECONDS = 10.0
-"""If the events after the note were written over a longer time, the stream of notes has probably gone back."""
+UNNOTED_SECONDS = 5.0
+"""If each half of the events after the note took longer, the stream of notes has probably gone back."""
 
 _LOST_NOTES = (
     "%s seems to have lost what its stream %r got after %s, but not the events. Requests since then are stored again if"
@@ -215,10 +216,12 @@ class NatsMark:
         place, state = noted.get(events.stream), (await events.info()).state
         if place is None or state.last_seq <= place.sequence + 1:
             return
-        if (first := await events.at(place.sequence + 1)) is not None:
-            span = datetime.fromisoformat(state.last_ts) - datetime.fromisoformat(first.time)
-            if span.total_seconds() > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness):
-                _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, first.time)
+        # A kill or an outage keeps some events from being noted, but not at three different times.
+        samples = [await events.at(each) for each in (place.sequence + 1, (place.sequence + 1 + state.last_seq) // 2)]
+        times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
+        spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
+        if spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness):
+            _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
 
     async def _witnessed(self) -> list[bool]:
         """Return for each stream whether the witness shows a loss."""
@@ -259,8 +262,10 @@ class NatsMark:
             " new journal with `calliope copy --renumber`, and use that"
         )
 
-    async def warn_unless_noted(self, deleted: int) -> None:
-        """Log an error if the note is older than a deleted message of the log. Its deleter has written a newer one."""
+    async def warn_of_gap(self, after: int, before: int) -> None:
+        """Log an error if the log lacks messages that are newer than the note. Their deleter wrote a newer note."""
+        if (deleted := before - 1) <= after:
+            return
         noted = await self._noted(self._subjects.mark)
         # Only a writer of the witness does that.
         is_older = noted.get(self._logs[1].stream, Place()).sequence < deleted

@@ -2,6 +2,8 @@
 
 from contextlib import suppress
 
+import msgspec
+import nats
 import pytest
 
 from calliope import CorruptJournalError, Journal
@@ -10,6 +12,7 @@ from calliope.domain import Projection, SqlView
 from calliope.domain.projections.erasures.reports import database_reports, erasure_reports
 from calliope.inspection import remains_of
 from calliope.stores.nats.client.address import NatsAddress
+from calliope.stores.nats.replica.redo import Redo
 from calliope.testing.log_entries import operations
 from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.nats.test_losses import asked
@@ -253,9 +256,30 @@ async def test_notes_that_are_much_older_than_the_events_are_reported(running, n
         await buy(journal, "tea")
     restore = await saved_streams(running.url, name, ["_notes"])
     async with Journal.open(url) as journal:
-        await buy(journal, "jam", "rice")
+        await buy(journal, "jam", "rice", "salt")
     async with Journal.open(url):
         assert not caplog.text
     await restore()
     async with Journal.open(url):
         assert "stored again" in caplog.text
+
+
+async def test_a_mark_that_is_only_behind_costs_no_second_completion(running, name, url, monkeypatch):
+    async def set_mark(sequence):
+        raw = await journal.store._run(lambda: log.at(sequence))
+        async with await nats.connect(running.url) as client:
+            note = msgspec.msgpack.encode({f"{name}_log": [sequence, raw.time]})
+            await client.request(f"calliope.{name}.n.m", note, 60)
+
+    monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
+    async with Journal.open(url) as journal:
+        log, shared = journal.store._mark._logs[1], journal.replicated_event_stream("a", Bought, replica_id="a")
+        await shared.persist([Bought("x" * 400_000)] * 3)
+        in_the_middle = (await journal.store._run(log.info)).state.last_seq - 1
+        for item in ("tea", "jam", "rice"):
+            await shared.persist(Bought(item))
+        await set_mark(in_the_middle)
+        completed, carry_out = [], Redo.carry_out
+        monkeypatch.setattr(Redo, "carry_out", lambda *arguments: completed.append(None) or carry_out(*arguments))
+        async with Journal.open(url):
+            assert len(completed) == 1

@@ -5,7 +5,7 @@ binary search finds the commit. Deleted operations and archived events leave gap
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -151,13 +151,17 @@ class NatsCommits:
         self._head, self._head_message = StoredCommit(last - len(messages) + 1, last, commit), messages[-1][1]
         return self._head
 
-    async def following(self, sequence: int) -> list[StoredCommit]:
+    async def following(self, sequence: int, limit: int | None = None) -> list[StoredCommit]:
         """Return the commits that start after a message, in order; an empty list if there are none.
+
+        `limit` is the most messages to read, unless the first commit has more.
 
         Raises:
             CorruptJournalError: a commit is damaged.
         """
-        raw, _ = await self._log.read(self._subjects.log, sequence + 1, READ_MESSAGES_MAX)
+        raw, _ = await self._log.read(
+            self._subjects.log, sequence + 1, min(limit or READ_MESSAGES_MAX, READ_MESSAGES_MAX)
+        )
         found: list[StoredCommit] = []
         place = 0
         while place < len(raw):
@@ -172,6 +176,16 @@ class NatsCommits:
             await self._check_that_it_follows(stored, sequence)
             sequence = stored.last
         return found
+
+    async def between(self, sequence: int, head: StoredCommit) -> AsyncIterator[StoredCommit]:
+        """Yield the commits before `head` that end after a message. That message may be in the middle of one."""
+        found = [] if (first := await self._from(sequence + 1)) is None else [first]
+        while found:
+            for stored in found:
+                if stored.last >= head.first:
+                    return
+                yield stored
+            found = await self.following(found[-1].last, head.last - found[-1].last)  # a busy log has no end
 
     async def first_that(self, holds: Callable[[Commit], bool], head: StoredCommit) -> StoredCommit | None:
         """Return the first commit up to `head` that fulfils a condition which all later ones fulfil too, or None."""

@@ -24,6 +24,7 @@ from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import CHECKSUM_BYTES
 from calliope.stores.nats.publishing import Publisher
+from calliope.stores.nats.replica.commit import Commit
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.stream_versions import StreamVersions, WriterVersion
 from calliope.stores.replica_store import ABSENT, StoredState
@@ -195,6 +196,20 @@ class NatsNotes:
         """Return a fact, or None."""
         note = await self._read(self._subjects.facts.of(name), _decode_fact)
         return None if note is None else note.fact
+
+    async def has_reached(self, commit: Commit) -> bool:
+        """Return whether one of a commit's notes is there, or a later one in its place. False if it has no notes."""
+        subjects = self._subjects
+        keys = [state.key for state in commit.states if not state.is_absent]
+        for family, names in (
+            (subjects.versions, commit.first_numbers),
+            (subjects.facts, commit.facts),
+            (subjects.states, keys),
+        ):
+            if names:
+                note = await self._read(family.of(next(iter(names))), _decode_number)
+                return note is not None and note.commit >= commit.number
+        return False
 
     async def put_versions(
         self, commit: int, stream_id: str, last: int, changes: Versions, known: StreamVersions | None

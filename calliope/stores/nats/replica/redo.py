@@ -13,8 +13,8 @@ may happen twice without harm:
 Invariant: the effects of all commits except the last one are complete.
 
 A server can break that by losing messages of only some of the journal's three streams. The first rule would then drop
-new events or leave a gap, so a writer compares the numbers before it stores a commit. And each new connection
-completes all commits after the mark, which the server loses together with the other notes.
+new events or leave a gap, so a writer compares the numbers before it stores a commit. And if a new connection
+finds notes missing, it completes all commits after the mark, which the server has lost together with them.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -132,14 +132,24 @@ class Redo:
         """Complete the last commit, and perhaps all after the mark: the server may have lost only their effects."""
         mark = self._arrivals.mark
         after = mark.noted_commits if also_unnoted else None
-        while after is not None and after + 1 < head.first and (found := await self._commits.following(after)):
-            for stored in found:
-                if stored.first > after + 1:
-                    await mark.warn_unless_noted(stored.first - 1)
-                if stored.last < head.first:
-                    await self.carry_out(stored.commit, {})
+        if after is not None and after + 1 < head.first and await self._may_lack_notes(after, head):
+            async for stored in self._commits.between(after, head):
+                await mark.warn_of_gap(after, stored.first)
+                await self.carry_out(stored.commit, {})
                 after = stored.last
+            await mark.warn_of_gap(after, head.first)
         await self.carry_out(head.commit, {})
+
+    async def _may_lack_notes(self, after: int, head: StoredCommit) -> bool:
+        """The mark is often a little behind. A server loses only the end of a stream, so one note can rule that out."""
+        last = head.commit  # it may be incomplete anyway, so any other commit with notes tells more
+        try:
+            async for stored in self._commits.between(after, head):
+                if stored.commit.first_numbers or stored.commit.facts or stored.commit.states:
+                    last = stored.commit
+        except CorruptJournalError:  # the readers of the log report it
+            return False
+        return not await self._notes.has_reached(last)
 
     async def check_numbers(self, first_numbers: Mapping[str, int]) -> None:
         """Raise `MisnumberedError` unless each stream ends just before its number. Then it is read again next time."""

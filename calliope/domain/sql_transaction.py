@@ -1,9 +1,7 @@
 """`SqlTransaction`: lets a projection's handler change a SQL view."""
 
 import logging
-from collections import OrderedDict, defaultdict, deque
 from collections.abc import Awaitable, Collection, Sequence
-from copy import copy
 from functools import lru_cache
 from typing import Any, TypeVar, cast
 
@@ -14,6 +12,7 @@ except ModuleNotFoundError as error:
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.queued_values import COMMON, QueuedValues
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
@@ -32,9 +31,6 @@ _DROPPED = (
     "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
     " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
 )
-
-_COMMON = frozenset([int, str, float, bool, bytes, type(None)])
-_WRAPPED = {"psycopg.types.json": "obj", "psycopg2._json": "adapted"}
 
 _logger = logging.getLogger(__name__)
 
@@ -60,6 +56,7 @@ class SqlTransaction:
         self._connection = connection
         self._tables, self._routines = tables, routines or Routines()
         self._queue: list[Writes | Changes] = []
+        self._values = QueuedValues()
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
@@ -73,11 +70,12 @@ class SqlTransaction:
         Args:
             statement: SQL with `:names`, or a SQLAlchemy statement. Keep the latter in a constant: it is sent
                 together only with neighbouring writes of the same object.
-            values: the values of the names. Lists, dicts and sets are copied; do not change other objects afterwards.
+            values: the values of the names. Lists, dicts and sets are copied. If another object, or a value within
+                the statement, changes before it is sent, a warning is logged.
         """
-        executable = _text(statement) if isinstance(statement, str) else statement
-        if not _COMMON.issuperset(map(type, values.values())):
-            values = _frozen(values)
+        executable = _text(statement) if isinstance(statement, str) else self._values.watched(statement)
+        if not COMMON.issuperset(map(type, values.values())):
+            values = self._values.copied(values)
         if self._objects is not None:
             self._objects.before_queuing(executable, values)
         last = self._queue[-1] if self._queue else None
@@ -133,6 +131,7 @@ class SqlTransaction:
             self._dropped_after = None
         if self._objects is not None:
             self._objects.notice_changes_in_place()
+        self._values.check()
         queue, earlier, self._earlier = self._queue.copy(), self._earlier, 0
         self._queue.clear()
         for index, step in enumerate(queue):
@@ -173,6 +172,7 @@ class SqlTransaction:
         # An event that fails is tried alone in the end, and its error must name the statement and the values.
         has_several = self._handled > 1 and len(self._queue) > 1
         if has_several and self._objects is None and self._failure is None and can_send_together(self._connection):
+            self._values.check()
             writes = cast(list[Writes], self._queue)
             if await send_together(self._connection, writes):
                 writes.clear()
@@ -189,43 +189,6 @@ class SqlTransaction:
         if self._objects is None:
             self._objects = Objects(self._connection, self._tables, self._routines, self._queue, self.flush)
         return self._objects
-
-
-def _frozen(value: Any) -> Any:
-    """Return a value that later changes of its containers do not reach."""
-    kind = type(value)
-    if kind in _COMMON:
-        return value
-    if kind in (list, tuple):
-        return kind(map(_frozen, value))
-    if kind is dict:
-        return {key: _frozen(item) for key, item in value.items()}
-    if isinstance(value, dict | list):
-        return _frozen_subclass(value)
-    for each in kind.__mro__:
-        if each.__name__ in ("Json", "Jsonb") and (name := _WRAPPED.get(each.__module__)):
-            setattr(value := copy(value), name, _frozen(getattr(value, name)))
-            return value
-    return copy(value) if kind in (set, bytearray, deque) else value
-
-
-def _frozen_subclass(value: Any) -> Any:
-    """Copy without any method of the subclass: it may have its own constructor, refuse changes, or hide items."""
-    kind = type(value)
-    base: Any = next(each for each in (OrderedDict, defaultdict, dict, list) if issubclass(kind, each))
-    if any(vars(each).get("__slots__") for each in kind.__mro__):
-        return value
-    try:
-        copied = base.__new__(kind)
-    except TypeError:  # a class of an extension module
-        return value
-    if base is list:
-        list.extend(copied, map(_frozen, list.copy(value)))
-    for key, item in () if base is list else base.items(value):
-        base.__setitem__(copied, key, _frozen(item))
-    if kind.__dictoffset__:
-        vars(copied).update(vars(value))
-    return copied
 
 
 @lru_cache(maxsize=256)

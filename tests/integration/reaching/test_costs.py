@@ -2,14 +2,13 @@
 
 import asyncio
 import math
-from collections import defaultdict
 from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import replace
 
 import anyio
 import psycopg2
 import pytest
-from sqlalchemy import JSON, Column, Integer, MetaData, Table, text
+from sqlalchemy import text
 from sqlalchemy.exc import IntegrityError, ResourceClosedError
 from sqlalchemy.ext.asyncio import create_async_engine
 
@@ -358,24 +357,3 @@ async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_p
     async with SqlView(tmp_path / "view.db", SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")) as view:
         with pytest.raises(ProjectionParkedError, match="Use ABORT"):
             await sales(journal, view, add).catch_up()
-
-
-async def test_a_queued_write_copies_subclasses_without_calling_them(journal, tmp_path):
-    class Tally(defaultdict):
-        def __init__(self):
-            super().__init__(list)
-
-    class ReadOnly(list):
-        append = extend = __setitem__ = None
-
-    def count(record, rows):
-        tally = Tally()
-        for number in (1, 2):
-            tally["a"].append(number)
-            rows.write(table.insert(), n=number, content=ReadOnly([tally]))
-
-    table = Table("counted", MetaData(), Column("n", Integer, primary_key=True), Column("content", JSON))
-    await order(journal, [1])
-    async with SqlView(tmp_path / "view.db", table) as view:
-        await sales(journal, view, count).catch_up()
-        assert await view.fetch(table.select()) == [(1, [{"a": [1]}]), (2, [{"a": [1, 2]}])]

@@ -17,6 +17,7 @@ While that shows a loss, a journal with snapshots can only be read, for example 
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
 from datetime import datetime
@@ -101,6 +102,7 @@ class NatsMark:
         logs: the covered streams: the journal's events and the replica's log. Their `confirm` is set.
         notes: the stream that contains the note.
         subjects: the subjects of the journal.
+        are_ids_lost: tells whether event ids in a range of messages lack their notes.
 
     Attributes:
         noted_commits: the last message of the replica's log according to the note, at the last comparison; None if
@@ -115,7 +117,9 @@ class NatsMark:
         logs: tuple[NatsLog, NatsLog],
         notes: NatsLog,
         subjects: NatsSubjects,
+        are_ids_lost: Callable[[int, int], Awaitable[bool]],
     ) -> None:
+        self._are_ids_lost = are_ids_lost
         self._thread = thread
         self._connection = connection
         self._logs = logs
@@ -180,19 +184,22 @@ class NatsMark:
             CorruptJournalError: messages are missing.
         """
         if self._needs_check:
+            noted: dict[str, Place] = {}
             async with self._checking:
                 if self._needs_check:
                     checked = self._connection.number, self._setbacks
-                    self._losses, self._has_accepted_loss = await self._found()
+                    self._losses, self._has_accepted_loss, noted = await self._found()
                     if self._has_accepted_loss and await self._has_outdated_notes():
                         _logger.warning("%s", self._outdated_snapshots())  # for programs that only read
                     self._checked = checked
                     self.comparisons += not self._losses
+            if noted:  # not earlier, because reads of events wait for the comparison
+                await self._warn_of_old_notes(noted)
         if stream in self._losses:
             raise copy(self._losses[stream])
 
-    async def _found(self) -> tuple[dict[str, CorruptJournalError], bool]:
-        """Return the loss of each stream with a loss, and whether only the witness shows a loss.
+    async def _found(self) -> tuple[dict[str, CorruptJournalError], bool, dict[str, Place]]:
+        """Return the loss of each stream with a loss, whether only the witness shows one, and the note if none does.
 
         A server of a cluster that reports too little is asked again.
         """
@@ -203,25 +210,26 @@ class NatsMark:
             self.noted_commits = place.sequence if (place := noted.get(self._logs[1].stream)) else None
             is_witnessed = any(await self._witnessed())
             if not (losses or is_witnessed):
-                await self._warn_of_old_notes(noted)
-                return losses, False
+                return losses, False, noted
             if pauses.over:
                 if not is_witnessed:  # its writer kept no witness, or ended between the two notes
                     await self._connection.publish_unrepeated(self._subjects.witness, _encode(noted))
-                return losses, is_witnessed and not losses
+                return losses, is_witnessed and not losses, {}
             await pauses.pause()
 
     async def _warn_of_old_notes(self, noted: dict[str, Place]) -> None:
         events = self._logs[0]
         place, state = noted.get(events.stream), (await events.info()).state
-        if place is None or state.last_seq <= place.sequence + 1:
+        if place is None or state.last_seq <= place.sequence:
             return
         # A kill or an outage keeps some events from being noted, but not at three different times.
         samples = [await events.at(each) for each in (place.sequence + 1, (place.sequence + 1 + state.last_seq) // 2)]
         times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
         spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
-        if spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness):
-            _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
+        is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness)
+        with suppress(CorruptJournalError):  # readers of a damaged event report it
+            if is_old or await self._are_ids_lost(place.sequence + 1, state.last_seq):
+                _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
 
     async def _witnessed(self) -> list[bool]:
         """Return for each stream whether the witness shows a loss."""

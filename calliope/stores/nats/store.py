@@ -103,7 +103,8 @@ class NatsStore(NatsReplica):
         self._connection = connection
         self._crossing: Crossing[Advance] = Crossing(thread, self._announce)
         subjects, publisher = NatsSubjects(self.address.name), Publisher(connection)
-        self._mark = NatsMark(thread, connection, (opened.events, opened.log), opened.notes, subjects)
+        logs = opened.events, opened.log
+        self._mark = NatsMark(thread, connection, logs, opened.notes, subjects, lambda *span: claims.are_lost(*span))
         arrivals = Arrivals(thread, self._crossing, opened.events, subjects, self.tail, self._say, self._mark)
         claims = Claims(publisher, opened.events, opened.notes, subjects, arrivals.rows, self.journal_id)
         self._subjects = subjects

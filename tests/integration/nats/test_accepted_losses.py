@@ -264,6 +264,25 @@ async def test_notes_that_are_much_older_than_the_events_are_reported(running, n
         assert "stored again" in caplog.text
 
 
+@pytest.mark.parametrize("later", [0, 40])
+@pytest.mark.parametrize("is_lost", [False, True], ids=["the mark is behind", "the notes are lost"])
+async def test_the_lost_note_of_one_event_id_is_reported(running, name, url, monkeypatch, caplog, later, is_lost):
+    async with Journal.open(url) as journal:
+        await journal.event_stream("order", Bought).persist(Bought("tea"), event_id="first")
+    restore = await saved_streams(running.url, name, ["_notes"])
+    monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
+    monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 3_600)
+    async with Journal.open(url) as journal:
+        await journal.event_stream("order", Bought).persist([Bought("jam"), Bought("rice")], event_id="second")
+        await buy(journal, *["salt"] * later)
+        async with Journal.open(url, read_only=True):
+            assert not caplog.text
+    if is_lost:
+        await restore()
+    async with Journal.open(url):
+        assert caplog.text.count("stored again") == is_lost
+
+
 async def test_a_mark_that_is_only_behind_costs_no_second_completion(running, name, url, monkeypatch):
     async def set_mark(sequence):
         raw = await journal.store._run(lambda: log.at(sequence))

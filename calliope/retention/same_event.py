@@ -12,23 +12,15 @@ from calliope.retention.stamps import noted_stamp
 from calliope.stores.postgres.standby import head_after_standby
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.replica.log_state import is_node_log
-from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import RESTORED_ID, last_restore
-from calliope.stores.versioned import replica_of
-from calliope.streams.epochs import FIRST, Epochs, bookmark_of, load_epochs
+from calliope.streams.epochs import FIRST, bookmark_of, load_epochs
+from calliope.streams.older_nodes import warn_of_older_node
 from calliope.streams.reading import UNDECODED, stored_source
 
 _UNCHECKED = (
     "%s continues after an event that journal %s cannot compare, because it is removed or damaged, or its epoch is not"
     " known. If this journal went back to a copy of its files or to a dump after that event was read, rebuild or reload"
     " what was read from it"
-)
-
-_NO_EPOCHS = (
-    "journal %s has received its events through a node of an earlier release, so its views and feeds cannot notice a"
-    " restore if their last event has arrived again. Upgrade the node. If the journal went back to a copy of its files"
-    " or to a dump, rebuild its views and reload its feeds"
 )
 
 _logger = logging.getLogger(__name__)
@@ -107,22 +99,13 @@ async def _agrees(
     epoch = 0 if seen.stamp is None or found.stamp is None else seen.stamp ^ found.stamp
     if not epoch and (record is None or not record.writer):
         return True
-    epochs = await load_epochs(store)
-    is_kept = epochs.has_kept(found.number, epoch or FIRST)
-    if is_kept and epochs == Epochs() and record is not None and _was_received(store.wrapped, record):
-        _warn_of_no_epochs(store.journal_id)
+    is_kept = (await load_epochs(store)).has_kept(found.number, epoch or FIRST)
+    if is_kept:
+        await warn_of_older_node(store)
     if is_kept or (epoch and (is_kept is False or not has_checksums)):
         return is_kept
     warn_of_uncompared(title, store.journal_id)  # the epoch is forgotten, or an earlier release made the bookmark
     return True
-
-
-def _was_received(store: EventStore, record: StoredRecord) -> bool:
-    """Return whether a record is from the log of another replica. A writer's name lacks the first log's incarnation."""
-    if not isinstance(store, ReplicaStore) or not is_node_log(store.log_id):
-        return False
-    name, own = record.writer.rpartition("~")[2], replica_of(store.log_id)
-    return any(name in log_id.rpartition("~") and replica_of(log_id) != own for log_id in store.vector)
 
 
 async def _is_kept(store: EventStore, position: int, record: StoredRecord | None, restore: str) -> bool:
@@ -133,11 +116,6 @@ async def _is_kept(store: EventStore, position: int, record: StoredRecord | None
     note = await store.load_snapshot(RESTORED_ID, through=0)
     # A newer event of this journal was read by a worker that ran on while its database moved.
     return note is None or (record is not None and not record.writer and record.timestamp > note.timestamp)
-
-
-@lru_cache(1_024)
-def _warn_of_no_epochs(journal_id: str) -> None:
-    _logger.warning(_NO_EPOCHS, journal_id)
 
 
 @lru_cache(1_024)

@@ -144,12 +144,29 @@ async def test_a_refused_reader_gets_a_valid_id_although_its_process_has_seen_no
         assert await why_stale(journal, await id_at(journal, 1)) == ""
 
 
-@pytest.mark.parametrize("has_epochs", [True, False], ids=["this release", "0.3.0"])
-async def test_a_reader_is_warned_if_its_node_begins_no_epochs(run, has_epochs, monkeypatch, caplog):
-    if not has_epochs:
-        monkeypatch.setattr(epochs, "_save", lambda *_: anyio.lowlevel.checkpoint())
+async def test_readers_and_the_next_node_warn_after_a_node_without_epochs(run, tmp_path, caplog):
     async with run("before") as journal:
         seen = await id_at(journal, 2)
-    async with run("after") as journal:
-        assert await why_stale(journal, seen) == (REPLACED if has_epochs else "")
-    assert ("Upgrade the node" in caplog.text) != has_epochs
+        assert await why_stale(journal, seen) == ""
+        assert (await journal.store.remembered())["incarnation"].startswith(b"+")
+        await journal.store.remember("incarnation", b"7")  # as 0.3.0 does when it starts
+    assert "earlier release" not in caplog.text
+    for read in (lambda journal: id_at(journal, 2), lambda journal: why_stale(journal, seen)):
+        caplog.clear()
+        async with Journal.open(tmp_path / "before" / "oslo.db", read_only=True) as journal:
+            await read(journal)
+            await read(journal)
+        assert caplog.text.count("Upgrade the node") == 1
+    caplog.clear()
+    for _ in range(2):
+        async with run("before") as journal:
+            assert await why_stale(journal, seen) == ""
+        assert [caplog.text.count(each) for each in ("since this release", "Upgrade the node")] == [1, 0]
+
+
+async def test_the_first_upgrade_of_a_node_causes_no_warning(run, tmp_path, caplog):
+    async with Journal.open(tmp_path / "before" / "oslo.db") as journal:
+        await journal.store.remember("incarnation", b"7")
+    async with run("before") as journal:
+        assert await why_stale(journal, await id_at(journal, 2)) == ""
+    assert "earlier release" not in caplog.text

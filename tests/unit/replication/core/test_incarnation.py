@@ -17,9 +17,9 @@ def spoken(replica: Replica, peer: str = "ben") -> int:
 
 def test_each_start_is_counted_durably():
     anna = Replica()
-    assert anna.facts["incarnation"] == b"%d" % FIRST
+    assert anna.facts["incarnation"] == b"+%d" % FIRST
     anna.start()
-    assert anna.facts["incarnation"] == b"%d" % SECOND
+    assert anna.facts["incarnation"] == b"+%d" % SECOND
 
 
 def test_reports_after_a_restart_have_a_higher_incarnation():
@@ -32,7 +32,7 @@ def test_reports_after_a_restart_have_a_higher_incarnation():
 
 def test_a_reported_incarnation_that_we_never_had_is_durably_superseded():
     anna = Replica().meet("ben").hear_of("ben", Told("anna", incarnation=SECOND))
-    assert anna.facts["incarnation"] == b"%d" % THIRD
+    assert anna.facts["incarnation"] == b"+%d" % THIRD
     assert spoken(anna, "carla") == THIRD
 
 
@@ -40,18 +40,18 @@ def test_a_false_report_about_us_is_corrected_with_a_higher_incarnation():
     anna = Replica().meet("ben", vector(ben=1))
     of_us = Claim(vector(ben=1), anna.bits("anna"))
     anna.hear("ben", digest("ben", vector(ben=1), rosters=anna.rosters, claims=[of_us]))
-    assert anna.facts["incarnation"] == b"%d" % SECOND
+    assert anna.facts["incarnation"] == b"+%d" % SECOND
     assert {message.own.incarnation for message in anna.wait(0.6).messages(Digest, "ben")} == {SECOND}
 
 
 def test_a_report_that_we_really_made_is_not_superseded():
     anna = Replica().meet("ben").write().hear_of("ben", Told("anna", vector(anna=1)))
-    assert anna.facts["incarnation"] == b"%d" % FIRST
+    assert anna.facts["incarnation"] == b"+%d" % FIRST
 
 
 def test_an_impossibly_high_incarnation_is_ignored():
     anna = Replica().meet("ben").hear_of("ben", Told("anna", incarnation=INCARNATION_MAX + 1))
-    assert anna.facts["incarnation"] == b"%d" % FIRST
+    assert anna.facts["incarnation"] == b"+%d" % FIRST
 
 
 def test_a_peer_with_an_old_incarnation_is_told_the_newest_one_until_it_uses_a_higher_one():
@@ -108,14 +108,14 @@ def test_two_replicas_converge_after_one_was_rolled_back():
     disconnect(anna, ben)
     disconnect(ben, carla)
     ben.start()
-    assert ben.facts["incarnation"] == b"%d" % FIRST
+    assert ben.facts["incarnation"] == b"+%d" % FIRST
     connect(anna, ben)
     connect(ben, carla)
     for _ in range(8):
         for replica in (anna, ben, carla):
             replica.wait(0.6)
         converse(anna, ben, carla)
-    assert ben.facts["incarnation"] == b"%d" % THIRD
+    assert ben.facts["incarnation"] == b"+%d" % THIRD
     assert anna.rosters == ben.rosters == carla.rosters
 
 
@@ -154,7 +154,7 @@ def test_a_journal_of_0_2_4_counts_on_from_its_incarnation():
     ben = Replica("ben")
     connect(anna, ben)
     converse(anna, ben)
-    assert anna.facts["incarnation"] == b"%d" % (2**51 + 2**32)
+    assert anna.facts["incarnation"] == b"+%d" % (2**51 + 2**32)
     assert [member.protocol_version for member in ben.core.members(0.0)] == [3, 3]
 
 

@@ -226,7 +226,7 @@ def test_a_start_that_could_not_be_counted_does_no_harm():
     anna.do(anna.core.start(0.0))
     anna.fail()
     anna.is_slow = False
-    assert anna.wait(1.0).facts["incarnation"] == b"1"
+    assert anna.wait(1.0).facts["incarnation"] == b"+1"
 
 
 def test_introductions_are_ignored_when_there_are_too_many_members(monkeypatch):

@@ -33,7 +33,7 @@ _OWN_MODULES = (
     "domain.processes.events",
     "domain.processes.snapshot",
     "domain.projections.erasures.reports",
-    "domain.projections.rebuild_requests",
+    "domain.projections.rebuilds.requests",
     "domain.reacting.following",
     "domain.reacting.leader_election",
     "domain.reacting.parked_events",

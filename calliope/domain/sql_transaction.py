@@ -12,11 +12,11 @@ except ModuleNotFoundError as error:
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.queued_values import COMMON, QueuedValues
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
-from calliope.domain.projections.sql.together import PlainText, Writes, can_send_together, send_together
+from calliope.domain.projections.sql.queue.together import PlainText, Writes, can_send_together, send_together
+from calliope.domain.projections.sql.queue.values import COMMON, QueuedValues
 
 __all__ = ["SqlTransaction"]
 

@@ -49,6 +49,7 @@ from calliope.domain.projections.sql.offsets import (
     guard_against_rollbacks,
     has_place_on_server,
     identify,
+    keep_entry,
     keep_offset,
     place_on_server,
 )
@@ -78,6 +79,7 @@ from calliope.domain.projections.sql.postgres_pool import (
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
+from calliope.domain.projections.sql.queue.together import allow_sending_together
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
 from calliope.domain.projections.sql.sqlite_place import (
     DjangoConnection,
@@ -88,7 +90,6 @@ from calliope.domain.projections.sql.sqlite_place import (
     path_beside,
 )
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
-from calliope.domain.projections.sql.together import allow_sending_together
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sqlite_files import is_journal_or_keys
@@ -268,6 +269,15 @@ class SqlView:
     async def offset_and_lineage(self, name: str) -> tuple[int, str | None]:
         """Return both with one read."""
         return (entry := await self._entry(name)).position, entry.lineage
+
+    async def build(self, name: str) -> str:
+        """Return the name that `renew_build` changes; see `Claimable`."""
+        return (await self._entry(name)).build
+
+    async def renew_build(self, name: str) -> None:
+        """Give the view a new build; see `Claimable`."""
+        async with transaction(self._usable(self._writing)) as connection:
+            await keep_entry(connection, name, (await entry_of(connection, name, locked=True)).with_new_build())
 
     async def is_replaced(self, name: str) -> bool:
         """Return whether the view was rebuilt with later definitions than these."""

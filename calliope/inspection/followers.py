@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 
 from calliope.domain.parked import ParkedEvents
-from calliope.domain.projections.rebuild_requests import RebuildRequests
+from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.projections.reports import REPORT_PREFIX, Disorder, Report, reported_disorder
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.following import Checkpoint

@@ -56,6 +56,7 @@ KINDS = {
     "calliope:progress:": Kind(is_plain=True),
     "calliope:projection:": Kind(is_place=True),
     "calliope:receptor:": Kind(is_place=True),
+    "calliope:replaced-build:": Kind(),
     "calliope:restored": Kind(),
     "calliope:restoring": Kind("never"),
     "calliope:stamps:": Kind(),

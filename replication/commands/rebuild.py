@@ -5,7 +5,7 @@ from functools import partial
 import anyio
 import click
 
-from calliope.domain.projections.rebuild_requests import RebuildRequests
+from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.errors import CalliopeError
 from calliope.inspection.followers import request_rebuild
 from calliope.journal import Journal

@@ -16,7 +16,7 @@ import anyio
 from calliope.domain.projections.erasures.reports import WORKER_RENEW_SECONDS, ErasureReport
 from calliope.domain.projections.errors import RESTARTS, ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.rebuild import Rebuild
+from calliope.domain.projections.rebuilds.rebuild import Rebuild
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError

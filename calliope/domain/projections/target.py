@@ -130,8 +130,20 @@ class Claimable(Protocol):
         """
         ...
 
+    async def offset(self, name: str) -> int:
+        """See `Target`."""
+        ...
+
     async def offset_and_lineage(self, name: str) -> tuple[int, str | None]:
         """Return both with one read."""
+        ...
+
+    async def build(self, name: str) -> str:
+        """Return the view's build, see `builds.py`; empty if an earlier release has created the view."""
+        ...
+
+    async def renew_build(self, name: str) -> None:
+        """Give the view a new build."""
         ...
 
     async def is_replaced(self, name: str) -> bool:

@@ -8,7 +8,7 @@ import pytest
 from calliope import Journal
 from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection
 from calliope.domain.projections import reports
-from calliope.domain.projections.rebuild_requests import RebuildRequests
+from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.sql_view import SqlView
 from calliope.inspection.followers import followers_of
 from replication.commands import lag

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -19,13 +20,17 @@ SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "failed-ordering-1.tar.
 
 SEATS = [["1", "Ada"], ["2", "Ada"], ["3", "Grace"]]
 
+OLD_BUILD = "from before a rebuild()"
 
-def work(release: Path, journal: Path, view: Path, mode: str = "works") -> dict[str, Any]:
+
+def work(release: Path, journal: Path, view: Path, mode: str = "works", logs: str = "") -> dict[str, Any]:
     command = [sys.executable, Path(__file__).with_name("view_worker.py"), journal, view, mode]
     environment = os.environ | {"PYTHONPATH": str(release)}
     ended = subprocess.run(command, env=environment, capture_output=True, timeout=PATIENCE_SECONDS, check=False)
     assert ended.returncode == (9 if mode == "dies" else 0), ended.stderr.decode()
     assert b"does not belong" not in ended.stderr
+    assert (OLD_BUILD.encode() in ended.stderr) == (logs == OLD_BUILD)
+    assert logs.encode() in ended.stderr
     return json.loads(ended.stdout or "{}")
 
 
@@ -73,3 +78,33 @@ def test_a_view_that_the_old_release_leaves_out_of_order_does_not_pass_for_good(
 
     assert work(new, journal, view, "waits")["error"] == "ProjectionTimeoutError"
     assert work(new, journal, view)["rows"] == SEATS
+
+
+@pytest.mark.parametrize("between", ["works", "rebuilds"])
+def test_a_view_of_either_release_warns_of_a_lost_rebuild(releases, old, new, sample, between):
+    journal, view, backup = sample[0], sample[1].with_name("other.db"), sample[1].with_name("backup.db")
+    work(releases[0], journal, view)
+    shutil.copy(view, backup)
+    work(old, journal, view, between)
+    work(new, journal, view, "rebuilds")
+    assert work(old, journal, view)["handled"] == work(new, journal, view)["handled"] == 0
+    shutil.copy(backup, view)
+
+    work(new, journal, view, logs=OLD_BUILD)
+
+
+def test_a_downgrade_of_a_node_is_noticed(old, new, site, tmp_path):
+    berlin = site.node("berlin").start(new)
+    lisbon = site.node("lisbon", peers=[berlin]).start(new)
+    site.expected_warnings.append("since this release")
+    berlin.do("reserve", "1", "Ada")
+
+    def check():
+        assert lisbon.do("contents")["hall"] == {"1": "Ada"}
+
+    eventually(check)
+    lisbon.restart(old)
+    work(new, tmp_path / "lisbon.db", tmp_path / "lisbon.view", logs="Upgrade the node")
+    lisbon.restart(new)
+
+    assert lisbon.has_logged("since this release")

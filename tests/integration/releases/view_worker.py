@@ -1,7 +1,8 @@
 """Lets a view of reservations catch up: `view_worker.py JOURNAL VIEW MODE`. It runs with each release.
 
 It prints the rows, the number of handled events, and the class of the error, if any. MODE is `works`, `breaks` (an
-event fails when it is handled again), `dies` (the process then ends at once), or `waits` (it handles nothing).
+event fails when it is handled again), `dies` (the process then ends at once), `rebuilds` or `waits` (it handles
+nothing).
 """
 
 import asyncio
@@ -36,6 +37,8 @@ async def main(journal_path: str, view_path: str, mode: str) -> None:
         if hasattr(seats, "on_replay") and mode != "breaks":
             seats.on_replay(lambda hall, rows: rows.write("DELETE FROM seat WHERE hall = :hall", hall=hall))
         try:
+            if mode == "rebuilds":
+                await seats.rebuild()
             await (seats.wait_for(await journal.head(), timeout=1) if mode == "waits" else seats.catch_up())
         except ProjectionError as raised:
             error = type(raised).__name__

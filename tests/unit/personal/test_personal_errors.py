@@ -23,7 +23,7 @@ from calliope.domain import (
     SetDeadline,
     UnsavedSnapshotWarning,
 )
-from calliope.domain.projections.rebuild_requests import RebuildRequests
+from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.flow import Backoff
 from calliope.streams.snapshots import UnreadableSnapshotWarning
 from tests.unit.personal.people import ADA, Moved, Registered

@@ -73,6 +73,7 @@ class Claim:
         if entry.position == 0:
             await self.check_sole(connection, "cannot use its view")
         if not self.is_recorded_in(entry):
+            entry = entry if entry.position or entry.build else entry.with_new_build()
             shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
             await keep_entry(connection, self.name, replace(entry, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
 
@@ -107,7 +108,8 @@ class Claim:
             shapes = (*[shape for shape in shapes if shape != f"-{self.shape}"], self.shape)
         own = shapes.index(self.shape)
         shapes = (*[f"-{shape.lstrip('-')}" for shape in shapes[:own]], *shapes[own:])
-        await keep_entry(connection, self.name, replace(new, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
+        switched = replace(new, owned=self.tables, shapes=shapes[-SHAPES_MAX:], build=old.build)
+        await keep_entry(connection, self.name, switched)
         before, after = Lineage.parse(old.lineage or ""), Lineage.parse(new.lineage or "")
         dropped = (old.owned or frozenset()) - self.tables if after.version > before.version else frozenset()
         for entry in (await other_entries(connection, self.name)).values():

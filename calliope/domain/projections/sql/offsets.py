@@ -2,7 +2,8 @@
 
 import json
 import platform
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from secrets import token_hex
 from typing import Any
 from uuid import uuid4
 
@@ -77,6 +78,8 @@ class Entry:
         shapes: the fingerprints of the definitions that its workers have had, in the order in which they first came.
             Those that a rebuild has replaced start with "-".
         view_id: tells its view from those in other databases, also after a rebuild; empty until it needs one.
+        build: see `builds.py`. It is stored after the shapes, with "@" before it. Earlier releases keep that
+            word, and a new column would need the table's owner.
     """
 
     position: int = 0
@@ -84,6 +87,11 @@ class Entry:
     owned: frozenset[str] | None = None
     shapes: tuple[str, ...] = ()
     view_id: str = ""
+    build: str = ""
+
+    def with_new_build(self) -> "Entry":
+        """Return the entry with a random build."""
+        return replace(self, build=token_hex(8))
 
 
 async def upgrade(connection: AsyncConnection) -> None:
@@ -174,7 +182,7 @@ async def has_place_on_server(connection: AsyncConnection, place: str) -> bool |
 async def keep_entry(connection: AsyncConnection, name: str, entry: Entry) -> None:
     """Save a projection's entry, except for the id of its view. Its row must be locked."""
     owned = None if entry.owned is None else json.dumps(sorted(entry.owned))
-    shapes = " ".join(entry.shapes)
+    shapes = " ".join([*entry.shapes, f"@{entry.build}"] if entry.build else entry.shapes)
     await _keep(connection, name, position=entry.position, lineage=entry.lineage, owned=owned, shapes=shapes)
 
 
@@ -190,4 +198,7 @@ def owned_in(stored: str | None) -> frozenset[str] | None:
 
 
 def _entry(row: Row[Any]) -> Entry:
-    return Entry(row.position, row.lineage, owned_in(row.owned), tuple((row.shapes or "").split()), row.view_id or "")
+    words = (row.shapes or "").split()
+    shapes = tuple(word for word in words if "@" not in word)
+    build = next((word.lstrip("-@") for word in words if "@" in word), "")
+    return Entry(row.position, row.lineage, owned_in(row.owned), shapes, row.view_id or "", build)

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar, cast
 from calliope.domain.projections.errors import RESTARTS, ForeignViewError, ProjectionError
 from calliope.domain.projections.feed import Feed
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.rebuild_requests import RebuildRequests
+from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.projections.target import Claimable, InMemory, Rebuildable, Target
 from calliope.domain.reacting.activity import counted
@@ -44,6 +44,7 @@ class Rebuild(Generic[View]):
         self._parts = parts
         self._view = parts.view
         self._stop = stop
+        self._is_requested = False
 
     async def run(self) -> Parked | None:
         """Rebuild the view and switch to it; return the event that prevents this, or None.
@@ -52,6 +53,7 @@ class Rebuild(Generic[View]):
             TypeError: the target cannot be rebuilt.
             ProjectionOutdatedError: a newer version has built the view.
         """
+        self._is_requested = True
         async with self.turn():
             await self._view.check_current(may_take_back=True)
             async with self._rebuilding() as rebuilt:
@@ -73,6 +75,7 @@ class Rebuild(Generic[View]):
         if not isinstance(self._view.target, Rebuildable):
             await requests.answer(request, _why_not(self._view.target))
             return
+        self._is_requested = True
         async with self.turn():
             await requests.load()
             if (requests.answered >= request and not self._view.is_in_memory) or self._stop.requested:
@@ -182,10 +185,13 @@ class Rebuild(Generic[View]):
             parked = await self._catch_up(feed, await goal()) or await self._catch_up(feed, await goal())
             if parked is None and not self._stop.requested:
                 async with view.lane:
-                    if await self._switch(rebuilt, finish):
-                        beside.ordered_until = max(beside.ordered_until, in_order_until)
-                        await view.take_over(beside)
-                        return None
+                    if not await self._switch(rebuilt, finish):
+                        continue
+                    beside.ordered_until = max(beside.ordered_until, in_order_until)
+                    await view.take_over(beside)
+                note = partial(view.builds.note_switch, parts.outages, is_requested=self._is_requested)
+                await self._stop.unless_requested(note)
+                return None
         return parked and replace(parked, is_rebuild=True)
 
     async def _switch(self, rebuilt: Target[View], finish: Callable[[int], Awaitable[bool]]) -> bool:

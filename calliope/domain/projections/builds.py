@@ -1,0 +1,80 @@
+"""`Builds`: notices that the database of a view went back to before a rebuild for which the user has asked.
+
+Such a rebuild usually follows a repair of the handlers, and changes neither the offset nor the lineage. So each view
+keeps a random name, its *build*. The rebuild gives it a new one, and the journal notes that the old one is replaced.
+Other rebuilds need no note: their cause returns with the old view.
+
+A view with a replaced build is not rebuilt, because its restore may be meant to undo a bad rebuild.
+"""
+
+import logging
+from functools import partial
+
+import anyio
+
+from calliope.domain.projections.target import Claimable
+from calliope.domain.reacting.outages import Outages
+from calliope.journal import Journal
+from calliope.stores.protocol import StoredSnapshot
+from calliope.stores.record import StoredType, encode_plain
+
+WATCH_SECONDS = 15.0
+"""How often a worker checks the build of its view."""
+
+_REPLACED = StoredType("calliope.replaced-build", 1)
+
+_OLD_BUILD = (
+    "projection %r has a view from before a rebuild(), as after a restore of its database, so its rows may be those of"
+    " earlier handlers. Call rebuild() again"
+)
+
+_logger = logging.getLogger(__name__)
+
+
+class Builds:
+    """The builds of one projection's view. For a target that is not `Claimable`, the methods do nothing."""
+
+    def __init__(self, journal: Journal, name: str, target: object) -> None:
+        self._journal, self._name = journal, name
+        self._target = target if isinstance(target, Claimable) else None
+        self._has_warned = False
+
+    async def check(self) -> None:
+        """Log a warning if the view has a replaced build, once for each time that this happens."""
+        if (target := self._target) is None:
+            return
+        build = await target.build(self._name)
+        # Read again, because another worker may just have rebuilt the view.
+        if not await self._is_replaced(build) or build != await target.build(self._name):
+            self._has_warned = False
+        elif await target.offset(self._name) == 0:
+            await target.renew_build(self._name)
+        elif not self._has_warned:
+            self._has_warned = True
+            _logger.warning(_OLD_BUILD, self._name)
+
+    async def watch(self) -> None:
+        """Check until cancelled."""
+        while self._target is not None:
+            await anyio.sleep(WATCH_SECONDS)
+            try:
+                await self.check()
+            except Exception as error:  # the feed deals with a view or a journal that is away or broken
+                _logger.debug("projection %r cannot look at its build: %s", self._name, type(error).__name__)
+
+    async def note_switch(self, outages: Outages, *, is_requested: bool) -> None:
+        """Record that the view was rebuilt. The caller has the turn to rebuild it."""
+        if (target := self._target) is None:
+            return
+        build = await outages.through(partial(target.build, self._name))
+        if is_requested or await outages.through(partial(self._is_replaced, build)):
+            await outages.through(partial(target.renew_build, self._name))  # first, so that no worker warns falsely
+            note = StoredSnapshot(self._note_id(build), 0, _REPLACED, self._journal.now(), encode_plain(None))
+            await outages.through(partial(self._journal.store.save_snapshot, note))
+            self._has_warned = False
+
+    async def _is_replaced(self, build: str) -> bool:
+        return await self._journal.store.load_snapshot(self._note_id(build), through=0) is not None
+
+    def _note_id(self, build: str) -> str:
+        return f"calliope:replaced-build:{build}:{self._name}"

@@ -1,0 +1,1 @@
+"""Building a view again, and the requests for that."""

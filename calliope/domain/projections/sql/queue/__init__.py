@@ -1,0 +1,1 @@
+"""The queue of `rows.write`: it keeps its values, and sends its statements together."""

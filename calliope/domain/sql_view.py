@@ -274,10 +274,12 @@ class SqlView:
         """Return the name that `renew_build` changes; see `Claimable`."""
         return (await self._entry(name)).build
 
-    async def renew_build(self, name: str) -> None:
+    async def renew_build(self, name: str) -> str:
         """Give the view a new build; see `Claimable`."""
         async with transaction(self._usable(self._writing)) as connection:
-            await keep_entry(connection, name, (await entry_of(connection, name, locked=True)).with_new_build())
+            entry = (await entry_of(connection, name, locked=True)).with_new_build()
+            await keep_entry(connection, name, entry)
+        return entry.build
 
     async def is_replaced(self, name: str) -> bool:
         """Return whether the view was rebuilt with later definitions than these."""

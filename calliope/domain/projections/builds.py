@@ -1,8 +1,9 @@
 """`Builds`: notices that the database of a view went back to before a rebuild for which the user has asked.
 
 Such a rebuild usually follows a repair of the handlers, and changes neither the offset nor the lineage. So each view
-keeps a random name, its *build*. The rebuild gives it a new one, and the journal notes that the old one is replaced.
-Other rebuilds need no note: their cause returns with the old view.
+keeps a unique name, its *build*. The rebuild gives it a new one, and the journal notes that the old one is replaced.
+Other rebuilds need no note: their cause returns with the old view. A later build sorts after an earlier one, so a
+running worker also notices a restore that takes the note along.
 
 A view with a replaced build is not rebuilt, because its restore may be meant to undo a bad rebuild.
 """
@@ -37,19 +38,24 @@ class Builds:
     def __init__(self, journal: Journal, name: str, target: object) -> None:
         self._journal, self._name = journal, name
         self._target = target if isinstance(target, Claimable) else None
+        self._newest = ""
         self._has_warned = False
 
-    async def check(self) -> None:
-        """Log a warning if the view has a replaced build, once for each time that this happens."""
+    async def check(self, *, is_claimed: bool = True) -> None:
+        """Log a warning if the view has a replaced build, once for each time that this happens.
+
+        If the view has just been claimed and is empty, it gets a new build instead.
+        """
         if (target := self._target) is None:
             return
-        build = await target.build(self._name)
-        # Read again, because another worker may just have rebuilt the view.
-        if not await self._is_replaced(build) or build != await target.build(self._name):
-            self._has_warned = False
+        newest, build = self._newest, await target.build(self._name)
+        if not await self._is_replaced(build):
+            self._newest, self._has_warned = max(self._newest, build), False
         elif await target.offset(self._name) == 0:
-            await target.renew_build(self._name)
-        elif not self._has_warned:
+            if is_claimed:
+                self._newest = await target.renew_build(self._name)
+        # Compare again, because a worker may just have rebuilt the view.
+        elif build == await target.build(self._name) and newest == self._newest and not self._has_warned:
             self._has_warned = True
             _logger.warning(_OLD_BUILD, self._name)
 
@@ -58,7 +64,7 @@ class Builds:
         while self._target is not None:
             await anyio.sleep(WATCH_SECONDS)
             try:
-                await self.check()
+                await self.check(is_claimed=False)
             except Exception as error:  # the feed deals with a view or a journal that is away or broken
                 _logger.debug("projection %r cannot look at its build: %s", self._name, type(error).__name__)
 
@@ -68,12 +74,15 @@ class Builds:
             return
         build = await outages.through(partial(target.build, self._name))
         if is_requested or await outages.through(partial(self._is_replaced, build)):
-            await outages.through(partial(target.renew_build, self._name))  # first, so that no worker warns falsely
+            # Before the note, so that no worker warns falsely.
+            self._newest = await outages.through(partial(target.renew_build, self._name))
             note = StoredSnapshot(self._note_id(build), 0, _REPLACED, self._journal.now(), encode_plain(None))
             await outages.through(partial(self._journal.store.save_snapshot, note))
             self._has_warned = False
 
     async def _is_replaced(self, build: str) -> bool:
+        if build < self._newest:
+            return True
         return await self._journal.store.load_snapshot(self._note_id(build), through=0) is not None
 
     def _note_id(self, build: str) -> str:

@@ -142,8 +142,8 @@ class Claimable(Protocol):
         """Return the view's build, see `builds.py`; empty if an earlier release has created the view."""
         ...
 
-    async def renew_build(self, name: str) -> None:
-        """Give the view a new build."""
+    async def renew_build(self, name: str) -> str:
+        """Give the view a new build, and return it."""
         ...
 
     async def is_replaced(self, name: str) -> bool:

@@ -97,6 +97,20 @@ async def test_a_running_worker_warns_of_each_restore_after_a_requested_rebuild(
             await until(lambda count=count: caplog.text.count(WARNING) == count)
 
 
+@pytest.mark.parametrize("is_own", [True, False], ids=["its own rebuild", "one before its start"])
+async def test_a_running_worker_warns_although_the_note_is_lost_too(journal, view, is_own, monkeypatch, caplog):
+    monkeypatch.setattr(builds, "WATCH_SECONDS", 0.01)
+    await items(journal, view, str.lower).catch_up()
+    restore, old, worker = await backed_up(view), await view.build("items"), items(journal, view)
+    await (worker if is_own else items(journal, view)).rebuild()
+    await journal.snapshots.delete_snapshots(f"calliope:replaced-build:{old}:items")
+    async with worker.running():
+        await until(lambda: worker._run.parts.view.progress.is_live)
+        assert WARNING not in caplog.text
+        await restore()
+        await until(lambda: WARNING in caplog.text)
+
+
 async def test_a_rebuild_for_a_new_version_neither_hides_a_lost_one_nor_leaves_its_warning(journal, view, caplog):
     await items(journal, view).catch_up()
     await items(journal, view, str.lower, version=2).catch_up()

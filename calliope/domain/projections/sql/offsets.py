@@ -2,8 +2,9 @@
 
 import json
 import platform
+import time
 from dataclasses import dataclass, replace
-from secrets import token_hex
+from secrets import randbits
 from typing import Any
 from uuid import uuid4
 
@@ -90,8 +91,9 @@ class Entry:
     build: str = ""
 
     def with_new_build(self) -> "Entry":
-        """Return the entry with a random build."""
-        return replace(self, build=token_hex(8))
+        """Return the entry with a later build: the time in milliseconds, and 20 random bits."""
+        number = max(time.time_ns() // 1_000_000 << 20, int(self.build or "0", 16) + 1) + randbits(20)
+        return replace(self, build=f"{number:016x}")
 
 
 async def upgrade(connection: AsyncConnection) -> None:

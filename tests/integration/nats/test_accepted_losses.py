@@ -13,6 +13,7 @@ from calliope.domain.projections.erasures.reports import database_reports, erasu
 from calliope.inspection import remains_of
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.replica.redo import Redo
+from calliope.stores.nats.subjects import NatsSubjects
 from calliope.testing.log_entries import operations
 from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.nats.test_losses import asked
@@ -209,6 +210,41 @@ async def test_the_log_brings_back_events_that_were_lost_with_their_notes(runnin
     async with Journal.open(url) as journal:
         items = [each.data.item async for each in journal.records(event_type=Bought)]
     assert items == ["tea", "jam", "rice", "salt", *["new"] * is_open]
+
+
+@pytest.mark.parametrize("lost", ["events", "the last notes"])
+async def test_the_log_completes_earlier_commits_after_any_loss(running, name, url, monkeypatch, lost):
+    async def write(journal, stream_ids):
+        for each in stream_ids:
+            stream = journal.replicated_event_stream(each, Bought, replica_id="a")
+            await stream.persist(Bought(each), event_id="once")
+
+    async with Journal.open(url) as journal:
+        await write(journal, "a")
+    restore, subjects = await saved_streams(running.url, name, [""]), NatsSubjects(name)
+    monkeypatch.setattr("calliope.stores.nats.mark.NatsMark.acknowledged", lambda _: None)  # as after a kill
+    async with Journal.open(url) as journal:
+        await write(journal, "bcd")
+    if lost == "events":
+        await restore()
+    else:
+        for subject in (
+            *[subjects.of_event_id(each, "once", "replicated") for each in "cd"],
+            subjects.versions.of("d"),
+        ):
+            await asked(running, f"STREAM.PURGE.{name}_notes", filter=subject)
+    async with Journal.open(url) as journal:
+        assert [each.data.item async for each in journal.records(event_type=Bought)] == list("abcd")
+        await write(journal, "abcd")
+        assert [each.data.item async for each in journal.records(event_type=Bought)] == list("abcd")
+
+
+async def test_an_opening_writes_no_note_of_a_complete_commit(url, monkeypatch):
+    async with Journal.open(url) as journal:
+        await journal.replicated_event_stream("a", Bought, replica_id="a").persist(Bought("tea"), event_id="once")
+    monkeypatch.delattr("calliope.stores.nats.publishing.Publisher.publish")
+    async with Journal.open(url, read_only=True) as journal:
+        assert (await journal.records(event_type=Bought).run_first()).data == Bought("tea")
 
 
 async def test_what_is_left_of_replicated_events_can_be_read_before_the_purge(running, name, url):

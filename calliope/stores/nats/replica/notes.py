@@ -197,19 +197,18 @@ class NatsNotes:
         note = await self._read(self._subjects.facts.of(name), _decode_fact)
         return None if note is None else note.fact
 
-    async def has_reached(self, commit: Commit) -> bool:
-        """Return whether one of a commit's notes is there, or a later one in its place. False if it has no notes."""
+    async def has_all(self, commit: Commit, named: Iterable[tuple[str, str]]) -> bool:
+        """Return whether each note of a commit is there, or a later one in its place. False if it has no notes.
+
+        `named` are the streams and ids of its events.
+        """
         subjects = self._subjects
-        keys = [state.key for state in commit.states if not state.is_absent]
-        for family, names in (
-            (subjects.versions, commit.first_numbers),
-            (subjects.facts, commit.facts),
-            (subjects.states, keys),
-        ):
-            if names:
-                note = await self._read(family.of(next(iter(names))), _decode_number)
-                return note is not None and note.commit >= commit.number
-        return False
+        numbered = [*map(subjects.versions.of, commit.first_numbers), *map(subjects.facts.of, commit.facts)]
+        numbered += [subjects.states.of(state.key) for state in commit.states if not state.is_absent]
+        notes = await together([self._read(subject, _decode_number) for subject in numbered])
+        if not notes or any(note is None or note.commit < commit.number for note in notes):
+            return False
+        return None not in await together([self.named(*each) for each in named])
 
     async def put_versions(
         self, commit: int, stream_id: str, last: int, changes: Versions, known: StreamVersions | None
@@ -236,9 +235,16 @@ class NatsNotes:
 
         await self._put(subject, commit, noted)
 
-    async def put_event_id(self, commit: int, stream_id: str, event_id: str, first: int, count: int) -> None:
-        """Write which events belong to an event id, unless the id already has events."""
+    async def put_event_id(
+        self, commit: int, stream_id: str, event_id: str, first: int, count: int, *, is_repeated: bool = False
+    ) -> None:
+        """Write which events belong to an event id, unless the id already has events.
+
+        With `is_repeated` the note is read first, because the user may have no right to write.
+        """
         subject = self._subjects.of_event_id(stream_id, event_id, "replicated")
+        if is_repeated and await self.stream.last(subject) is not None:
+            return
         note = EventIdNote(commit, stream_id, event_id, first, count)
         pauses = Pauses(self._connection.address.timeout_seconds)
         while await self._publisher.publish([(subject, encoded_note(note))], 0, pauses) is None:

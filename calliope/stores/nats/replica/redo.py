@@ -14,7 +14,7 @@ Invariant: the effects of all commits except the last one are complete.
 
 A server can break that by losing messages of only some of the journal's three streams. The first rule would then drop
 new events or leave a gap, so a writer compares the numbers before it stores a commit. And if a new connection
-finds notes missing, it completes all commits after the mark, which the server has lost together with them.
+finds effects missing, it completes all commits after the mark, which the server has lost together with them.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -121,18 +121,18 @@ class Redo:
         """
         if len(self._ends) >= ENDS_REMEMBERED_MAX:
             self._ends.clear()
-        changes = [change for entry in commit.entries if entry.kind == "events" for change in checked_changes(entry)]
+        changes = _changes_of(commit)
         received = any(entry.log_id != commit.fields.log_id for entry in commit.entries)
         additions = list(_additions(changes, dict(commit.first_numbers), in_order=received))
         records = await self._add(additions, in_order=received)
-        await self._note(commit, changes, versions)
+        await self._note(commit, changes, versions, is_repeated=not records)
         return records
 
     async def complete(self, head: StoredCommit, *, also_unnoted: bool) -> None:
         """Complete the last commit, and perhaps all after the mark: the server may have lost only their effects."""
         mark = self._arrivals.mark
         after = mark.noted_commits if also_unnoted else None
-        if after is not None and after + 1 < head.first and await self._may_lack_notes(after, head):
+        if after is not None and after + 1 < head.first and await self._may_lack_effects(after, head):
             async for stored in self._commits.between(after, head):
                 await mark.warn_of_gap(after, stored.first)
                 await self.carry_out(stored.commit, {})
@@ -140,16 +140,22 @@ class Redo:
             await mark.warn_of_gap(after, head.first)
         await self.carry_out(head.commit, {})
 
-    async def _may_lack_notes(self, after: int, head: StoredCommit) -> bool:
-        """The mark is often a little behind. A server loses only the end of a stream, so one note can rule that out."""
-        last = head.commit  # it may be incomplete anyway, so any other commit with notes tells more
+    async def _may_lack_effects(self, after: int, head: StoredCommit) -> bool:
+        """The mark is often a little behind. A server loses only the end of a stream, so the last effects prove all."""
+        with_notes, with_events = head.commit, None  # the head may be incomplete anyway, so any other commit tells more
         try:
             async for stored in self._commits.between(after, head):
-                if stored.commit.first_numbers or stored.commit.facts or stored.commit.states:
-                    last = stored.commit
+                if (commit := stored.commit).first_numbers or commit.facts or commit.states:
+                    with_notes, with_events = commit, commit if commit.first_numbers else with_events
         except CorruptJournalError:  # the readers of the log report it
             return False
-        return not await self._notes.has_reached(last)
+        if with_events is not None:
+            lasts = _last_numbers(_changes_of(with_events), dict(with_events.first_numbers))
+            ends = await together([self._looked_up(stream_id) for stream_id in lasts])
+            if any(end.version < lasts[stream_id] for stream_id, end in ends):
+                return True
+        named = _named(_changes_of(with_notes), dict(with_notes.first_numbers))
+        return not await self._notes.has_all(with_notes, [each[:2] for each in named])
 
     async def check_numbers(self, first_numbers: Mapping[str, int]) -> None:
         """Raise `MisnumberedError` unless each stream ends just before its number. Then it is read again next time."""
@@ -254,13 +260,16 @@ class Redo:
             made += records
         return made
 
-    async def _note(self, commit: Commit, changes: Sequence[Versioned], versions: dict[str, StreamVersions]) -> None:
+    async def _note(
+        self, commit: Commit, changes: Sequence[Versioned], versions: dict[str, StreamVersions], *, is_repeated: bool
+    ) -> None:
         notes, number = self._notes, commit.number
         works = [
             self._note_versions(commit, stream_id, last, versions.get(stream_id))
             for stream_id, last in _last_numbers(changes, dict(commit.first_numbers)).items()
         ]
-        works += [notes.put_event_id(number, *named) for named in _named(changes, dict(commit.first_numbers))]
+        named = _named(changes, dict(commit.first_numbers))
+        works += [notes.put_event_id(number, *each, is_repeated=is_repeated) for each in named]
         if commit.states:
             works.append(self._states.write(number, commit.states))
         works += [notes.put_fact(number, name, fact) for name, fact in commit.facts.items()]
@@ -273,6 +282,10 @@ class Redo:
             if changed == stream_id
         }
         await self._notes.put_versions(commit.number, stream_id, last, changes, known)
+
+
+def _changes_of(commit: Commit) -> list[Versioned]:
+    return [change for entry in commit.entries if entry.kind == "events" for change in checked_changes(entry)]
 
 
 def _additions(changes: Sequence[Versioned], numbers: dict[str, int], *, in_order: bool) -> Iterator[_Addition]:

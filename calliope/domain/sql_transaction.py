@@ -12,11 +12,12 @@ except ModuleNotFoundError as error:
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.sql.batch.guard import BatchGuard
+from calliope.domain.projections.sql.batch.together import PlainText, Writes, can_send_together, send_together
+from calliope.domain.projections.sql.batch.values import COMMON, QueuedValues
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.objects import Changes, Objects
 from calliope.domain.projections.sql.orm.routines import Routines
-from calliope.domain.projections.sql.queue.together import PlainText, Writes, can_send_together, send_together
-from calliope.domain.projections.sql.queue.values import COMMON, QueuedValues
 
 __all__ = ["SqlTransaction"]
 
@@ -48,12 +49,17 @@ class SqlTransaction:
         connection: a connection with an open transaction.
         tables: the tables of a view of mapped classes.
         routines: what its database does by itself.
+        guard: notices an early end of the transaction.
     """
 
     def __init__(
-        self, connection: AsyncConnection, tables: Collection[Table] = (), routines: Routines | None = None
+        self,
+        connection: AsyncConnection,
+        tables: Collection[Table] = (),
+        routines: Routines | None = None,
+        guard: BatchGuard | None = None,
     ) -> None:
-        self._connection = connection
+        self._connection, self._guard = connection, guard
         self._tables, self._routines = tables, routines or Routines()
         self._queue: list[Writes | Changes] = []
         self._values = QueuedValues()
@@ -131,6 +137,8 @@ class SqlTransaction:
             self._dropped_after = None
         if self._objects is not None:
             self._objects.notice_changes_in_place()
+        if self._guard is not None:
+            await self._guard.watch()
         self._values.check()
         queue, earlier, self._earlier = self._queue.copy(), self._earlier, 0
         self._queue.clear()
@@ -158,6 +166,8 @@ class SqlTransaction:
     def _after_handler(self) -> Awaitable[None] | None:
         self._earlier = len(self._queue)
         self._handled += 1
+        if self._guard is not None:
+            self._guard.has_earlier_events = True
         return None if self._objects is None else self._finish()
 
     async def _finish(self) -> None:
@@ -167,6 +177,7 @@ class SqlTransaction:
 
     async def _end(self) -> None:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
+        self._guard = None  # no handler can catch an error of these writes
         if self._earlier_failure is not None:
             raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
         # An event that fails is tried alone in the end, and its error must name the statement and the values.

@@ -29,6 +29,8 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
+from calliope.domain.projections.sql.batch.guard import BatchGuard, begun
+from calliope.domain.projections.sql.batch.together import allow_sending_together
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
@@ -46,7 +48,6 @@ from calliope.domain.projections.sql.moments import for_one_query, one_moment, r
 from calliope.domain.projections.sql.offsets import (
     Entry,
     entry_of,
-    guard_against_rollbacks,
     has_place_on_server,
     identify,
     keep_entry,
@@ -79,7 +80,6 @@ from calliope.domain.projections.sql.postgres_pool import (
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
-from calliope.domain.projections.sql.queue.together import allow_sending_together
 from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
 from calliope.domain.projections.sql.sqlite_place import (
     DjangoConnection,
@@ -328,17 +328,16 @@ class SqlView:
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
         """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
-        async with transaction(self._usable(self._writing)) as connection:
+        async with transaction(self._usable(self._writing)) as connection, begun(connection):
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)
             if entry.position != offset:
                 await connection.commit()  # nothing has changed, and psycopg forgets its statements at a rollback
                 raise OffsetMovedError(name, offset, entry.position, None if is_replaced else entry.lineage)
-            if connection.dialect.name == "sqlite":
-                await guard_against_rollbacks(connection, name, offset)
             if self._mapped_tables:
                 self._routines = await connection.run_sync(self._routines.current)
-            rows = SqlTransaction(connection, self._mapped_tables, self._routines)
+            guard = BatchGuard(connection, name, offset)
+            rows = SqlTransaction(connection, self._mapped_tables, self._routines, guard)
             batch = Transaction(rows, offset)
             batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
             batch.saved, batch.is_replaced = entry.lineage, is_replaced
@@ -348,7 +347,9 @@ class SqlView:
                 with holding_connection():
                     yield batch
                 await rows._end()  # noqa: SLF001 - not for handlers
+                await guard.finish()
             finally:
+                guard.is_active = False
                 _in_batch.pop(task, None)
                 rows._release()  # noqa: SLF001 - not for handlers
             await keep_offset(connection, name, batch.reached, batch.lineage)

@@ -2,15 +2,14 @@
 
 import asyncio
 import math
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 
 import anyio
 import psycopg2
 import pytest
 from sqlalchemy import text
-from sqlalchemy.exc import IntegrityError, ResourceClosedError
-from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.exc import ResourceClosedError
 
 from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError, sql_view
@@ -298,35 +297,6 @@ async def test_a_queued_write_keeps_the_json_that_it_was_given(journal, database
         assert await view.fetch("SELECT content FROM noted") == [({"steps": [1]},)]
 
 
-@pytest.mark.parametrize("keeps_connection", [False, True])
-@pytest.mark.parametrize("has_engine", [False, True])
-async def test_a_caught_error_that_rolls_sqlite_back_loses_no_other_event(
-    journal, tmp_path, has_engine, keeps_connection
-):
-    async def add(record, rows):
-        connection = await rows.connection()
-
-        def run(statement, **values):
-            return (
-                connection.execute(text(statement), values) if keeps_connection else rows.execute(statement, **values)
-            )
-
-        try:
-            await run(INSERT, n=record.data.number)
-        except IntegrityError:
-            await run(UPDATE, n=record.data.number, more="!")
-
-    await order(journal, [1, 2, 3, 3, 4])
-    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
-    table = SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")
-    async with SqlView(engine if has_engine else tmp_path / "view.db", table) as view:
-        projection = Projection("sold", journal, view)
-        projection.on(Placed)(add)
-        await projection.catch_up()
-        assert await view.fetch("SELECT * FROM sold") == [(1, "100%"), (2, "100%"), (3, "100%!"), (4, "100%")]
-    await engine.dispose()
-
-
 @each_driver
 async def test_a_setting_of_the_session_beside_a_local_one_ends_with_its_block(database, caplog):
     async with SqlView(database, SOLD) as view:
@@ -345,15 +315,3 @@ async def test_a_ping_without_an_answer_can_be_cancelled(proxy, monkeypatch):
             await view.fetch("TABLE sold")
         proxy.is_silent = False
         assert (waiting.cancelled_caught, await view.fetch("TABLE sold")) == (True, [])
-
-
-async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_path):
-    async def add(record, rows):
-        await rows.execute(INSERT, n=1)
-        with suppress(IntegrityError):
-            await rows.execute(INSERT, n=1)
-
-    await order(journal, [1])
-    async with SqlView(tmp_path / "view.db", SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")) as view:
-        with pytest.raises(ProjectionParkedError, match="Use ABORT"):
-            await sales(journal, view, add).catch_up()

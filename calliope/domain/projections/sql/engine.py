@@ -77,7 +77,8 @@ def sqlite_engine(
 
     @event.listens_for(engine.sync_engine, "connect")
     def set_up(connection: Any, record: Any) -> None:
-        connection.isolation_level = None  # prevents the driver from starting transactions by its own rules
+        # The driver begins a writer's transaction only after SQLite has ended one, so that no write commits by itself.
+        connection.isolation_level = "IMMEDIATE" if begin == "IMMEDIATE" else None
         cursor = connection.cursor()
         cursor.execute(f"PRAGMA busy_timeout={BUSY_SECONDS * 1000}")
         connection.run_async(_switch_to_log)

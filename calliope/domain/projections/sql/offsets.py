@@ -12,14 +12,12 @@ from sqlalchemy import (
     DDL,
     BigInteger,
     Column,
-    Connection,
     MetaData,
     Row,
     String,
     Table,
     Text,
     bindparam,
-    event,
     insert,
     inspect,
     select,
@@ -27,10 +25,8 @@ from sqlalchemy import (
     update,
 )
 from sqlalchemy.dialects import postgresql
-from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.projections.sql.engine import translated
 from calliope.domain.projections.sql.places import lasting
 
@@ -61,11 +57,6 @@ _PLACE = text(
 _SERVER = text("SELECT system_identifier::text FROM pg_control_system()")
 _HAS_DATABASE = text("SELECT true FROM pg_database WHERE datname = :name")
 _HAS_TABLE = text("SELECT true FROM pg_tables WHERE schemaname = :name AND tablename = 'calliope_projection'")
-
-_ROLLED_BACK = (
-    "SQLite has rolled back earlier changes of this batch, as for ON CONFLICT ROLLBACK, and the handler has continued;"
-    " nothing was stored. Use ABORT in place of ROLLBACK"
-)
 
 
 @dataclass(frozen=True)
@@ -116,32 +107,6 @@ async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = Fal
         await connection.execute(postgresql.insert(OFFSETS).values(name=name, position=0).on_conflict_do_nothing())
         row = (await connection.execute(_LOCKED_ENTRY, {"name": name})).first()
     return Entry() if row is None else _entry(row)
-
-
-async def guard_against_rollbacks(connection: AsyncConnection, name: str, offset: int) -> None:
-    """Check before each statement that no caught error has ended a batch's transaction in SQLite.
-
-    SQLite would go on without the earlier changes. If there were none, the transaction begins again.
-    """
-    driver: Any = (await connection.get_raw_connection()).driver_connection
-    changes_at_start, was_open, has_changes = driver.total_changes, False, False
-    error: Exception | None = None
-
-    @event.listens_for(connection.sync_connection, "before_cursor_execute")
-    def check(synchronous: Connection, *_: object) -> None:
-        nonlocal changes_at_start, was_open, has_changes, error
-        if was_open and not driver.in_transaction and error is None:
-            was_open, changes_at_start = False, driver.total_changes
-            if has_changes:
-                error = InvalidRequestError(_ROLLED_BACK)
-            else:
-                synchronous.exec_driver_sql("BEGIN IMMEDIATE")
-                row = synchronous.execute(_ENTRY, {"name": name}).first()
-                if (position := 0 if row is None else row.position) != offset:
-                    error = OffsetMovedError(name, offset, position)
-        if error is not None:
-            raise error
-        was_open, has_changes = driver.in_transaction, driver.total_changes != changes_at_start
 
 
 async def other_entries(connection: AsyncConnection, name: str) -> dict[str, Entry]:

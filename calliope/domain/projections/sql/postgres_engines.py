@@ -18,8 +18,8 @@ from sqlalchemy import AsyncAdaptedQueuePool, Connection, Engine, create_engine,
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 from sqlalchemy.util import await_only
 
+from calliope.domain.projections.sql.batch.together import allow_sending_together
 from calliope.domain.projections.sql.engine import options_of
-from calliope.domain.projections.sql.queue.together import allow_sending_together
 from calliope.stores.postgres.client.drivers import Route
 from calliope.stores.postgres.client.lent import connect_like, driver_of, is_of_django
 from calliope.stores.postgres.client.url import is_postgres_url

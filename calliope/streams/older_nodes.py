@@ -7,12 +7,12 @@ releases read that as the same number, and leave it out when they start.
 import logging
 import math
 import time
-from contextlib import suppress
 from weakref import WeakKeyDictionary
 
-from calliope.errors import CorruptJournalError
+from calliope.errors import CorruptJournalError, JournalFormatError
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.replica.log_state import is_node_log
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.tail import Tail
 
@@ -24,6 +24,11 @@ _REMEDY = "If the journal went back to a copy of its files or to a dump, rebuild
 _IS_OLDER = (
     "the last node of journal %s is of an earlier release, so views, feeds and conditions cannot notice a restore if"
     f" their last event has arrived again. Upgrade the node. {_REMEDY}"
+)
+
+_UNKNOWN = (
+    "this process cannot check whether the node of journal %s is of an earlier release, whose events can hide a"
+    " restore. On PostgreSQL, grant SELECT on the table replica_fact (%s)"
 )
 
 WAS_DOWNGRADED = (
@@ -47,7 +52,13 @@ async def warn_of_older_node(store: EventStore) -> None:
     _next_looks[store.tail] = time.monotonic() + LOOK_SECONDS
     while isinstance(store, ReadOnlyStore):
         store = store.wrapped
-    with suppress(CorruptJournalError):  # a damaged replica log stops the node, but no reader of events
+    try:
         if isinstance(store, ReplicaStore) and await had_older_node(store):
             _next_looks[store.tail] = math.inf
             _logger.warning(_IS_OLDER, store.journal_id)
+    except CorruptJournalError as error:  # a damaged replica log stops the node, but no reader of events
+        _logger.debug(_UNKNOWN, store.journal_id, error)
+    except JournalFormatError as error:  # a missing right
+        _next_looks[store.tail] = math.inf
+        if isinstance(store, ReplicaStore) and is_node_log(store.log_id):
+            _logger.warning(_UNKNOWN, store.journal_id, error)

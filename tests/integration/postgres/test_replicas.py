@@ -9,7 +9,7 @@ import anyio.to_thread
 import pytest
 from anyio.lowlevel import checkpoint
 
-from calliope import CorruptRecordError, Journal, JournalBusyError, StorageError
+from calliope import CorruptRecordError, Journal, JournalBusyError, Query, StorageError
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres import store as postgres_store
 from calliope.stores.postgres.client.address import PostgresAddress
@@ -306,6 +306,19 @@ async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(
         await store.save_states([StoredState.absent("k")])
         assert of(url, "SELECT key FROM crdt_state WHERE key = 'k'") == []
     assert "GRANT" not in caplog.text
+
+
+@pytest.mark.parametrize("has_node", [True, False])
+async def test_a_role_that_may_not_read_facts_gets_bookmarks(url, has_node, caplog):
+    role, role_url = await as_documented_role(url)
+    of(url, f"REVOKE ALL ON replica_fact FROM {role}")
+    async with Node.open(url, replica_id="berlin") if has_node else Journal.open(url) as writer:
+        journal = getattr(writer, "journal", writer)
+        await journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("first"))
+    async with Journal.open(role_url) as journal:
+        seen = await journal.read(Query(types=[Written]))
+        await journal.event_stream("t", Written).persist(Written("second"), unless=seen.changed)
+    assert caplog.text.count("grant SELECT on the table replica_fact") == has_node
 
 
 async def test_a_role_that_may_not_delete_states_stores_absent_ones_and_names_the_grant_once(

@@ -1,7 +1,7 @@
 """`NatsEvents`: the JetStream stream with a journal's events."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TypeVar
 
 from calliope.errors import CorruptJournalError, CorruptRecordError
@@ -75,7 +75,7 @@ class NatsEvents(NatsLog):
             await pauses.pause()
         return await read()
 
-    async def between(self, subject: str, first: int, last: int) -> AsyncIterator[Raw]:
+    async def between(self, subject: str, first: int, last: int) -> AsyncGenerator[Raw, None]:
         """Yield the messages that match a filter, from one sequence number to another."""
         # A request cannot name an end. So with a filter, which may match few messages, the first requests are small.
         left, count = 1, ANSWER_MESSAGES_MAX if subject == self.everything else 8

@@ -319,6 +319,24 @@ async def test_the_lost_note_of_one_event_id_is_reported(running, name, url, mon
         assert caplog.text.count("stored again") == is_lost
 
 
+async def test_a_removal_that_ends_after_its_notes_is_no_loss(url, monkeypatch, caplog):
+    async def killed(*_, **__):
+        raise InterruptedError
+
+    async with Journal.open(url) as journal:
+        await buy(journal, "tea")
+    monkeypatch.setattr("calliope.stores.nats.mark.NatsMark.acknowledged", lambda _: None)
+    monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 3_600)
+    monkeypatch.setattr("calliope.stores.nats.events.NatsEvents.purge", killed)
+    async with Journal.open(url) as journal:
+        await journal.event_stream("order", Bought).persist(Bought("jam"), event_id="once")
+        await buy(journal, "rice")
+        with pytest.raises((InterruptedError, ExceptionGroup)):
+            await journal.delete_stream("order")
+    async with Journal.open(url):
+        assert "stored again" not in caplog.text
+
+
 async def test_a_mark_that_is_only_behind_costs_no_second_completion(running, name, url, monkeypatch):
     async def set_mark(sequence):
         raw = await journal.store._run(lambda: log.at(sequence))

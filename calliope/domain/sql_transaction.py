@@ -76,8 +76,8 @@ class SqlTransaction:
         Args:
             statement: SQL with `:names`, or a SQLAlchemy statement. Keep the latter in a constant: it is sent
                 together only with neighbouring writes of the same object.
-            values: the values of the names. Lists, dicts and sets are copied. If another object, or a value within
-                the statement, changes before it is sent, a warning is logged.
+            values: the values of the names. Lists, dicts and sets are copied. Do not change other objects
+                afterwards, or values within the statement. That usually causes a warning.
         """
         executable = _text(statement) if isinstance(statement, str) else self._values.watched(statement)
         if not COMMON.issuperset(map(type, values.values())):

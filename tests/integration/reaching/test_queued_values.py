@@ -3,9 +3,10 @@
 from array import array
 from collections import UserDict, defaultdict
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
+from functools import cached_property
 from pathlib import Path
 from uuid import uuid4
 
@@ -15,6 +16,7 @@ from sqlalchemy import JSON, Column, Integer, MetaData, Table, Text, TypeDecorat
 from sqlalchemy.dialects.sqlite import insert
 
 from calliope import Journal
+from calliope.domain.projections.sql.batch import values
 from calliope.domain.sql_view import SqlView
 from tests.integration.reaching.test_costs import order, sales
 
@@ -37,6 +39,22 @@ INSERT = NOTE.insert()
 class Plain:
     def __init__(self, items):
         self.items, self.itself = items, self
+
+
+class Entity(Plain):
+    def __hash__(self):
+        raise NotImplementedError
+
+    @cached_property
+    def count(self):
+        return len(self.items)
+
+
+class Lazy:
+    __slots__ = ("unset",)
+
+    def __getattr__(self, name):
+        raise KeyError(name)
 
 
 @dataclass(frozen=True)
@@ -74,6 +92,8 @@ WRITES = {
     "text": lambda rows, n, items: rows.write(text("SELECT :v").bindparams(bindparam("v", items, Shown))),
     "plain object": lambda rows, n, items: rows.write(INSERT, n=n, v=Plain(items)),
     "object in a list": lambda rows, n, items: rows.write(INSERT, n=n, v=[{"a": Plain(Plain(items))}]),
+    "deep": lambda rows, n, items: rows.write(INSERT, n=n, v=Plain(Plain(Plain(Plain(Plain(items)))))),
+    "entity": lambda rows, n, items: rows.write(INSERT, n=n, v=Entity(items)),
     "frozen dataclass": lambda rows, n, items: rows.write(INSERT, n=n, v=Frozen(items)),
     "struct": lambda rows, n, items: rows.write(INSERT, n=n, v=Struct(items)),
     "user dict": lambda rows, n, items: rows.write(INSERT, n=n, v=user_dict(items)),
@@ -114,18 +134,29 @@ async def test_a_change_after_a_flush_is_harmless(journal, tmp_path, flushes, ca
 
 
 async def test_usual_values_cause_no_warning(journal, tmp_path, caplog):
-    values = [uuid4(), Decimal("NaN"), datetime.now(UTC), Path("a"), Enum("Size", "S").S, object(), JSON.NULL, {1}, int]
+    usual = [uuid4(), Decimal("NaN"), datetime.now(UTC), Path("a"), Enum("Size", "S").S, object(), JSON.NULL, {1}, int]
 
     def note(record, rows):
-        rows.write(INSERT, n=record.data.number, v=Plain(values))
+        rows.write(INSERT, n=record.data.number, v=(entity := Entity([*usual, Lazy(), date(2020, 1, 1)])))
+        entity.items[-1] = date(2020, 1, 1 + 0 * entity.count)
         rows.write(NOTE.delete().where(NOTE.c.n.in_([0, -1])))
-        assert list(map(str, values))
+        assert list(map(str, usual))
 
     await order(journal, [1, 2])
     async with SqlView(tmp_path / "view.db", NOTE) as view:
         await sales(journal, view, note).catch_up()
         assert await view.fetch("SELECT n FROM note") == [(1,), (2,)]
     assert not caplog.text
+
+
+def test_the_watch_of_large_values_is_limited(monkeypatch):
+    visited, parts_of, queued = [], values._parts_of, values.QueuedValues()
+    monkeypatch.setattr(values, "_parts_of", lambda value: visited.append(None) or parts_of(value))
+    graph = Plain([Plain([]) for _ in range(10_000)])
+    for _ in range(1_000):
+        queued.copied(graph)
+    queued.check()
+    assert 0 < len(visited) <= 2 * values.WATCHED_VALUES * values.WATCHED_PARTS
 
 
 async def test_a_queued_write_copies_subclasses_without_calling_them(journal, tmp_path):

@@ -1,13 +1,15 @@
 """`QueuedValues`: a handler may change a value after `rows.write` has queued it, and before it is sent.
 
-Containers are copied. Other objects may count by their identity, and statements by that of their parts, so these are
-only watched.
+Containers are copied. Other objects may count by their identity, and statements by that of their parts, so the caller
+must not change these. Some of them are watched, so that a handler that does is usually found.
 """
 
 import logging
 from collections import OrderedDict, defaultdict, deque
 from contextlib import suppress
 from copy import copy
+from enum import Enum
+from itertools import islice
 from types import ModuleType
 from typing import Any
 
@@ -17,12 +19,16 @@ from sqlalchemy.sql.visitors import iterate
 COMMON = frozenset([int, str, float, bool, bytes, type(None)])
 """The usual classes of values, which cannot change."""
 
-WATCHED_DEPTH = 3
-"""Through how many objects the watch follows attributes. An object may lead to the whole application."""
+WATCHED_VALUES = 32
+"""How many values of a batch are watched. A handler that changes its values usually does so for each event."""
 
+WATCHED_PARTS = 256
+"""How many items and attributes of one value are watched, the nearest first. It may lead to the whole application."""
+
+_CONSTANT_MODULES = frozenset(["datetime", "decimal", "fractions", "ipaddress", "uuid"])
 _WRAPPED = {"psycopg.types.json": "obj", "psycopg2._json": "adapted"}
-_UNBOUND = ("_multi_values", "_data", "update_values_to_set")
-"""Where SQLAlchemy keeps values of `values([…])`, `data([…])` and upserts until it compiles the statement."""
+_UNBOUND = ("_multi_values", "_data", "_params", "update_values_to_set")
+"""Where SQLAlchemy keeps values of `values([…])`, `data([…])`, `params(…)` and upserts outside parameters."""
 
 _CHANGED = (
     "a handler changed a value of the class %s after rows.write had queued it, so the later value is stored. Pass a"
@@ -36,13 +42,14 @@ class QueuedValues:
     """The values in the queue of one transaction."""
 
     def __init__(self) -> None:
-        self._watched: list[tuple[object, object]] = []
+        self._watched: list[tuple[object, dict[Any, Any]]] = []
+        self._room = WATCHED_VALUES
         self._statements: dict[int, Executable] = {}
         self._has_warned = False
 
     def watched(self, statement: Executable) -> Executable:
         """Watch the values within a statement, and return it."""
-        if id(statement) not in self._statements:
+        if self._room and id(statement) not in self._statements:
             self._statements[id(statement)] = statement
             for part in iterate(statement) if isinstance(statement, ClauseElement) else ():
                 if isinstance(part, BindParameter):
@@ -70,16 +77,25 @@ class QueuedValues:
 
     def check(self) -> None:
         """Log once if a watched value has changed, and forget them all. Call this before the queue is sent."""
-        for value, state in self._watched:
-            if not self._has_warned and _state(value, set()) != state:
+        for value, parts in self._watched:
+            if not self._has_warned and _has_changed(value, parts):
                 self._has_warned = True
                 _logger.warning(_CHANGED, type(value).__name__)
         self._watched.clear()
         self._statements.clear()
 
     def _watch(self, value: object) -> object:
-        if not _is_constant(value):
-            self._watched.append((value, _state(value, set())))
+        if not self._room or _is_constant(value):
+            return value
+        waiting, seen, room = deque([value]), {id(value)}, WATCHED_PARTS
+        while waiting and room > 0:
+            if parts := _parts_of(outer := waiting.popleft()):
+                self._watched.append((outer, parts))
+            room -= len(parts)
+            inner = {id(part): part for part in parts.values() if id(part) not in seen and not _is_constant(part)}
+            seen.update(inner)
+            waiting.extend(inner.values())
+        self._room -= room < WATCHED_PARTS
         return value
 
     def _copied_subclass(self, value: Any) -> Any:
@@ -102,26 +118,38 @@ class QueuedValues:
 
 
 def _is_constant(value: object) -> bool:
-    """Return whether an object is code, or promises by its hash that it does not change."""
-    if type(value) in COMMON or isinstance(value, (type, ModuleType, ClauseElement)):
-        return True
-    try:
-        hash(value)  # a frozen dataclass with a list has none
-    except (TypeError, ValueError):
-        return False
-    return type(value).__hash__ not in (object.__hash__, tuple.__hash__)
+    kind = type(value)
+    return kind in COMMON or kind.__module__ in _CONSTANT_MODULES or issubclass(kind, Enum)
 
 
-def _state(value: Any, outer: set[int], depth: int = WATCHED_DEPTH) -> object:
-    """Return something that compares equal for as long as a value stays the same. `outer` has its containers."""
-    if type(value) in COMMON:
-        return [value]  # a list takes NaN for itself
-    if id(value) in outer or _is_constant(value):
-        return id(value), value
-    base: Any = next((each for each in (dict, list, tuple, set, deque) if issubclass(type(value), each)), None)
+def _parts_of(value: Any) -> dict[Any, Any]:
+    """Return the first items of a container and its length, or the attributes of an object. Code has none."""
+    kind = type(value)
+    if issubclass(kind, BindParameter):
+        return {"value": value.value}
+    if issubclass(kind, (type, ModuleType, ClauseElement)):
+        return {}
+    if issubclass(kind, dict):
+        return {**dict(islice(dict.items(value), WATCHED_PARTS)), len: dict.__len__(value)}
+    base: Any = next((each for each in (list, tuple, set, deque) if issubclass(kind, each)), None)
     if base is not None:
-        parts, inner = [*base.__iter__(value), *(dict.values(value) if base is dict else ())], outer | {id(value)}
-        return [_state(part, inner, depth) for part in parts]
+        return {**dict(enumerate(islice(base.__iter__(value), WATCHED_PARTS))), len: base.__len__(value)}
     with suppress(TypeError, ValueError, BufferError):
-        return memoryview(value).tobytes()
-    return _state(object.__getstate__(value), outer | {id(value)}, depth - 1) if depth else (id(value), value)
+        return {bytes: memoryview(value).tobytes()}
+    try:
+        state: Any = object.__getstate__(value)
+    except Exception:  # its own `__getattr__` may raise anything
+        return {}
+    attributes, slots = state if isinstance(state, tuple) else (state, None)
+    named = {**(attributes or {}), **(slots or {})}
+    return {name: part for name, part in named.items() if not str(name).startswith(("__", "_sa_"))}
+
+
+def _has_changed(value: object, before: dict[Any, Any]) -> bool:
+    """New attributes do not count, because they are usually caches."""
+    now = _parts_of(value)
+    for key, old in before.items():
+        new = now.get(key, now)
+        if new is not old and not (type(new) is type(old) and _is_constant(old) and repr(new) == repr(old)):
+            return True
+    return False

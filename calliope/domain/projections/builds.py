@@ -5,6 +5,8 @@ keeps a unique name, its *build*. The rebuild gives it a new one, and the journa
 Other rebuilds need no note: their cause returns with the old view. A later build sorts after an earlier one, so a
 running worker also notices a restore that takes the note along.
 
+The note is a msgpack array of the new build and the view's place.
+
 A view with a replaced build is not rebuilt, because its restore may be meant to undo a bad rebuild.
 """
 
@@ -13,11 +15,12 @@ from functools import partial
 
 import anyio
 
+from calliope.domain.projections.sql.places import lasting
 from calliope.domain.projections.target import Claimable
 from calliope.domain.reacting.outages import Outages
 from calliope.journal import Journal
 from calliope.stores.protocol import StoredSnapshot
-from calliope.stores.record import StoredType, encode_plain
+from calliope.stores.record import StoredType, decode_plain, encode_plain
 
 WATCH_SECONDS = 15.0
 """How often a worker checks the build of its view."""
@@ -76,9 +79,18 @@ class Builds:
         if is_requested or await outages.through(partial(self._is_replaced, build)):
             # Before the note, so that no worker warns falsely.
             self._newest = await outages.through(partial(target.renew_build, self._name))
-            note = StoredSnapshot(self._note_id(build), 0, _REPLACED, self._journal.now(), encode_plain(None))
-            await outages.through(partial(self._journal.store.save_snapshot, note))
+            await outages.through(partial(self._note, build, await outages.through(target.locate)))
             self._has_warned = False
+
+    async def _note(self, build: str, place: str) -> None:
+        """Note that a build is replaced. So are its earlier successors in this place, which a restore has undone."""
+        store, where = self._journal.store, ascii(lasting(place)) if place else ""
+        found = await store.load_snapshot(self._note_id(build), through=0)
+        successor, there = decode_plain(found.payload) if found and found.payload else ("", "")
+        if where and there == where and build < successor < self._newest:
+            await self._note(successor, place)
+        payload = encode_plain([self._newest, where])
+        await store.save_snapshot(StoredSnapshot(self._note_id(build), 0, _REPLACED, self._journal.now(), payload))
 
     async def _is_replaced(self, build: str) -> bool:
         if build < self._newest:

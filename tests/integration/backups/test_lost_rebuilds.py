@@ -1,13 +1,14 @@
 """The database of a view goes back to before a `rebuild()`, which has changed neither its offset nor its version."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
 
 from calliope import Journal, StorageError
 from calliope.domain import Projection
-from calliope.domain.projections import builds
+from calliope.domain.projections import builds, stored_view
 from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.sql_view import SqlView
 from calliope.stores.protocol import StoredSnapshot
@@ -111,6 +112,47 @@ async def test_a_running_worker_warns_although_the_note_is_lost_too(journal, vie
         await until(lambda: WARNING in caplog.text)
 
 
+async def test_a_later_backup_is_replaced_too_if_an_earlier_one_is_rebuilt(journal, view, caplog):
+    await items(journal, view, str.lower).catch_up()
+    restore_first = await backed_up(view)
+    await items(journal, view, str.lower).rebuild()
+    restore_second = await backed_up(view)
+    await restore_first()
+    await items(journal, view).rebuild()
+    await items(journal, view).catch_up()
+    assert WARNING not in caplog.text
+    await restore_second()
+    await items(journal, view).catch_up()
+    assert WARNING in caplog.text
+
+
+async def test_copies_that_are_both_rebuilt_cause_no_warning(journal, tmp_path, caplog):
+    async with SqlView(tmp_path / "first.db", TABLE) as view:
+        await items(journal, view).catch_up()
+    shutil.copy(tmp_path / "first.db", tmp_path / "copy.db")
+    for step in (Projection.rebuild, Projection.catch_up):
+        for name in ("first.db", "copy.db"):
+            async with SqlView(tmp_path / name, TABLE) as view:
+                await step(items(journal, view))
+    assert WARNING not in caplog.text
+
+
+async def test_a_worker_catches_up_if_another_task_reads_the_restored_offset_first(journal, view, monkeypatch):
+    monkeypatch.setattr(stored_view, "WATCH_SECONDS", 0.5)
+
+    async def is_whole():
+        return await names(view) == ["JAM", "TEA"]
+
+    await items(journal, view).catch_up()
+    restore = await backed_up(view)
+    await buy(journal, "jam")
+    async with items(journal, view).running() as worker:
+        await until(lambda: worker._run.parts.view.progress.is_live)
+        await restore()
+        await worker._run.parts.view.load()  # as the rebuild for an erasure does
+        await until(is_whole)
+
+
 async def test_a_rebuild_for_a_new_version_neither_hides_a_lost_one_nor_leaves_its_warning(journal, view, caplog):
     await items(journal, view).catch_up()
     await items(journal, view, str.lower, version=2).catch_up()
@@ -157,6 +199,9 @@ async def test_the_stored_sample_is_read(journal, view, shapes, caplog):
     async with view._writing.begin() as connection:
         await connection.exec_driver_sql(f"UPDATE calliope_projection SET shapes = '{sample[shapes]}'")
     note = sample["note of no build" if shapes == "shapes of 0.3.0" else "note"]
-    await journal.store.save_snapshot(StoredSnapshot(note, 0, StoredType(*sample["type"]), 0, b"\xc0"))
+    payload = bytes.fromhex(sample["payload"])
+    await journal.store.save_snapshot(StoredSnapshot(note, 0, StoredType(*sample["type"]), 0, payload))
+    await items(journal, view).catch_up()
+    await items(journal, view).rebuild()
     await items(journal, view).catch_up()
     assert caplog.text.count(WARNING) == 1

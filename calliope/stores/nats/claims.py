@@ -18,8 +18,6 @@ The notes are in their own JetStream stream, which keeps the last message of eac
 """
 
 import secrets
-from collections import deque
-from contextlib import aclosing
 
 import msgspec
 
@@ -29,16 +27,10 @@ from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import Message, MessageRows, sequence_of
 from calliope.stores.nats.publishing import Publisher
-from calliope.stores.nats.replica.notes import NatsNotes, together
+from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StoredRecord, StreamKind, decode_attributes, position_of_minted_id
 from calliope.stores.retry import Pauses
-
-CHECKED_IDS = 8
-"""How many of the newest event ids show a loss of notes. Concurrent writers store notes and events in other orders."""
-
-CHECKED_BYTES = 512 * 1024
-"""After how many bytes of events the search for these ids ends, so that an opening stays quick."""
 
 
 class StaleEndError(Exception):
@@ -130,20 +122,6 @@ class Claims:
             return minted
         found = await self._note(self._subjects.of_event_id(stream_id, event_id), stream_id, event_id)
         return None if found is None else (await self._records(found[1]))[0]
-
-    async def are_lost(self, first: int, last: int) -> bool:
-        """Return whether the newest event ids in a range of messages lack their notes, which were written first."""
-        newest, size = deque[tuple[int, str]](maxlen=CHECKED_IDS), 0
-        async with aclosing(self._events.between(self._subjects.events, first, last)) as messages:
-            async for raw in messages:
-                for record in self._rows.records(raw.checked()):
-                    if record.kind == "plain" and (event_id := record.attributes.event_id) is not None:
-                        newest.append((raw.sequence, self._subjects.of_event_id(record.stream_id, event_id)))
-                if (size := size + len(raw.data)) > CHECKED_BYTES:
-                    break
-        notes = await together([self._notes.last(subject) for _, subject in newest])
-        lacking = {sequence for (sequence, _), note in zip(newest, notes, strict=True) if note is None}
-        return not all([await self._events.removed.include(each) for each in lacking])  # a removal takes notes along
 
     async def forget(self, message: Message, kind: StreamKind = "plain") -> None:
         """Delete the notes on the event ids in a message that is about to be removed."""

@@ -55,6 +55,12 @@ _LOST_NOTES = (
     " they are repeated, and followers repeat their work. If you have restored that stream alone, restore all three"
 )
 
+_LOST_COMMITS = (
+    "%s has lost the end of its stream %r, but not the events. Replicated events since %s may never reach other"
+    " replicas, or be stored twice. Save them with `calliope export`. Then replace this replica, or restore a backup of"
+    " all three streams"
+)
+
 _LOST_STATES = (
     "%s seems to have lost the end of its stream %r, but not that of the replica's log. Its keys may then lack"
     " acknowledged changes for ever. Compare them with another replica's. If they differ, replace this replica, or"
@@ -102,7 +108,7 @@ class NatsMark:
         logs: the covered streams: the journal's events and the replica's log. Their `confirm` is set.
         notes: the stream that contains the note.
         subjects: the subjects of the journal.
-        are_ids_lost: tells whether event ids in a range of messages lack their notes.
+        losses_in: tells whether a range of events shows lost notes, and lost commits.
 
     Attributes:
         noted_commits: the last message of the replica's log according to the note, at the last comparison; None if
@@ -117,9 +123,9 @@ class NatsMark:
         logs: tuple[NatsLog, NatsLog],
         notes: NatsLog,
         subjects: NatsSubjects,
-        are_ids_lost: Callable[[int, int], Awaitable[bool]],
+        losses_in: Callable[[int, int], Awaitable[tuple[bool, bool]]],
     ) -> None:
-        self._are_ids_lost = are_ids_lost
+        self._losses_in = losses_in
         self._thread = thread
         self._connection = connection
         self._logs = logs
@@ -194,7 +200,7 @@ class NatsMark:
                     self._checked = checked
                     self.comparisons += not self._losses
             if noted:  # not earlier, because reads of events wait for the comparison
-                await self._warn_of_old_notes(noted)
+                await self._warn_of_late_losses(noted)
         if stream in self._losses:
             raise copy(self._losses[stream])
 
@@ -217,7 +223,7 @@ class NatsMark:
                 return losses, is_witnessed and not losses, {}
             await pauses.pause()
 
-    async def _warn_of_old_notes(self, noted: dict[str, Place]) -> None:
+    async def _warn_of_late_losses(self, noted: dict[str, Place]) -> None:
         events = self._logs[0]
         place, state = noted.get(events.stream), (await events.info()).state
         if place is None or state.last_seq <= place.sequence:
@@ -227,9 +233,13 @@ class NatsMark:
         times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
         spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
         is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness)
+        lacks_notes = lacks_commits = False
         with suppress(CorruptJournalError):  # readers of a damaged event report it
-            if is_old or await self._are_ids_lost(place.sequence + 1, state.last_seq):
-                _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
+            lacks_notes, lacks_commits = await self._losses_in(place.sequence + 1, state.last_seq)
+        if is_old or lacks_notes:
+            _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
+        if lacks_commits:
+            _logger.error(_LOST_COMMITS, self._connection.address.shown, self._logs[1].stream, times[0])
 
     async def _witnessed(self) -> list[bool]:
         """Return for each stream whether the witness shows a loss."""

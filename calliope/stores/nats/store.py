@@ -51,7 +51,9 @@ from calliope.stores.nats.message import MESSAGE_EVENTS_MAX
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.reader import NatsReader
 from calliope.stores.nats.remover import NatsRemover
+from calliope.stores.nats.replica.notes import NatsNotes
 from calliope.stores.nats.replica.replica import NatsReplica
+from calliope.stores.nats.replica.unnoted import UnnotedEvents
 from calliope.stores.nats.restorer import NatsRestorer
 from calliope.stores.nats.searching.summaries import NatsSummaries
 from calliope.stores.nats.searching.summariser import Summariser
@@ -104,8 +106,10 @@ class NatsStore(NatsReplica):
         self._crossing: Crossing[Advance] = Crossing(thread, self._announce)
         subjects, publisher = NatsSubjects(self.address.name), Publisher(connection)
         logs = opened.events, opened.log
-        self._mark = NatsMark(thread, connection, logs, opened.notes, subjects, lambda *span: claims.are_lost(*span))
+        self._mark = NatsMark(thread, connection, logs, opened.notes, subjects, lambda *span: unnoted.losses(*span))
         arrivals = Arrivals(thread, self._crossing, opened.events, subjects, self.tail, self._say, self._mark)
+        notes = NatsNotes(publisher, opened.notes, subjects)
+        unnoted = UnnotedEvents(opened.events, opened.log, notes, subjects, arrivals.rows)
         claims = Claims(publisher, opened.events, opened.notes, subjects, arrivals.rows, self.journal_id)
         self._subjects = subjects
         self._claims = claims

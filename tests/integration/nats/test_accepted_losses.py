@@ -239,6 +239,21 @@ async def test_the_log_completes_earlier_commits_after_any_loss(running, name, u
         assert [each.data.item async for each in journal.records(event_type=Bought)] == list("abcd")
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_commits_that_are_lost_after_the_mark_are_reported(running, name, url, monkeypatch, caplog, is_lost):
+    async with Journal.open(url) as journal:
+        await journal.replicated_event_stream("a", Bought, replica_id="a").persist(Bought("tea"))
+    restore = await saved_streams(running.url, name, ["_log"])
+    monkeypatch.setattr("calliope.stores.nats.mark.NatsMark.acknowledged", lambda _: None)
+    async with Journal.open(url) as journal:
+        await journal.replicated_event_stream("b", Bought, replica_id="a").persist(Bought("jam"))
+        await buy(journal, "rice")
+    if is_lost:
+        await restore()
+    async with Journal.open(url):
+        assert caplog.text.count("may never reach other replicas") == is_lost
+
+
 async def test_an_opening_writes_no_note_of_a_complete_commit(url, monkeypatch):
     async with Journal.open(url) as journal:
         await journal.replicated_event_stream("a", Bought, replica_id="a").persist(Bought("tea"), event_id="once")

@@ -311,7 +311,7 @@ async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(
 @pytest.mark.parametrize("has_node", [True, False])
 async def test_a_role_that_may_not_read_facts_gets_bookmarks(url, has_node, caplog):
     role, role_url = await as_documented_role(url)
-    of(url, f"REVOKE ALL ON replica_fact FROM {role}")
+    of(url, f"REVOKE ALL ON replica_fact FROM {role}; GRANT SELECT ON removed_range, removed_start TO {role}")
     async with Node.open(url, replica_id="berlin") if has_node else Journal.open(url) as writer:
         journal = getattr(writer, "journal", writer)
         await journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("first"))

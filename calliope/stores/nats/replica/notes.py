@@ -136,6 +136,11 @@ class NatsNotes:
         note = await self._read(self._subjects.versions.of(stream_id), _decode_versions)
         return StreamVersions() if note is None else note.versions
 
+    async def last_commit_of(self, stream_id: str) -> int:
+        """Return the number of the last commit with events of a replicated stream; 0 if there is none."""
+        note = await self._read(self._subjects.versions.of(stream_id), _decode_number)
+        return 0 if note is None else note.commit
+
     async def confirmed_versions(self, stream_id: str) -> VersionsNote:
         """Return the versions of a replicated stream, and make sure that they are current. Without events `last` is 0.
 

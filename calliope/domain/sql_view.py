@@ -29,7 +29,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
-from calliope.domain.projections.sql.batch.guard import BatchGuard, begun
+from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.together import allow_sending_together
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
@@ -328,7 +328,7 @@ class SqlView:
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
         """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
-        async with transaction(self._usable(self._writing)) as connection, begun(connection):
+        async with transaction(self._usable(self._writing)) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)
             if entry.position != offset:
@@ -336,23 +336,23 @@ class SqlView:
                 raise OffsetMovedError(name, offset, entry.position, None if is_replaced else entry.lineage)
             if self._mapped_tables:
                 self._routines = await connection.run_sync(self._routines.current)
-            guard = BatchGuard(connection, name, offset)
-            rows = SqlTransaction(connection, self._mapped_tables, self._routines, guard)
-            batch = Transaction(rows, offset)
-            batch.after_handler = rows._after_handler  # noqa: SLF001 - not for handlers
-            batch.saved, batch.is_replaced = entry.lineage, is_replaced
-            task = asyncio.current_task()
-            _in_batch[task] = self._mapped_tables
-            try:
-                with holding_connection():
-                    yield batch
-                await rows._end()  # noqa: SLF001 - not for handlers
+            async with BatchGuard(connection, name, entry) as guard:
+                rows = SqlTransaction(connection, self._mapped_tables, self._routines, guard)
+                batch = Transaction(rows, offset)
+                batch.after_handler, batch.has_ended = rows._after_handler, guard.has_ended  # noqa: SLF001 - not for handlers
+                batch.saved, batch.is_replaced = entry.lineage, is_replaced
+                task = asyncio.current_task()
+                _in_batch[task] = self._mapped_tables
+                try:
+                    with holding_connection():
+                        yield batch
+                    await guard.begin()
+                    await rows._end()  # noqa: SLF001 - not for handlers
+                finally:
+                    _in_batch.pop(task, None)
+                    rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
-            finally:
-                guard.is_active = False
-                _in_batch.pop(task, None)
-                rows._release()  # noqa: SLF001 - not for handlers
-            await keep_offset(connection, name, batch.reached, batch.lineage)
+                await keep_offset(connection, name, batch.reached, batch.lineage)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":

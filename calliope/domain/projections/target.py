@@ -35,6 +35,7 @@ class Transaction(Generic[View]):
         reflected: what the view reflects, apart from `last`. The projection sets it.
         saved: the lineage that the target has read in this transaction, if it does so.
         after_handler: if the target sets it, it is called after each handler. Its result is awaited unless it is None.
+        has_ended: if the target sets it, it tells that the batch must take no further event.
     """
 
     def __init__(self, view: View, reached: int) -> None:
@@ -46,6 +47,7 @@ class Transaction(Generic[View]):
         self.is_replaced = False  # whether the view was rebuilt with other definitions than the target has
         self.epochs = Epochs()  # for the anchor of `last`
         self.after_handler: Callable[[], Awaitable[None] | None] | None = None
+        self.has_ended: Callable[[], bool] = bool
 
     @property
     def lineage(self) -> str | None:

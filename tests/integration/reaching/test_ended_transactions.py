@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import suppress
 
+import anyio
 import pytest
 from sqlalchemy import text
 from sqlalchemy.exc import IntegrityError
@@ -94,6 +95,58 @@ async def test_a_rollback_by_a_handler_takes_back_only_its_own_event(journal, vi
     await order(journal, [1, 2, 3, 4])
     await sales(journal, view, add).catch_up()
     assert await numbers(view) == [1, 2, 4]
+
+
+async def test_a_handler_that_commits_or_rolls_back_stores_each_event_once(journal, view):
+    async def add(record, rows):
+        connection = await rows.connection()
+        await rows.execute(INSERT, n=record.data.number)
+        await (connection.rollback() if record.data.number == 3 else connection.commit())
+
+    await order(journal, [1, 2, 3, 4])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 4]
+
+
+async def test_a_commit_after_a_rollback_stores_nothing_of_a_batch_that_is_repeated(journal, view):
+    async def add(record, rows):
+        connection = await rows.connection()
+        if record.data.number == 3:
+            await connection.rollback()
+        await rows.execute(INSERT, n=record.data.number)
+        if record.data.number == 3:
+            await connection.commit()
+
+    await order(journal, [1, 2, 3, 4])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("statement", ["COMMIT", " rollback;", "/* hidden */ ROLLBACK"])
+async def test_postgresql_parks_a_handler_that_ends_its_transaction_in_sql(journal, view, statement):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+        if record.data.number == 3:
+            await rows.execute(statement)
+
+    await order(journal, [1, 2, 3, 4])
+    with pytest.raises(ProjectionParkedError, match="must not end"):
+        await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("view", ["engine"], indirect=True)
+async def test_a_handler_that_only_queues_can_write_on_a_second_connection(journal, view):
+    async def add(record, rows):
+        async with view._writing.begin() as other:
+            await other.execute(text("INSERT INTO once VALUES (:n)"), {"n": record.data.number})
+        insert(record, rows)
+
+    await order(journal, [1, 2])
+    with anyio.fail_after(60):
+        await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2]
 
 
 async def test_an_event_counts_once_if_another_worker_handles_it_after_a_rollback(journal, view):

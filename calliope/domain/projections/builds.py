@@ -84,13 +84,15 @@ class Builds:
 
     async def _note(self, build: str, place: str) -> None:
         """Note that a build is replaced. So are its earlier successors in this place, which a restore has undone."""
-        store, where = self._journal.store, ascii(lasting(place)) if place else ""
-        found = await store.load_snapshot(self._note_id(build), through=0)
-        successor, there = decode_plain(found.payload) if found and found.payload else ("", "")
-        if where and there == where and build < successor < self._newest:
-            await self._note(successor, place)
+        store, where, replaced = self._journal.store, ascii(lasting(place)) if place else "", [build]
+        while where and (found := await store.load_snapshot(self._note_id(replaced[-1]), through=0)) and found.payload:
+            successor, there = decode_plain(found.payload)
+            if there != where or not replaced[-1] < successor < self._newest:
+                break
+            replaced.append(successor)
         payload = encode_plain([self._newest, where])
-        await store.save_snapshot(StoredSnapshot(self._note_id(build), 0, _REPLACED, self._journal.now(), payload))
+        for each in reversed(replaced):  # so that a repetition finds the rest
+            await store.save_snapshot(StoredSnapshot(self._note_id(each), 0, _REPLACED, self._journal.now(), payload))
 
     async def _is_replaced(self, build: str) -> bool:
         if build < self._newest:

@@ -35,7 +35,7 @@ async def journal():
 
 @pytest.fixture(params=[*SQLITE, *DRIVERS])
 async def view(request, tmp_path):
-    guard._warn_of_commit.cache_clear()
+    guard._warn.cache_clear()
     options = {"isolation_level": "AUTOCOMMIT"} if request.param == "autocommit" else {}
     database = engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **options)
     if request.param == "path":
@@ -86,7 +86,7 @@ async def test_a_commit_in_sql_is_no_rollback(journal, view, caplog):
     assert (await numbers(view), caplog.text.count("has committed")) == ([1, 2], 1)
 
 
-async def test_a_rollback_by_a_handler_takes_back_only_its_own_event(journal, view):
+async def test_a_rollback_by_a_handler_takes_back_only_its_own_event(journal, view, caplog):
     async def add(record, rows):
         await rows.execute(INSERT, n=record.data.number)
         if record.data.number == 3:
@@ -94,7 +94,53 @@ async def test_a_rollback_by_a_handler_takes_back_only_its_own_event(journal, vi
 
     await order(journal, [1, 2, 3, 4])
     await sales(journal, view, add).catch_up()
+    assert (await numbers(view), caplog.text.count("has called rollback()")) == ([1, 2, 4], 1)
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+async def test_a_commit_after_an_error_loses_no_earlier_event(journal, view):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+        if record.data.number == 3:
+            with suppress(IntegrityError):
+                await rows.execute("INSERT INTO once VALUES (1), (1)")
+            await (await rows.connection()).commit()
+
+    await order(journal, [1, 2, 3, 4])
+    await sales(journal, view, add).catch_up()
     assert await numbers(view) == [1, 2, 4]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+async def test_a_rebuild_refuses_a_handler_that_resets_the_search_path(journal, view):
+    async def add(record, rows):
+        await rows.execute("SET LOCAL search_path TO DEFAULT")
+        insert(record, rows)
+
+    await order(journal, [1, 2])
+    await sales(journal, view, insert).catch_up()
+    with pytest.raises(ProjectionParkedError, match="search path"):
+        await sales(journal, view, add).rebuild()
+    assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("view", ["engine"], indirect=True)
+async def test_a_failed_event_that_another_worker_has_handled_is_not_tried_again(journal, view):
+    def insert_two(record, rows):
+        if record.data.number == 3:
+            raise ValueError("not now")
+        insert(record, rows)
+
+    async def add(record, rows):
+        if record.data.number == 1:
+            with suppress(ProjectionParkedError):
+                await sales(journal, view, insert_two).catch_up()
+            raise ValueError("a passing error")
+        insert(record, rows)
+
+    await order(journal, [1, 2, 3])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 3]
 
 
 async def test_a_handler_that_commits_or_rolls_back_stores_each_event_once(journal, view):
@@ -123,7 +169,7 @@ async def test_a_commit_after_a_rollback_stores_nothing_of_a_batch_that_is_repea
 
 
 @pytest.mark.parametrize("view", DRIVERS, indirect=True)
-@pytest.mark.parametrize("statement", ["COMMIT", " rollback;", "/* hidden */ ROLLBACK"])
+@pytest.mark.parametrize("statement", ["COMMIT", " rollback;", "/* hidden */ ROLLBACK", "/* */ ABORT AND CHAIN"])
 async def test_postgresql_parks_a_handler_that_ends_its_transaction_in_sql(journal, view, statement):
     async def add(record, rows):
         await rows.execute(INSERT, n=record.data.number)

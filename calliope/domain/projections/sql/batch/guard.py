@@ -4,32 +4,42 @@ A handler can commit or roll back. The batch then ends with its event, and is re
 
 SQLite also rolls back by itself at some errors, which a handler may catch, and then goes on without the earlier
 changes. So a batch in SQLite writes a random *mark* to the connection's temporary database. A commit keeps the mark,
-and a rollback takes it back. On PostgreSQL a handler must end a transaction through SQLAlchemy, which then sets the
-search path of a rebuild again.
+and a rollback takes it back. On PostgreSQL, the lock of the projection's row shows that the transaction is still the
+first one. A handler must end it through SQLAlchemy, which then sets the search path of a rebuild again.
 """
 
 import logging
 import re
+from contextlib import suppress
 from functools import lru_cache
 from secrets import randbits
 from typing import Any, Self
 
 import anyio
-from sqlalchemy import Connection, event
-from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy import Boolean, Connection, bindparam, event, literal_column, select
+from sqlalchemy.exc import InvalidRequestError, SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.errors import OffsetMovedError
-from calliope.domain.projections.sql.offsets import Entry, entry_of
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of
 
 _BEGIN, _MARK = "BEGIN IMMEDIATE", "PRAGMA temp.user_version"
 _IS_BEGIN = re.compile(r"\s*BEGIN\b", re.IGNORECASE).match
 _IS_END = re.compile(r"\s*(?:COMMIT|END|ABORT|ROLLBACK)\b(?![^;]*\bTO\b)", re.IGNORECASE).match
 _MAY_DEFINE = re.compile(r"^[ \t]*(?:CREATE|ALTER|DROP)\s", re.IGNORECASE | re.MULTILINE).search
 
+# `xmax` has the lower 32 bits of the id of the transaction that has locked a row.
+_HAS_LOCK = select(literal_column("xmax::text = (txid_current() & 4294967295)::text", Boolean)).where(
+    OFFSETS.c.name == bindparam("name")
+)
+
 _COMMITTED = (
     "a handler of projection %r has committed the transaction of its batch. After an error or a kill, or with a second"
     " worker, events then count twice. Remove the commit, and rebuild the view"
+)
+_UNDONE = (
+    "a handler of projection %r has called rollback(). That takes back all changes of its event, also those that a"
+    " Session has committed. Use a savepoint, and rebuild the view if it lacks rows"
 )
 _ROLLED_BACK = (
     "a handler has rolled back the changes of earlier events in its batch. Use a savepoint: connection.begin_nested()"
@@ -39,8 +49,8 @@ _BY_SQLITE = (
     " causes are a full disk, and ROLLBACK in a constraint or a trigger. Use ABORT in its place"
 )
 _BY_SQL = (
-    "a handler must not end the transaction of its batch in SQL or through the driver. Remove the commit, or use a"
-    " savepoint: connection.begin_nested(). If it has committed, rebuild the view"
+    "a handler must not end the transaction of its batch in SQL or through the driver, or reset the search path."
+    " Use a savepoint: connection.begin_nested(). If it has committed, rebuild the view"
 )
 
 _logger = logging.getLogger(__name__)
@@ -56,8 +66,9 @@ class BatchGuard:
     def __init__(self, connection: AsyncConnection, name: str, entry: Entry) -> None:
         self._connection, self._name, self._entry = connection, name, entry
         self._is_sqlite = connection.dialect.name == "sqlite"
+        self._is_postgres = connection.dialect.name == "postgresql"
         self._is_active, self.has_earlier_events = True, False
-        self._is_watching = self._has_begun = self._has_ended = self._is_between = False
+        self._is_watching = self._has_begun = self._has_ended = self._is_between = self._was_undone = False
         self._refusal = ""
         self._driver: Any = None
         self._mark = self._changes = 0
@@ -99,7 +110,7 @@ class BatchGuard:
         if self._is_sqlite:
             await self._connection.run_sync(self._write_mark)
             event.listen(connection, "before_cursor_execute", self._before_sqlite)
-        elif self._connection.dialect.name == "postgresql":
+        elif self._is_postgres:
             event.listen(connection, "before_cursor_execute", self._before_postgres)
 
     async def finish(self) -> None:
@@ -112,10 +123,14 @@ class BatchGuard:
         self._is_active = False
         if self._is_watching and self._is_sqlite:
             await self._connection.run_sync(self._compare_mark)
-        elif self._is_watching and self._is_idle() and not self._is_between:
-            self._refusal = _BY_SQL
+        elif self._is_watching and self._is_postgres and not self._refusal:
+            is_idle = self._is_idle() and not self._is_between
+            if is_idle or not (self._has_ended or await self._connection.run_sync(self._has_lock)):
+                self._refusal = _BY_SQL
         if self._refusal:
             raise InvalidRequestError(self._refusal)
+        if self._was_undone:  # only now, because a handler that raises after its rollback loses nothing
+            _warn(_UNDONE, self._name)
         if self._has_ended or self._has_begun:
             now, before = await entry_of(self._connection, self._name, locked=True), self._entry
             if (now.position, now.lineage) != (before.position, before.lineage):
@@ -128,18 +143,26 @@ class BatchGuard:
             return not self._driver.is_in_transaction()
         return getattr(getattr(self._driver, "info", None), "transaction_status", None) == 0
 
+    def _has_lock(self, connection: Connection) -> bool:
+        return bool(connection.scalar(_HAS_LOCK, {"name": self._name}))
+
     def _committed(self, connection: Connection) -> None:
         if not self._is_active:
             return
+        if self._is_postgres and self.has_earlier_events and not self._has_ended:
+            is_whole = False
+            with suppress(SQLAlchemyError):  # after an error, PostgreSQL takes a commit for a rollback
+                is_whole = self._has_lock(connection)
+            self._refusal = self._refusal or ("" if is_whole else _ROLLED_BACK)
         self._has_ended = self._is_between = True
         if self._refusal:  # the batch will be repeated, so nothing of it may stay
             connection.connection.rollback()
         else:
             self.has_earlier_events = False
-            _warn_of_commit(self._name)
+            _warn(_COMMITTED, self._name)
 
     def _rolled_back(self, _: Connection) -> None:
-        self._has_ended = self._is_between = self._is_wanted = True
+        self._has_ended = self._is_between = self._is_wanted = self._was_undone = True
         if self.has_earlier_events:
             self._refusal = self._refusal or _ROLLED_BACK
 
@@ -173,7 +196,7 @@ class BatchGuard:
         self._has_ended |= has_ended or not is_kept
         if has_ended and is_kept:
             self.has_earlier_events = False
-            _warn_of_commit(self._name)
+            _warn(_COMMITTED, self._name)
         has_changes = self._has_defined or self._driver.total_changes != self._changes
         if not is_kept and has_changes and not self._is_wanted:
             self._refusal = self._refusal or _BY_SQLITE
@@ -183,5 +206,5 @@ class BatchGuard:
 
 
 @lru_cache(1_024)
-def _warn_of_commit(name: str) -> None:
-    _logger.warning(_COMMITTED, name)
+def _warn(message: str, name: str) -> None:
+    _logger.warning(message, name)

@@ -271,7 +271,7 @@ class SqlView:
         return (entry := await self._entry(name)).position, entry.lineage
 
     async def build(self, name: str) -> str:
-        """Return the name that `renew_build` changes; see `Claimable`."""
+        """Return the name of the view's last requested rebuild, or of its start; see `Claimable`."""
         return (await self._entry(name)).build
 
     async def renew_build(self, name: str) -> str:

@@ -141,11 +141,11 @@ class Claimable(Protocol):
         ...
 
     async def build(self, name: str) -> str:
-        """Return the view's build, see `builds.py`; empty if an earlier release has created the view."""
+        """Return the view's build, see `builds.py`; empty if it has none."""
         ...
 
     async def renew_build(self, name: str) -> str:
-        """Give the view a new build, and return it."""
+        """Give the view a new build, and return it. After an error or a cancellation, it has one of the two."""
         ...
 
     async def is_replaced(self, name: str) -> bool:

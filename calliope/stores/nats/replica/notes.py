@@ -137,7 +137,7 @@ class NatsNotes:
         return StreamVersions() if note is None else note.versions
 
     async def last_commit_of(self, stream_id: str) -> int:
-        """Return the number of the last commit with events of a replicated stream; 0 if there is none."""
+        """Return the number of the last commit that wrote to a replicated stream, or 0 for an empty stream."""
         note = await self._read(self._subjects.versions.of(stream_id), _decode_number)
         return 0 if note is None else note.commit
 

@@ -59,6 +59,9 @@ _logger = logging.getLogger(__name__)
 class BatchGuard:
     """Watches the transaction of one batch during an `async with` block. `entry` is what the batch has read first.
 
+    If it has begun SQLite's transaction itself, it commits that at the end, or rolls it back after an error or a
+    cancellation.
+
     Attributes:
         has_earlier_events: whether a handler has returned since the transaction began.
     """
@@ -68,11 +71,11 @@ class BatchGuard:
         self._is_sqlite = connection.dialect.name == "sqlite"
         self._is_postgres = connection.dialect.name == "postgresql"
         self._is_active, self.has_earlier_events = True, False
-        self._is_watching = self._has_begun = self._has_ended = self._is_between = self._was_undone = False
+        self._is_watching = self._owns_transaction = self._has_ended = self._awaits_begin = self._had_rollback = False
         self._refusal = ""
         self._driver: Any = None
         self._mark = self._changes = 0
-        self._has_defined = self._is_wanted = False
+        self._has_changed_schema = self._is_own_rollback = False
 
     async def __aenter__(self) -> Self:
         self._driver = (await self._connection.get_raw_connection()).driver_connection
@@ -80,7 +83,7 @@ class BatchGuard:
 
     async def __aexit__(self, error_class: object, *_: object) -> None:
         self._is_active = False
-        if self._has_begun:  # then the engine may not end it
+        if self._owns_transaction:  # then the engine may not end it
             with anyio.CancelScope(shield=True):
                 try:
                     if error_class is None:
@@ -95,8 +98,8 @@ class BatchGuard:
 
     async def begin(self) -> None:
         """Call this before the first write. A user's engine for SQLite may begin only at an `INSERT`, or never."""
-        if self._is_sqlite and not self._is_watching and not self._has_begun and self._is_idle():
-            self._has_begun = True
+        if self._is_sqlite and not self._is_watching and not self._owns_transaction and self._is_idle():
+            self._owns_transaction = True
             await self._connection.exec_driver_sql(_BEGIN)
 
     async def watch(self) -> None:
@@ -124,14 +127,14 @@ class BatchGuard:
         if self._is_watching and self._is_sqlite:
             await self._connection.run_sync(self._compare_mark)
         elif self._is_watching and self._is_postgres and not self._refusal:
-            is_idle = self._is_idle() and not self._is_between
+            is_idle = self._is_idle() and not self._awaits_begin
             if is_idle or not (self._has_ended or await self._connection.run_sync(self._has_lock)):
                 self._refusal = _BY_SQL
         if self._refusal:
             raise InvalidRequestError(self._refusal)
-        if self._was_undone:  # only now, because a handler that raises after its rollback loses nothing
+        if self._had_rollback:  # only now, because a handler that raises after its rollback loses nothing
             _warn(_UNDONE, self._name)
-        if self._has_ended or self._has_begun:
+        if self._has_ended or self._owns_transaction:
             now, before = await entry_of(self._connection, self._name, locked=True), self._entry
             if (now.position, now.lineage) != (before.position, before.lineage):
                 raise OffsetMovedError(self._name, before.position, now.position)
@@ -154,7 +157,7 @@ class BatchGuard:
             with suppress(SQLAlchemyError):  # after an error, PostgreSQL takes a commit for a rollback
                 is_whole = self._has_lock(connection)
             self._refusal = self._refusal or ("" if is_whole else _ROLLED_BACK)
-        self._has_ended = self._is_between = True
+        self._has_ended = self._awaits_begin = True
         if self._refusal:  # the batch will be repeated, so nothing of it may stay
             connection.connection.rollback()
         else:
@@ -162,46 +165,46 @@ class BatchGuard:
             _warn(_COMMITTED, self._name)
 
     def _rolled_back(self, _: Connection) -> None:
-        self._has_ended = self._is_between = self._is_wanted = self._was_undone = True
+        self._has_ended = self._awaits_begin = self._is_own_rollback = self._had_rollback = True
         if self.has_earlier_events:
             self._refusal = self._refusal or _ROLLED_BACK
 
     def _before_postgres(self, _: Connection, _cursor: object, statement: str, *_rest: object) -> None:
         if not self._is_active:
             return
-        if self._is_idle() and not self._is_between:
+        if self._is_idle() and not self._awaits_begin:
             self._refusal = _BY_SQL
-        self._is_between = False
+        self._awaits_begin = False
         if self._refusal == _BY_SQL or _IS_END(statement):
             raise InvalidRequestError(_BY_SQL)
 
     def _before_sqlite(self, connection: Connection, _cursor: object, statement: str, *_: object) -> None:
         if not self._is_active or statement.startswith(_MARK):
             return
-        self._is_between |= self._is_idle()
-        if self._is_between and not _IS_BEGIN(statement):
+        self._awaits_begin |= self._is_idle()
+        if self._awaits_begin and not _IS_BEGIN(statement):
             self._compare_mark(connection)
             self._write_mark(connection)
-        self._has_defined |= bool(_MAY_DEFINE(statement))  # SQLite counts only changes of rows
+        self._has_changed_schema |= bool(_MAY_DEFINE(statement))  # SQLite counts only changes of rows
 
     def _write_mark(self, connection: Connection) -> None:
         self._mark, self._changes = 1 + randbits(30), self._driver.total_changes
-        self._is_between = self._has_defined = self._is_wanted = False
+        self._awaits_begin = self._has_changed_schema = self._is_own_rollback = False
         connection.exec_driver_sql(f"{_MARK} = {self._mark}")
 
     def _compare_mark(self, connection: Connection) -> None:
         """Find out whether and how the transaction has ended, and begin another one if needed."""
-        has_ended = self._is_between or self._is_idle()
+        has_ended = self._awaits_begin or self._is_idle()
         is_kept = connection.exec_driver_sql(_MARK).scalar() == self._mark
         self._has_ended |= has_ended or not is_kept
         if has_ended and is_kept:
             self.has_earlier_events = False
             _warn(_COMMITTED, self._name)
-        has_changes = self._has_defined or self._driver.total_changes != self._changes
-        if not is_kept and has_changes and not self._is_wanted:
+        has_changes = self._has_changed_schema or self._driver.total_changes != self._changes
+        if not is_kept and has_changes and not self._is_own_rollback:
             self._refusal = self._refusal or _BY_SQLITE
         if self._is_idle():
-            self._has_begun = True
+            self._owns_transaction = True
             connection.exec_driver_sql(_BEGIN)
 
 

@@ -16,7 +16,7 @@ from functools import partial
 import anyio
 
 from calliope.domain.projections.sql.places import lasting
-from calliope.domain.projections.target import Claimable
+from calliope.domain.projections.target import Claimable, InMemory
 from calliope.domain.reacting.outages import Outages
 from calliope.journal import Journal
 from calliope.stores.protocol import StoredSnapshot
@@ -32,15 +32,21 @@ _OLD_BUILD = (
     " earlier handlers. Call rebuild() again"
 )
 
+_NO_BUILD = (
+    "projection %r is rebuilt, but its target keeps no sign of that. If you restore an earlier backup of its view, call"
+    " rebuild() again. To have that done for you, raise the projection's version after a repair of its handlers"
+)
+
 _logger = logging.getLogger(__name__)
 
 
 class Builds:
-    """The builds of one projection's view. For a target that is not `Claimable`, the methods do nothing."""
+    """The builds of one projection's view. A target that is not `Claimable` has none, so its rebuild warns."""
 
     def __init__(self, journal: Journal, name: str, target: object) -> None:
         self._journal, self._name = journal, name
         self._target = target if isinstance(target, Claimable) else None
+        self._is_in_memory = isinstance(target, InMemory)
         self._newest = ""
         self._has_warned = False
 
@@ -74,6 +80,8 @@ class Builds:
     async def note_switch(self, outages: Outages, *, is_requested: bool) -> None:
         """Record that the view was rebuilt. The caller has the turn to rebuild it."""
         if (target := self._target) is None:
+            if is_requested and not self._is_in_memory:
+                _logger.warning(_NO_BUILD, self._name)
             return
         build = await outages.through(partial(target.build, self._name))
         if is_requested or await outages.through(partial(self._is_replaced, build)):

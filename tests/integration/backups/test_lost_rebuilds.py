@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from calliope import Journal, StorageError
-from calliope.domain import Projection
+from calliope.domain import InMemory, Projection
 from calliope.domain.projections import builds, stored_view
 from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.sql_view import SqlView
@@ -190,6 +190,29 @@ async def test_an_outage_of_the_journal_after_the_switch_loses_no_note(journal, 
     await restore()
     await items(journal, view).catch_up()
     assert (errors, caplog.text.count(WARNING)) == ([], 1)
+
+
+class OwnTarget:
+    def __init__(self):
+        self.kept = InMemory(list)
+        self.offset, self.lineage, self.transaction = self.kept.offset, self.kept.lineage, self.kept.transaction
+        self.rebuilding, self.switch = self.kept.rebuilding, self.kept.switch
+
+
+async def test_a_requested_rebuild_warns_if_its_target_could_hide_a_restore(journal, view, caplog):
+    def projection(target, version=1):
+        made = Projection("items", journal, target, version=version)
+        made.on(Bought)(lambda record, view: None)
+        return made
+
+    for target in (view, InMemory(list)):
+        await projection(target).rebuild()
+    own = OwnTarget()
+    await projection(own).catch_up()
+    await projection(own, version=2).catch_up()
+    assert "keeps no sign" not in caplog.text
+    await projection(own, version=2).rebuild()
+    assert caplog.text.count("keeps no sign") == 1
 
 
 @pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0", "shapes of 0.3.0"])

@@ -30,6 +30,8 @@ from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.batch.guard import BatchGuard
+from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
+from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.batch.together import allow_sending_together
 from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
@@ -48,6 +50,7 @@ from calliope.domain.projections.sql.moments import for_one_query, one_moment, r
 from calliope.domain.projections.sql.offsets import (
     Entry,
     entry_of,
+    entry_to_change,
     has_place_on_server,
     identify,
     keep_entry,
@@ -277,7 +280,7 @@ class SqlView:
     async def renew_build(self, name: str) -> str:
         """Give the view a new build; see `Claimable`."""
         async with transaction(self._usable(self._writing)) as connection:
-            entry = (await entry_of(connection, name, locked=True)).with_new_build()
+            entry = (await entry_to_change(connection, name)).with_new_build()
             await keep_entry(connection, name, entry)
         return entry.build
 
@@ -336,7 +339,7 @@ class SqlView:
                 raise OffsetMovedError(name, offset, entry.position, None if is_replaced else entry.lineage)
             if self._mapped_tables:
                 self._routines = await connection.run_sync(self._routines.current)
-            async with BatchGuard(connection, name, entry) as guard:
+            async with self._guard(connection, name, entry) as guard:
                 rows = SqlTransaction(connection, self._mapped_tables, self._routines, guard)
                 batch = Transaction(rows, offset)
                 batch.after_handler, batch.has_ended = rows._after_handler, guard.has_ended  # noqa: SLF001 - not for handlers
@@ -452,6 +455,11 @@ class SqlView:
     def _file(self) -> Path | None:
         """Return the SQLite file, even if the view was given an engine."""
         return sqlite_file_of(self._usable(self._writing))
+
+    def _guard(self, connection: AsyncConnection, name: str, entry: Entry) -> BatchGuard:
+        if is_postgres(connection):
+            return PostgresGuard(connection, name, entry, is_rebuild=self.schema_beside is not None)
+        return (SqliteGuard if connection.dialect.name == "sqlite" else BatchGuard)(connection, name, entry)
 
     def _claim(self, name: str) -> Claim:
         return Claim(name, self._tables, self._shape)

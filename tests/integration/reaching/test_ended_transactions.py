@@ -1,11 +1,11 @@
 """The transaction of a batch ends early: a handler commits or rolls back, or SQLite does."""
 
 import sqlite3
-from contextlib import suppress
+from contextlib import AsyncExitStack, closing, suppress
 
 import anyio
 import pytest
-from sqlalchemy import text
+from sqlalchemy import event, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
 
@@ -35,7 +35,7 @@ async def journal():
 
 @pytest.fixture(params=[*SQLITE, *DRIVERS])
 async def view(request, tmp_path):
-    guard._warn.cache_clear()
+    guard.warn_once.cache_clear()
     options = {"isolation_level": "AUTOCOMMIT"} if request.param == "autocommit" else {}
     database = engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **options)
     if request.param == "path":
@@ -49,6 +49,10 @@ async def view(request, tmp_path):
 
 async def numbers(view):
     return [row.n for row in await view.fetch("SELECT n FROM sold ORDER BY n")]
+
+
+async def driver_of(rows):
+    return (await (await rows.connection()).get_raw_connection()).driver_connection
 
 
 async def test_a_savepoint_before_the_first_write_ends_nothing(journal, view, caplog):
@@ -75,7 +79,6 @@ async def test_a_commit_by_a_handler_is_logged(journal, view, caplog):
     assert (await numbers(view), caplog.text.count("has committed")) == ([-2, -1, 1, 2], 1)
 
 
-@in_sqlite
 async def test_a_commit_in_sql_is_no_rollback(journal, view, caplog):
     async def add(record, rows):
         await rows.execute(INSERT, n=record.data.number)
@@ -169,15 +172,15 @@ async def test_a_commit_after_a_rollback_stores_nothing_of_a_batch_that_is_repea
 
 
 @pytest.mark.parametrize("view", DRIVERS, indirect=True)
-@pytest.mark.parametrize("statement", ["COMMIT", " rollback;", "/* hidden */ ROLLBACK", "/* */ ABORT AND CHAIN"])
-async def test_postgresql_parks_a_handler_that_ends_its_transaction_in_sql(journal, view, statement):
+@pytest.mark.parametrize("statement", [" rollback;", "/* hidden */ ROLLBACK", "/* */ ABORT AND CHAIN"])
+async def test_postgresql_parks_a_handler_that_rolls_back_in_sql(journal, view, statement):
     async def add(record, rows):
         await rows.execute(INSERT, n=record.data.number)
         if record.data.number == 3:
             await rows.execute(statement)
 
     await order(journal, [1, 2, 3, 4])
-    with pytest.raises(ProjectionParkedError, match="must not end"):
+    with pytest.raises(ProjectionParkedError, match="must not roll back"):
         await sales(journal, view, add).catch_up()
     assert await numbers(view) == [1, 2]
 
@@ -233,8 +236,8 @@ async def test_a_caught_rollback_loses_no_table_of_an_earlier_event(journal, vie
 @pytest.mark.parametrize("view", ["path", "engine"], indirect=True)
 async def test_a_rollback_on_the_connection_of_the_driver_is_noticed(journal, view):
     async def add(record, rows):
-        driver = (await (await rows.connection()).get_raw_connection()).driver_connection
-        await driver.execute(INSERT, {"n": 1})
+        await rows.execute(INSERT, n=1)
+        driver = await driver_of(rows)
         with suppress(sqlite3.IntegrityError):
             await driver.execute(CONFLICT)
         await driver.execute(INSERT, {"n": 2})
@@ -243,6 +246,20 @@ async def test_a_rollback_on_the_connection_of_the_driver_is_noticed(journal, vi
     with pytest.raises(ProjectionParkedError, match="Use ABORT"):
         await sales(journal, view, add).catch_up()
     assert await numbers(view) == []
+
+
+@pytest.mark.parametrize("view", ["engine"], indirect=True)
+async def test_a_handler_that_uses_only_the_driver_loses_no_earlier_event(journal, view):
+    async def add(record, rows):
+        driver = await driver_of(rows)
+        if record.data.number == 2:
+            with suppress(sqlite3.IntegrityError):
+                await driver.execute(CONFLICT)
+        await driver.execute(INSERT, {"n": record.data.number})
+
+    await order(journal, [1, 2, 3])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 3]
 
 
 @pytest.mark.parametrize("keeps_connection", [False, True])
@@ -284,3 +301,157 @@ async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_p
     async with SqlView(tmp_path / "view.db", SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")) as view:
         with pytest.raises(ProjectionParkedError, match="Use ABORT"):
             await sales(journal, view, add).catch_up()
+
+
+@pytest.mark.parametrize("view", ["engine", "autocommit"], indirect=True)
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT count(*) FROM sold",
+        "-- how many?\n/* all */ with each AS (SELECT replace(note, 'a', 'b') FROM sold) SELECT * FROM each",
+        "PRAGMA table_info(sold)",
+        "CREATE TABLE IF NOT EXISTS audit (n)",
+        "CREATE UNIQUE INDEX IF NOT EXISTS by_n ON once (n)",
+        "CREATE TEMP TABLE scratch AS SELECT * FROM sold",
+    ],
+)
+async def test_a_handler_can_write_on_a_second_connection_before_its_batch_has_written(journal, view, statement):
+    async def add(record, rows):
+        await rows.execute(statement)
+        with closing(sqlite3.connect(view._file(), timeout=0)) as other, other:
+            other.execute("INSERT INTO once VALUES (1)")
+        insert(record, rows)
+
+    await order(journal, [1])
+    await sales(journal, view, add).catch_up()
+    assert (await numbers(view), await view.fetch("SELECT n FROM once")) == ([1], [(1,)])
+
+
+@in_sqlite
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "/* SELECT */ INSERT INTO once VALUES (2)",
+        "-- SELECT\nDELETE FROM once",
+        "WITH two AS (SELECT 2)\nreplace into once SELECT * FROM two",
+        "DROP TABLE IF EXISTS once",
+    ],
+)
+async def test_the_first_write_of_a_failed_event_is_taken_back(journal, view, statement):
+    async def add(record, rows):
+        if record.data.number == 1:
+            rows.write("INSERT INTO once VALUES (1)")
+            return
+        await rows.execute("SELECT 1")
+        await rows.execute(statement)
+        raise ValueError("no such order")
+
+    await order(journal, [1, 2])
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await sales(journal, view, add).catch_up()
+    assert await view.fetch("SELECT n FROM once") == [(1,)]
+
+
+@pytest.mark.parametrize("view", ["engine", "autocommit"], indirect=True)
+async def test_an_event_counts_once_if_another_worker_handles_it_after_a_read(journal, view):
+    async def add(record, rows):
+        await rows.execute("SELECT 1")
+        await sales(journal, view, insert).catch_up()
+        await rows.execute(INSERT, n=record.data.number)
+
+    await order(journal, [1])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1]
+
+
+@pytest.mark.parametrize("view", ["engine"], indirect=True)
+async def test_a_handler_can_turn_on_foreign_keys(journal, view):
+    async def add(record, rows):
+        assert (await rows.execute("PRAGMA foreign_keys")).scalar() == 0
+        await rows.execute("PRAGMA foreign_keys = ON")
+        rows.write(INSERT, n=(await rows.execute("PRAGMA foreign_keys")).scalar())
+
+    await order(journal, [7])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1]
+
+
+@in_sqlite
+async def test_a_handler_can_choose_where_sqlite_sorts(journal, view):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+        await rows.execute(f"PRAGMA temp_store = {record.data.number}")
+
+    await order(journal, [1, 2])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2]
+
+
+async def test_an_engine_that_forbids_attached_databases_is_guarded_too(journal, tmp_path):
+    async def add(record, rows):
+        with suppress(IntegrityError):
+            await rows.execute(INSERT if record.data.number == 1 else CONFLICT, n=1)
+
+    def forbid(driver, _):
+        driver.run_async(lambda own: own._execute(own._conn.setlimit, sqlite3.SQLITE_LIMIT_ATTACHED, 0))
+
+    await order(journal, [1, 2])
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
+    event.listen(engine.sync_engine, "connect", forbid)
+    async with SqlView(engine, LOG, ONCE) as view:
+        await sales(journal, view, add).catch_up()
+        assert await numbers(view) == [1]
+    await engine.dispose()
+
+
+@pytest.mark.parametrize("view", ["autocommit"], indirect=True)
+async def test_a_write_that_the_driver_commits_by_itself_is_logged(journal, view, caplog):
+    async def add(record, rows):
+        await (await driver_of(rows)).execute(INSERT, {"n": record.data.number})
+
+    await order(journal, [1, 2])
+    await sales(journal, view, add).catch_up()
+    assert (await numbers(view), caplog.text.count("has committed")) == ([1, 2], 1)
+
+
+@pytest.mark.parametrize("writes_again", [False, True])
+async def test_a_commit_through_the_driver_stores_each_event_once(journal, view, writes_again, caplog):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+        await (await rows.connection()).run_sync(lambda connection: connection.connection.commit())
+        if writes_again:
+            await rows.execute(INSERT, n=-record.data.number)
+
+    await order(journal, [1, 2])
+    await sales(journal, view, add).catch_up()
+    assert (await numbers(view), caplog.text.count("has committed")) == ([-2, -1] * writes_again + [1, 2], 1)
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("statement", ["COMMIT", "/* hidden */ COMMIT"])
+async def test_a_rebuild_refuses_a_commit_in_sql_which_would_end_its_search_path(journal, view, statement):
+    async def add(record, rows):
+        await rows.execute(statement)
+        await rows.execute(INSERT, n=record.data.number)
+
+    await order(journal, [1, 2])
+    await sales(journal, view, insert).catch_up()
+    with pytest.raises(ProjectionParkedError, match="search path"):
+        await sales(journal, view, add).rebuild()
+    assert await numbers(view) == [1, 2]
+
+
+async def test_new_workers_agree_on_the_id_and_the_build_of_their_view(tmp_path):
+    engine, found = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db"), set()
+
+    async def start(view):
+        await view.claim("sold")
+        found.add((await view.view_id("sold", create=True), await view.build("sold")))
+
+    async with AsyncExitStack() as stack:
+        views = [await stack.enter_async_context(SqlView(engine, LOG)) for _ in range(4)]
+        async with anyio.create_task_group() as tasks:
+            for view in views:
+                tasks.start_soon(start, view)
+    await engine.dispose()
+    assert len(found) == 1

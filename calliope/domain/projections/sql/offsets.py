@@ -18,6 +18,8 @@ from sqlalchemy import (
     Table,
     Text,
     bindparam,
+    false,
+    func,
     insert,
     inspect,
     select,
@@ -47,6 +49,7 @@ OFFSETS = Table(
 # Built once, because that takes longer than running them, and a projection reads its entry often while it starts.
 _ENTRY = select(OFFSETS).where(OFFSETS.c.name == bindparam("name"))
 _LOCKED_ENTRY = _ENTRY.with_for_update()
+_LOCKED_IN_POSTGRES = _LOCKED_ENTRY.add_columns(func.txid_current().label("locked_by"))
 
 _PLACE = text(
     "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), nspname,"
@@ -72,6 +75,7 @@ class Entry:
         view_id: tells its view from those in other databases, also after a rebuild; empty until it needs one.
         build: see `builds.py`. It is stored after the shapes, with "@" before it. Earlier releases keep that
             word, and a new column would need the table's owner.
+        locked_by: on PostgreSQL, the id of the transaction that has read the entry with a lock. It is not stored.
     """
 
     position: int = 0
@@ -80,6 +84,7 @@ class Entry:
     shapes: tuple[str, ...] = ()
     view_id: str = ""
     build: str = ""
+    locked_by: int = 0
 
     def with_new_build(self) -> "Entry":
         """Return the entry with a later build: the time in milliseconds, and 20 random bits."""
@@ -101,12 +106,21 @@ async def upgrade(connection: AsyncConnection) -> None:
 
 async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = False) -> Entry:
     """Return a projection's entry. `locked` locks its row until the transaction ends, if there are row locks."""
-    row = (await connection.execute(_LOCKED_ENTRY if locked else _ENTRY, {"name": name})).first()
-    if row is None and locked and connection.dialect.name == "postgresql":
+    if not locked or connection.dialect.name != "postgresql":
+        row = (await connection.execute(_LOCKED_ENTRY if locked else _ENTRY, {"name": name})).first()
+        return Entry() if row is None else _entry(row)
+    if (row := (await connection.execute(_LOCKED_IN_POSTGRES, {"name": name})).first()) is None:
         # There was no row to lock, so another process may be in the first transaction of this projection too.
         await connection.execute(postgresql.insert(OFFSETS).values(name=name, position=0).on_conflict_do_nothing())
-        row = (await connection.execute(_LOCKED_ENTRY, {"name": name})).first()
-    return Entry() if row is None else _entry(row)
+        row = (await connection.execute(_LOCKED_IN_POSTGRES, {"name": name})).first()
+    return Entry() if row is None else _entry(row, row.locked_by)
+
+
+async def entry_to_change(connection: AsyncConnection, name: str) -> Entry:
+    """Return a locked entry, also in SQLite, where a user's engine may lock the file only at the first write."""
+    if connection.dialect.name == "sqlite":
+        await connection.execute(update(OFFSETS).where(false()).values(position=0))
+    return await entry_of(connection, name, locked=True)
 
 
 async def other_entries(connection: AsyncConnection, name: str) -> dict[str, Entry]:
@@ -122,7 +136,7 @@ async def keep_offset(connection: AsyncConnection, name: str, position: int, lin
 
 async def identify(connection: AsyncConnection, name: str) -> str:
     """Return the id of a projection's view. If it has none, give it a random one."""
-    view_id = (await entry_of(connection, name, locked=True)).view_id
+    view_id = (await entry_to_change(connection, name)).view_id
     if not view_id:
         await _keep(connection, name, view_id=(view_id := uuid4().hex))
     return view_id
@@ -164,8 +178,8 @@ def owned_in(stored: str | None) -> frozenset[str] | None:
     return None if stored is None else frozenset(json.loads(stored))
 
 
-def _entry(row: Row[Any]) -> Entry:
+def _entry(row: Row[Any], locked_by: int = 0) -> Entry:
     words = (row.shapes or "").split()
     shapes = tuple(word for word in words if "@" not in word)
     build = next((word.lstrip("-@") for word in words if "@" in word), "")
-    return Entry(row.position, row.lineage, owned_in(row.owned), shapes, row.view_id or "", build)
+    return Entry(row.position, row.lineage, owned_in(row.owned), shapes, row.view_id or "", build, locked_by)

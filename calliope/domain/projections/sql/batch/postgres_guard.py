@@ -1,0 +1,85 @@
+"""`PostgresGuard`: notices that a handler has ended the transaction of its batch in SQL or through the driver.
+
+The lock of the projection's row shows that the transaction is still the first one. If it is not, the server tells
+whether that one was committed. In a rebuild, a handler can end it only through SQLAlchemy, which then sets the search
+path again.
+"""
+
+import re
+from contextlib import suppress
+
+from sqlalchemy import Boolean, Connection, bindparam, literal_column, select, text
+from sqlalchemy.exc import InvalidRequestError, SQLAlchemyError
+from sqlalchemy.ext.asyncio import AsyncConnection
+
+from calliope.domain.projections.sql.batch.guard import ROLLED_BACK, BatchGuard
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry
+
+_IS_COMMIT = re.compile(r"\s*(?:COMMIT|END)\b", re.IGNORECASE).match
+_IS_ROLLBACK = re.compile(r"\s*(?:ABORT|ROLLBACK)\b(?![^;]*\bTO\b)", re.IGNORECASE).match
+
+# `xmax` has the lower 32 bits of the id of the transaction that has locked a row.
+_HAS_LOCK = select(literal_column("xmax::text = (txid_current() & 4294967295)::text", Boolean)).where(
+    OFFSETS.c.name == bindparam("name")
+)
+_IS_COMMITTED = text("SELECT txid_status(:id) = 'committed'")
+
+_BY_SQL = (
+    "a handler must not roll back the transaction of its batch in SQL or through the driver, or reset the search path."
+    " In a rebuild, it must not commit in that way either. Use a savepoint: connection.begin_nested()"
+)
+
+
+class PostgresGuard(BatchGuard):
+    """`is_rebuild`: whether only the search path of this transaction leads to the right tables."""
+
+    def __init__(self, connection: AsyncConnection, name: str, entry: Entry, *, is_rebuild: bool) -> None:
+        super().__init__(connection, name, entry)
+        self._is_rebuild = is_rebuild
+        self._awaits_begin = False  # whether SQLAlchemy knows that no transaction is open
+
+    def _has_just_ended(self) -> bool:
+        if self._connection.dialect.driver == "asyncpg":
+            return not self._awaits_begin and not self._driver.is_in_transaction()
+        return not self._awaits_begin and getattr(getattr(self._driver, "info", None), "transaction_status", None) == 0
+
+    def _check(self, connection: Connection) -> None:
+        if self._has_just_ended() or not (self._has_ended or self._has_lock(connection)):
+            self._settle(connection)
+
+    def _before_statement(self, connection: Connection, statement: str) -> None:
+        if self._has_just_ended():
+            self._settle(connection)
+        self._awaits_begin = False
+        if self._refusal == _BY_SQL or _IS_ROLLBACK(statement) or (self._is_rebuild and _IS_COMMIT(statement)):
+            raise InvalidRequestError(_BY_SQL)
+
+    def _committing(self, connection: Connection) -> None:
+        if self._has_just_ended():
+            self._settle(connection)
+        elif self.has_earlier_events and not self._has_ended:
+            is_whole = False
+            with suppress(SQLAlchemyError):  # after an error, PostgreSQL takes a commit for a rollback
+                is_whole = self._has_lock(connection)
+            if not is_whole:
+                self._refusal = self._refusal or ROLLED_BACK
+        self._awaits_begin = True
+        super()._committing(connection)
+
+    def _before_rollback(self, connection: Connection) -> None:
+        self._awaits_begin = True
+        super()._before_rollback(connection)
+
+    def _has_lock(self, connection: Connection) -> bool:
+        return bool(connection.scalar(_HAS_LOCK, {"name": self._name}))
+
+    def _settle(self, connection: Connection) -> None:
+        """Accept the end of the transaction if it was a commit."""
+        if self._has_just_ended():  # a driver that has not noticed it would begin no other one
+            connection.connection.rollback()
+        self._awaits_begin = True
+        if not self._is_rebuild and connection.scalar(_IS_COMMITTED, {"id": self._entry.locked_by}):
+            self._note_commit()
+        else:
+            self._has_ended, self._refusal = True, _BY_SQL
+        self._awaits_begin = False

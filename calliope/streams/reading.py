@@ -27,6 +27,7 @@ from calliope.limits import POSITION_MAX, RESERVED, checked_number
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import key_ids_in
 from calliope.stores.protocol import EventStore, Page, StreamSummary
+from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.stores.run import RecordRun, Run
 
@@ -157,10 +158,23 @@ class Reading:
     async def _was_replaced(self) -> bool:
         """Return whether the stream now starts after the last record that was read."""
         stream_id = self.selection.stream_id
-        if stream_id is not None and self.selection.kind == "plain" and self._last_position:
-            with suppress(EventsRemovedError, CorruptRecordError):
-                first = await self.store.read_stream(stream_id, after=0, limit=1, kind="plain")
-                return bool(first.run) and first.run.last_position > self._last_position
+        if stream_id is None or self.selection.kind != "plain" or not self._last_position:
+            return False
+        removed = 0
+        with suppress(CorruptRecordError):
+            while removed < self.after:
+                try:
+                    first = await self.store.read_stream(stream_id, after=removed, limit=1, kind="plain")
+                except EventsRemovedError as error:
+                    removed = error.through
+                else:
+                    return bool(first.run) and first.run.last_position > self._last_position
+            # No event with a known number is left, so ask whether a removed one is new. Only the store knows exactly.
+            store = self.store.wrapped if isinstance(self.store, ReadOnlyStore) else self.store
+            try:
+                await store.read_all(Selection(stream_id=stream_id, kind="plain"), after=self._last_position, limit=1)
+            except EventsRemovedError as error:
+                return error.through <= self.after
         return False
 
     def _may_be_replicated(self) -> bool:

@@ -50,6 +50,9 @@ CLOSING_SECONDS = 2.0
 UNNOTED_SECONDS = 5.0
 """If each half of the events after the note took longer, the stream of notes has probably gone back."""
 
+USUAL_SECONDS = 1.0
+"""If the events after the note took longer, and no writer renews it, all of them are checked. A kill leaves fewer."""
+
 _LOST_NOTES = (
     "%s seems to have lost what its stream %r got after %s, but not the events. Requests since then are stored again if"
     " they are repeated, and followers repeat their work. If you have restored that stream alone, restore all three"
@@ -108,7 +111,7 @@ class NatsMark:
         logs: the covered streams: the journal's events and the replica's log. Their `confirm` is set.
         notes: the stream that contains the note.
         subjects: the subjects of the journal.
-        losses_in: tells whether a range of events shows lost notes, and lost commits.
+        losses_in: tells whether a range of events shows lost notes, and lost commits. With True it reads them all.
 
     Attributes:
         noted_commits: the last message of the replica's log according to the note, at the last comparison; None if
@@ -123,7 +126,7 @@ class NatsMark:
         logs: tuple[NatsLog, NatsLog],
         notes: NatsLog,
         subjects: NatsSubjects,
-        losses_in: Callable[[int, int], Awaitable[tuple[bool, bool]]],
+        losses_in: Callable[[int, int, bool], Awaitable[tuple[bool, bool]]],
     ) -> None:
         self._losses_in = losses_in
         self._thread = thread
@@ -233,9 +236,12 @@ class NatsMark:
         times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
         spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
         is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness)
+        # Unless both halves are long, one of them limits the number of events.
+        is_unusual = sum(spans) > USUAL_SECONDS and min(spans) <= UNNOTED_SECONDS
+        is_unusual = is_unusual and noted == await self._noted(self._subjects.mark)
         lacks_notes = lacks_commits = False
         with suppress(CorruptJournalError):  # readers of a damaged event report it
-            lacks_notes, lacks_commits = await self._losses_in(place.sequence + 1, state.last_seq)
+            lacks_notes, lacks_commits = await self._losses_in(place.sequence + 1, state.last_seq, is_unusual)
         if is_old or lacks_notes:
             _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
         if lacks_commits:

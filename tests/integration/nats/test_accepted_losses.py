@@ -1,6 +1,7 @@
 """Only the stream of events goes back, and an operator follows the remedy to its end, or half of the way."""
 
 from contextlib import suppress
+from secrets import token_hex
 
 import msgspec
 import nats
@@ -332,6 +333,21 @@ async def test_the_lost_note_of_one_event_id_is_reported(running, name, url, mon
         await restore()
     async with Journal.open(url):
         assert caplog.text.count("stored again") == is_lost
+
+
+async def test_a_lost_note_is_found_behind_many_events_without_ids(running, name, url, monkeypatch, caplog):
+    async with Journal.open(url) as journal:
+        await buy(journal, "tea")
+    restore = await saved_streams(running.url, name, ["_notes"])
+    monkeypatch.setattr("calliope.stores.nats.mark.USUAL_SECONDS", 0)
+    monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 3_600)
+    async with Journal.open(url) as journal:
+        for _ in range(3):
+            await journal.event_stream("photos", Bought).persist(Bought(token_hex(200_000)))
+        await journal.event_stream("order", Bought).persist(Bought("jam"), event_id="once")
+    await restore()
+    async with Journal.open(url):
+        assert caplog.text.count("stored again") == 1
 
 
 async def test_a_removal_that_ends_after_its_notes_is_no_loss(url, monkeypatch, caplog):

@@ -18,7 +18,7 @@ CHECKED_IDS = 8
 """How many of the newest event ids are checked. Concurrent writers store notes and events in different orders."""
 
 CHECKED_BYTES = 512 * 1024
-"""After how many bytes of events the search ends, so that an opening stays quick."""
+"""After how many bytes of events a search ends that need not be complete, so that an opening stays quick."""
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,7 @@ class UnnotedEvents:
     subjects: NatsSubjects
     rows: MessageRows
 
-    async def losses(self, first: int, last: int) -> tuple[bool, bool]:
+    async def losses(self, first: int, last: int, is_complete: bool) -> tuple[bool, bool]:  # noqa: FBT001
         """Return whether a range of messages shows lost notes, and whether it shows lost commits."""
         ids, streams, size = deque[tuple[int, str]](maxlen=CHECKED_IDS), deque[str](maxlen=CHECKED_IDS), 0
         async with aclosing(self.events.between(self.subjects.events, first, last)) as messages:
@@ -41,7 +41,7 @@ class UnnotedEvents:
                         streams.append(record.stream_id)
                     elif (event_id := record.attributes.event_id) is not None:
                         ids.append((raw.sequence, self.subjects.of_event_id(record.stream_id, event_id)))
-                if (size := size + len(raw.data)) > CHECKED_BYTES:
+                if (size := size + len(raw.data)) > CHECKED_BYTES and not is_complete:
                     break
         return await self._lack_notes(list(ids)), await self._lack_commits(set(streams))
 

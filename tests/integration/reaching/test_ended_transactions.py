@@ -8,6 +8,7 @@ import pytest
 from sqlalchemy import event, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError, SqlView
@@ -45,6 +46,15 @@ async def view(request, tmp_path):
     async with SqlView(database, LOG, ONCE) as opened:
         yield opened
     await engine.dispose()
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Sale(Base):
+    __tablename__ = "sale"
+    n: Mapped[int] = mapped_column(primary_key=True)
 
 
 async def numbers(view):
@@ -455,3 +465,15 @@ async def test_new_workers_agree_on_the_id_and_the_build_of_their_view(tmp_path)
                 tasks.start_soon(start, view)
     await engine.dispose()
     assert len(found) == 1
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+async def test_an_object_can_be_added_after_the_end_of_the_transaction(journal, view, end):
+    async def add(record, rows):
+        await getattr(await rows.connection(), end)()
+        rows.add(Sale(n=record.data.number))
+
+    await order(journal, [1, 2])
+    async with SqlView(view.path or view._writing, Sale) as of_objects:
+        await sales(journal, of_objects, add).catch_up()
+        assert await of_objects.fetch("SELECT n FROM sale ORDER BY n") == [(1,), (2,)]

@@ -165,6 +165,8 @@ class Objects:
             seal(state)
 
     async def _work(self, work: Callable[[], T]) -> T:
+        if not self._connection.in_transaction():  # a handler has ended it, and the session must not own the next one
+            await self._connection.begin()
         with self._working():
             result = await self._connection.run_sync(lambda _: work())
             if self._started and not self.is_handled:

@@ -6,13 +6,13 @@ from functools import lru_cache
 from typing import Any, TypeVar, cast
 
 try:
-    from sqlalchemy import CursorResult, Executable, Table
+    from sqlalchemy import CursorResult, Executable, Table, TextClause
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("views need SQLAlchemy: pip install 'calliope-streams[sql]'", name=error.name) from error
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.batch.guard import BatchGuard
+from calliope.domain.projections.sql.batch.guard import BatchGuard, needs_watch
 from calliope.domain.projections.sql.batch.together import PlainText, Writes, can_send_together, send_together
 from calliope.domain.projections.sql.batch.values import COMMON, QueuedValues
 from calliope.domain.projections.sql.orm import mapped
@@ -66,6 +66,7 @@ class SqlTransaction:
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
+        self._needs_watch = False  # then the queue is sent when the handler returns
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
         self._dropped_after: Executable | None = None
@@ -90,15 +91,20 @@ class SqlTransaction:
             last[1].append(values)
         else:
             self._queue.append((executable, [values]))
+            if isinstance(executable, TextClause) and needs_watch(executable.text):
+                self._needs_watch = True
 
     async def execute(self, statement: str | Executable, /, **values: Any) -> CursorResult[Any]:
         """Send all queued statements, then this one, and return its result."""
         executable = _text(statement) if isinstance(statement, str) else statement
-        return await (await self.connection()).execute(executable, values)
+        await self._send(is_followed=True)
+        return await self._connection.execute(executable, values)
 
     async def connection(self) -> AsyncConnection:
         """Return SQLAlchemy's connection, for everything else. Do not end its transaction."""
         await self._send(is_followed=True)
+        if self._guard is not None:
+            await self._guard.lend()
         return self._connection
 
     def add(self, new: object, /) -> None:
@@ -140,7 +146,7 @@ class SqlTransaction:
         if self._guard is not None:
             await self._guard.watch()
         self._values.check()
-        queue, earlier, self._earlier = self._queue.copy(), self._earlier, 0
+        queue, earlier, self._earlier, self._needs_watch = self._queue.copy(), self._earlier, 0, False
         self._queue.clear()
         for index, step in enumerate(queue):
             try:
@@ -164,11 +170,18 @@ class SqlTransaction:
         await self._connection.execute(statement, rows[0] if len(rows) == 1 else rows)
 
     def _after_handler(self) -> Awaitable[None] | None:
+        if self._needs_watch:
+            return self._finish_watched()
         self._earlier = len(self._queue)
         self._handled += 1
         if self._guard is not None:
             self._guard.has_earlier_events = True
         return None if self._objects is None else self._finish()
+
+    async def _finish_watched(self) -> None:
+        await self.flush()
+        if (rest := self._after_handler()) is not None:
+            await rest
 
     async def _finish(self) -> None:
         self._own_objects().is_handled = True

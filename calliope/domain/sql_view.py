@@ -50,7 +50,6 @@ from calliope.domain.projections.sql.moments import for_one_query, one_moment, r
 from calliope.domain.projections.sql.offsets import (
     Entry,
     entry_of,
-    entry_to_change,
     has_place_on_server,
     identify,
     keep_entry,
@@ -279,8 +278,8 @@ class SqlView:
 
     async def renew_build(self, name: str) -> str:
         """Give the view a new build; see `Claimable`."""
-        async with transaction(self._usable(self._writing)) as connection:
-            entry = (await entry_to_change(connection, name)).with_new_build()
+        async with self._locked(name) as connection:
+            entry = (await entry_of(connection, name, locked=True)).with_new_build()
             await keep_entry(connection, name, entry)
         return entry.build
 
@@ -293,7 +292,7 @@ class SqlView:
         view_id = (await self._entry(name)).view_id
         if view_id or not create:
             return view_id
-        async with transaction(self._usable(self._writing)) as connection:
+        async with self._locked(name) as connection:
             return await identify(connection, name)
 
     def place(self) -> str:
@@ -322,7 +321,7 @@ class SqlView:
         """
         claim = self._claim(name)
         if not self._is_defined or not claim.is_recorded_in(await self._entry(name)):
-            async with transaction(self._usable(self._writing)) as connection:
+            async with self._locked(name) as connection:
                 if not self._is_defined:  # the tables were those of another version when the view was opened
                     await define(connection, self._definitions, may_differ=False)
                 await claim.record(connection)
@@ -456,6 +455,14 @@ class SqlView:
         """Return the SQLite file, even if the view was given an engine."""
         return sqlite_file_of(self._usable(self._writing))
 
+    @asynccontextmanager
+    async def _locked(self, name: str) -> AsyncIterator[AsyncConnection]:
+        """Provide a transaction in which to read and change an entry."""
+        engine = self._usable(self._writing)
+        async with transaction(engine) as connection, self._guard(connection, name, Entry()) as guard:
+            await guard.lock()
+            yield connection
+
     def _guard(self, connection: AsyncConnection, name: str, entry: Entry) -> BatchGuard:
         if is_postgres(connection):
             return PostgresGuard(connection, name, entry, is_rebuild=self.schema_beside is not None)
@@ -495,8 +502,8 @@ class SqlView:
         engine = _opened(self._writing)
         if not is_postgres(engine):
             raise TypeError(
-                f"a view in {engine.dialect.name} cannot be rebuilt next to itself, only one in a SQLite file or in"
-                " PostgreSQL; let a second projection fill another view"
+                f"a view in {engine.dialect.name} cannot be rebuilt next to itself, only one in PostgreSQL or in a"
+                " SQLite file that is given by its path or URL; else let a second projection fill another view"
             )
         async with (
             engine_beside(engine, name, self._definitions) as (beside, schema),

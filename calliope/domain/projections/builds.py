@@ -34,7 +34,7 @@ _OLD_BUILD = (
 
 _NO_BUILD = (
     "projection %r is rebuilt, but its target keeps no sign of that. If you restore an earlier backup of its view, call"
-    " rebuild() again. To have that done for you, raise the projection's version after a repair of its handlers"
+    " rebuild() again. If the target has `lineage`, raise the projection's version instead, which does that for you"
 )
 
 _logger = logging.getLogger(__name__)

@@ -246,8 +246,8 @@ async def test_a_caught_rollback_loses_no_table_of_an_earlier_event(journal, vie
 @pytest.mark.parametrize("view", ["path", "engine"], indirect=True)
 async def test_a_rollback_on_the_connection_of_the_driver_is_noticed(journal, view):
     async def add(record, rows):
-        await rows.execute(INSERT, n=1)
         driver = await driver_of(rows)
+        await driver.execute(INSERT, {"n": 1})
         with suppress(sqlite3.IntegrityError):
             await driver.execute(CONFLICT)
         await driver.execute(INSERT, {"n": 2})
@@ -256,20 +256,6 @@ async def test_a_rollback_on_the_connection_of_the_driver_is_noticed(journal, vi
     with pytest.raises(ProjectionParkedError, match="Use ABORT"):
         await sales(journal, view, add).catch_up()
     assert await numbers(view) == []
-
-
-@pytest.mark.parametrize("view", ["engine"], indirect=True)
-async def test_a_handler_that_uses_only_the_driver_loses_no_earlier_event(journal, view):
-    async def add(record, rows):
-        driver = await driver_of(rows)
-        if record.data.number == 2:
-            with suppress(sqlite3.IntegrityError):
-                await driver.execute(CONFLICT)
-        await driver.execute(INSERT, {"n": record.data.number})
-
-    await order(journal, [1, 2, 3])
-    await sales(journal, view, add).catch_up()
-    assert await numbers(view) == [1, 2, 3]
 
 
 @pytest.mark.parametrize("keeps_connection", [False, True])
@@ -320,14 +306,12 @@ async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_p
         "SELECT count(*) FROM sold",
         "-- how many?\n/* all */ with each AS (SELECT replace(note, 'a', 'b') FROM sold) SELECT * FROM each",
         "PRAGMA table_info(sold)",
-        "CREATE TABLE IF NOT EXISTS audit (n)",
-        "CREATE UNIQUE INDEX IF NOT EXISTS by_n ON once (n)",
-        "CREATE TEMP TABLE scratch AS SELECT * FROM sold",
     ],
 )
-async def test_a_handler_can_write_on_a_second_connection_before_its_batch_has_written(journal, view, statement):
+@pytest.mark.parametrize("has_connection", [False, True])
+async def test_a_handler_can_write_on_a_second_connection_before_its_batch(journal, view, statement, has_connection):
     async def add(record, rows):
-        await rows.execute(statement)
+        await (await rows.connection() if has_connection else rows).execute(text(statement))
         with closing(sqlite3.connect(view._file(), timeout=0)) as other, other:
             other.execute("INSERT INTO once VALUES (1)")
         insert(record, rows)
@@ -375,11 +359,14 @@ async def test_an_event_counts_once_if_another_worker_handles_it_after_a_read(jo
 
 
 @pytest.mark.parametrize("view", ["engine"], indirect=True)
-async def test_a_handler_can_turn_on_foreign_keys(journal, view):
+@pytest.mark.parametrize("how", ["queue", "execute", "connection"])
+async def test_a_handler_can_turn_on_foreign_keys(journal, view, how):
     async def add(record, rows):
-        assert (await rows.execute("PRAGMA foreign_keys")).scalar() == 0
-        await rows.execute("PRAGMA foreign_keys = ON")
-        rows.write(INSERT, n=(await rows.execute("PRAGMA foreign_keys")).scalar())
+        if how == "queue":
+            rows.write("PRAGMA foreign_keys = ON")
+        else:
+            await (rows if how == "execute" else await rows.connection()).execute(text("PRAGMA foreign_keys = ON"))
+        rows.write("INSERT INTO sold (n) SELECT * FROM pragma_foreign_keys")
 
     await order(journal, [7])
     await sales(journal, view, add).catch_up()
@@ -414,14 +401,129 @@ async def test_an_engine_that_forbids_attached_databases_is_guarded_too(journal,
     await engine.dispose()
 
 
-@pytest.mark.parametrize("view", ["autocommit"], indirect=True)
-async def test_a_write_that_the_driver_commits_by_itself_is_logged(journal, view, caplog):
+@in_sqlite
+@pytest.mark.parametrize("reads", [False, True])
+async def test_a_write_through_the_driver_is_part_of_the_batch(journal, view, reads, caplog):
     async def add(record, rows):
-        await (await driver_of(rows)).execute(INSERT, {"n": record.data.number})
+        driver = await driver_of(rows)
+        if reads:
+            await rows.execute("SELECT * FROM sold")
+        await driver.execute("WITH one AS (SELECT ?) INSERT INTO sold (n) SELECT * FROM one", [record.data.number])
+        if record.data.number == 2:
+            raise ValueError("no such order")
 
     await order(journal, [1, 2])
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await sales(journal, view, add).catch_up()
+    assert (await numbers(view), "has committed" in caplog.text) == ([1], False)
+
+
+@in_sqlite
+@pytest.mark.parametrize("kind", ["TEMP TABLE", "TABLE"])
+async def test_a_table_of_a_failed_batch_does_not_stay(journal, view, kind):
+    async def add(record, rows):
+        await rows.execute(f"CREATE {kind} IF NOT EXISTS work AS SELECT {record.data.number} AS n")
+        await rows.execute("INSERT INTO sold (n) SELECT n FROM work")
+        await rows.execute("DROP TABLE work")
+        if record.data.number == 1:
+            raise ValueError("no such order")
+
+    await order(journal, [1, 2])
+    projection = sales(journal, view, add)
+    with pytest.raises(ProjectionParkedError) as parked:
+        await projection.catch_up()
+    await projection.skip(parked.value.position)
+    await projection.catch_up()
+    assert await numbers(view) == [2]
+
+
+@pytest.mark.parametrize("kind", [str, text])
+async def test_a_queued_commit_is_logged(journal, view, kind, caplog):
+    def add(record, rows):
+        insert(record, rows)
+        rows.write(kind("COMMIT"))
+
+    await order(journal, [1, 2, 3])
     await sales(journal, view, add).catch_up()
-    assert (await numbers(view), caplog.text.count("has committed")) == ([1, 2], 1)
+    assert (await numbers(view), caplog.text.count("has committed")) == ([1, 2, 3], 1)
+
+
+async def test_a_queued_rollback_parks_its_event(journal, view):
+    def add(record, rows):
+        insert(record, rows)
+        if record.data.number == 3:
+            rows.write("/* no */ ROLLBACK")
+
+    await order(journal, [1, 2, 3, 4])
+    with pytest.raises(ProjectionParkedError):
+        await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("statement", ["COMMIT", "RESET ALL", "SELECT set_config('search_path', NULL, true)"])
+async def test_a_rebuild_refuses_a_queued_statement_that_ends_its_search_path(journal, view, statement):
+    def add(record, rows):
+        rows.write(statement)
+        insert(record, rows)
+
+    await order(journal, [1, 2])
+    await sales(journal, view, insert).catch_up()
+    with pytest.raises(ProjectionParkedError, match="search path"):
+        await sales(journal, view, add).rebuild()
+    assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+async def test_a_rebuild_refuses_the_driver_after_the_end_of_a_transaction(journal, view, end):
+    def write(connection):
+        getattr(connection, end)()
+        connection.connection.cursor().execute("INSERT INTO sold (n) VALUES (7)")
+
+    async def add(record, rows):
+        await (await rows.connection()).run_sync(write)
+
+    await order(journal, [1])
+    await sales(journal, view, insert).catch_up()
+    with pytest.raises(ProjectionParkedError, match="search path"):
+        await sales(journal, view, add).rebuild()
+    assert await numbers(view) == [1]
+
+
+@pytest.mark.parametrize("has_read", [False, True])
+async def test_a_batch_locks_no_file_that_its_engine_attaches(journal, tmp_path, has_read):
+    async def add(record, rows):
+        if has_read:
+            await rows.execute("SELECT * FROM sold")
+        insert(record, rows)
+
+    await order(journal, [1])
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
+    attach = ("ATTACH ? AS app", [str(tmp_path / "app.db")])
+    event.listen(engine.sync_engine, "connect", lambda driver, _: driver.cursor().execute(*attach))
+    with closing(sqlite3.connect(tmp_path / "app.db")) as application, anyio.fail_after(60):
+        application.execute("BEGIN IMMEDIATE")
+        async with SqlView(engine, LOG) as view:
+            await sales(journal, view, add).catch_up()
+            assert await numbers(view) == [1]
+    await engine.dispose()
+
+
+@pytest.mark.parametrize("view", ["engine"], indirect=True)
+async def test_an_application_can_detach_all_databases(journal, view):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+
+    def detach(driver, *_):
+        with suppress(sqlite3.OperationalError):
+            driver.cursor().execute("DETACH calliope_marks")
+
+    event.listen(view._writing.sync_engine, "checkout", detach)
+    for number in range(1, 7):
+        await order(journal, [number])
+        await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 3, 4, 5, 6]
 
 
 @pytest.mark.parametrize("writes_again", [False, True])
@@ -451,8 +553,9 @@ async def test_a_rebuild_refuses_a_commit_in_sql_which_would_end_its_search_path
     assert await numbers(view) == [1, 2]
 
 
-async def test_new_workers_agree_on_the_id_and_the_build_of_their_view(tmp_path):
-    engine, found = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db"), set()
+@pytest.mark.parametrize("options", [{}, {"isolation_level": "AUTOCOMMIT"}])
+async def test_new_workers_agree_on_the_id_and_the_build_of_their_view(tmp_path, options):
+    engine, found = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **options), set()
 
     async def start(view):
         await view.claim("sold")

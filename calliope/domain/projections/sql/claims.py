@@ -15,7 +15,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.lineage import Lineage
-from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_to_change, keep_entry, other_entries
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, other_entries
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
 
 SHAPES_MAX = 32
@@ -69,7 +69,7 @@ class Claim:
         """
         if is_postgres(connection):  # two new projections have no common row to lock
             await lock_definitions(connection)
-        entry = await entry_to_change(connection, self.name)
+        entry = await entry_of(connection, self.name, locked=True)
         if entry.position == 0:
             await self.check_sole(connection, "cannot use its view")
         if not self.is_recorded_in(entry):

@@ -18,7 +18,6 @@ from sqlalchemy import (
     Table,
     Text,
     bindparam,
-    false,
     func,
     insert,
     inspect,
@@ -116,13 +115,6 @@ async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = Fal
     return Entry() if row is None else _entry(row, row.locked_by)
 
 
-async def entry_to_change(connection: AsyncConnection, name: str) -> Entry:
-    """Return a locked entry, also in SQLite, where a user's engine may lock the file only at the first write."""
-    if connection.dialect.name == "sqlite":
-        await connection.execute(update(OFFSETS).where(false()).values(position=0))
-    return await entry_of(connection, name, locked=True)
-
-
 async def other_entries(connection: AsyncConnection, name: str) -> dict[str, Entry]:
     """Return the entries of all other projections, by their names."""
     rows = await connection.execute(select(OFFSETS).where(OFFSETS.c.name != name).order_by(OFFSETS.c.name))
@@ -136,7 +128,7 @@ async def keep_offset(connection: AsyncConnection, name: str, position: int, lin
 
 async def identify(connection: AsyncConnection, name: str) -> str:
     """Return the id of a projection's view. If it has none, give it a random one."""
-    view_id = (await entry_to_change(connection, name)).view_id
+    view_id = (await entry_of(connection, name, locked=True)).view_id
     if not view_id:
         await _keep(connection, name, view_id=(view_id := uuid4().hex))
     return view_id

@@ -5,6 +5,7 @@ This class sees what a handler does through SQLAlchemy. Those for SQLite and Pos
 """
 
 import logging
+import re
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Self
@@ -16,12 +17,20 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.projections.sql.offsets import Entry, entry_of
 
+COMMENTS = r"(?:\s|--[^\n]*|/\*.*?\*/)*+"
+"""A pattern for what can stand before a statement."""
+
+_CONTROLS = re.compile(
+    rf"(?:^|;){COMMENTS}(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK|SET|RESET|PRAGMA|ATTACH|DETACH|VACUUM)\b|search_path",
+    re.IGNORECASE | re.DOTALL,
+).search
+
 ROLLED_BACK = (
     "a handler has rolled back the changes of earlier events in its batch. Use a savepoint: connection.begin_nested()"
 )
 _COMMITTED = (
     "a handler of projection %r has committed the transaction of its batch. After an error or a kill, or with a second"
-    " worker, events then count twice. Remove the commit, and rebuild the view"
+    " worker, events can then count twice or get lost. Remove the commit, and rebuild the view"
 )
 _UNDONE = (
     "a handler of projection %r has called rollback(). That takes back all changes of its event, also those that a"
@@ -56,11 +65,17 @@ class BatchGuard:
         """Return whether the transaction is known to have ended. Then the batch must take no further event."""
         return self._has_ended or (self._is_watching and not self._connection.invalidated and self._has_just_ended())
 
+    async def lock(self) -> None:
+        """Keep other writers out, if reading an entry with a lock does not do that."""
+
     async def begin(self) -> None:
         """Call this after the last handler, before the rest of the batch is written."""
 
+    async def lend(self) -> None:
+        """Call this after `watch` if a handler gets the connection itself, and with it the driver."""
+
     async def watch(self) -> None:
-        """Call this each time before a handler can reach the connection. Handlers that only queue writes need none."""
+        """Call this before a handler's statements are sent. Writes at the end of a batch need no watch."""
         if not self._is_watching:
             self._is_watching, connection = True, self._connection.sync_connection
             event.listen(connection, "commit", self._before_commit)
@@ -82,6 +97,7 @@ class BatchGuard:
         if self._had_rollback:  # only now, because a handler that raises after its rollback loses nothing
             warn_once(_UNDONE, self._name)
         if not self._was_always_locked():
+            await self.lock()
             now, before = await entry_of(self._connection, self._name, locked=True), self._entry
             if (now.position, now.lineage) != (before.position, before.lineage):
                 raise OffsetMovedError(self._name, before.position, now.position)
@@ -129,6 +145,12 @@ class BatchGuard:
         self._has_ended = self._had_rollback = True
         if self.has_earlier_events:
             self._refusal = self._refusal or ROLLED_BACK
+
+
+@lru_cache(256)
+def needs_watch(sql: str) -> bool:
+    """Return whether SQL may end a transaction, change the search path, or depend on being outside a transaction."""
+    return _CONTROLS(sql) is not None
 
 
 @lru_cache(1_024)

@@ -25,8 +25,12 @@ _HAS_LOCK = select(literal_column("xmax::text = (txid_current() & 4294967295)::t
 _IS_COMMITTED = text("SELECT txid_status(:id) = 'committed'")
 
 _BY_SQL = (
-    "a handler must not roll back the transaction of its batch in SQL or through the driver, or reset the search path."
-    " In a rebuild, it must not commit in that way either. Use a savepoint: connection.begin_nested()"
+    "a handler must not roll back the transaction of its batch in SQL or through the driver. Use a savepoint:"
+    " connection.begin_nested(). Then rebuild the view, which may have kept later writes of this event"
+)
+_IN_REBUILD = (
+    "a handler must not end the transaction of a rebuild, or reset its search path: later statements would reach the"
+    " tables that are in use. These may have rows of this event twice, so repair the handler and rebuild again"
 )
 
 
@@ -36,26 +40,34 @@ class PostgresGuard(BatchGuard):
     def __init__(self, connection: AsyncConnection, name: str, entry: Entry, *, is_rebuild: bool) -> None:
         super().__init__(connection, name, entry)
         self._is_rebuild = is_rebuild
-        self._awaits_begin = False  # whether SQLAlchemy knows that no transaction is open
+        self._by_sql = _IN_REBUILD if is_rebuild else _BY_SQL
+        self._awaits_begin = False  # whether SQLAlchemy has ended a transaction, and begun no other one yet
+
+    def _is_idle(self) -> bool:
+        if self._connection.dialect.driver == "asyncpg":
+            return not self._driver.is_in_transaction()
+        return getattr(getattr(self._driver, "info", None), "transaction_status", None) == 0
 
     def _has_just_ended(self) -> bool:
-        if self._connection.dialect.driver == "asyncpg":
-            return not self._awaits_begin and not self._driver.is_in_transaction()
-        return not self._awaits_begin and getattr(getattr(self._driver, "info", None), "transaction_status", None) == 0
+        return not self._awaits_begin and self._is_idle()
+
+    def _has_changed_unseen(self) -> bool:
+        """Return whether the driver has ended a transaction, or has begun one without the search path of a rebuild."""
+        return self._is_rebuild and not self._is_idle() if self._awaits_begin else self._is_idle()
 
     def _check(self, connection: Connection) -> None:
-        if self._has_just_ended() or not (self._has_ended or self._has_lock(connection)):
+        if self._has_changed_unseen() or not (self._has_ended or self._has_lock(connection)):
             self._settle(connection)
 
     def _before_statement(self, connection: Connection, statement: str) -> None:
-        if self._has_just_ended():
+        if self._has_changed_unseen():
             self._settle(connection)
         self._awaits_begin = False
-        if self._refusal == _BY_SQL or _IS_ROLLBACK(statement) or (self._is_rebuild and _IS_COMMIT(statement)):
-            raise InvalidRequestError(_BY_SQL)
+        if self._refusal == self._by_sql or _IS_ROLLBACK(statement) or (self._is_rebuild and _IS_COMMIT(statement)):
+            raise InvalidRequestError(self._by_sql)
 
     def _committing(self, connection: Connection) -> None:
-        if self._has_just_ended():
+        if self._has_changed_unseen():
             self._settle(connection)
         elif self.has_earlier_events and not self._has_ended:
             is_whole = False
@@ -75,11 +87,9 @@ class PostgresGuard(BatchGuard):
 
     def _settle(self, connection: Connection) -> None:
         """Accept the end of the transaction if it was a commit."""
-        if self._has_just_ended():  # a driver that has not noticed it would begin no other one
+        if self._is_idle():  # a driver that has not noticed it would begin no other one
             connection.connection.rollback()
-        self._awaits_begin = True
         if not self._is_rebuild and connection.scalar(_IS_COMMITTED, {"id": self._entry.locked_by}):
             self._note_commit()
         else:
-            self._has_ended, self._refusal = True, _BY_SQL
-        self._awaits_begin = False
+            self._has_ended, self._refusal = True, self._by_sql

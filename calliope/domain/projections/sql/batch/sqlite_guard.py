@@ -1,7 +1,8 @@
 """`SqliteGuard`: gives the writes of a batch in SQLite one transaction, and notices how it ends.
 
-A user's engine may begin a transaction only at an `INSERT`, or never. So the guard begins it, but only before the first
-write: until then, a handler can set a `PRAGMA` or write on a second connection.
+A user's engine may begin a transaction only at an `INSERT`, or never. So the guard begins it. Statements that only read
+or set a `PRAGMA` stay outside it until the first write, as they would with the engine alone. The guard sees no use of
+the driver, so while a handler has the connection, it keeps a transaction without locks open between such statements.
 
 SQLite rolls back by itself at some errors, which a handler may catch, and then goes on without the earlier changes. So
 the guard writes a random *mark* to a database in the connection's memory. A commit keeps the mark, and a rollback takes
@@ -9,27 +10,29 @@ it back.
 """
 
 import re
+from contextlib import suppress
 from secrets import randbits
 
 import anyio
-from sqlalchemy import Connection
+from sqlalchemy import Connection, event, false, update
 from sqlalchemy.exc import DatabaseError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.batch.guard import BatchGuard
-from calliope.domain.projections.sql.offsets import Entry
+from calliope.domain.projections.sql.batch.guard import COMMENTS, BatchGuard
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry
 
 _MARKS = "calliope_marks"
 
-_COMMENTS = r"(?:\s|--[^\n]*|/\*.*?\*/)*+"
-_DEFINES = re.compile(_COMMENTS + r"(?:CREATE|ALTER|DROP)\b", re.IGNORECASE | re.DOTALL).match
+_DEFINES = re.compile(COMMENTS + r"(?:CREATE|ALTER|DROP)\b", re.IGNORECASE | re.DOTALL).match
 _NEEDS_NO_TRANSACTION = re.compile(
-    _COMMENTS
+    COMMENTS
     + r"(?:(?:SELECT|VALUES|EXPLAIN|PRAGMA|ATTACH|DETACH|ANALYZE|VACUUM|BEGIN|COMMIT|END|ROLLBACK)\b"
-    + r"|WITH\b(?!.*\b(?:INSERT|UPDATE|DELETE|REPLACE(?!\s*\())\b)"
-    + r"|CREATE\s+(?:TEMP|(?:\w+\s+){1,2}IF\s+NOT\s))",
+    + r"|WITH\b(?!.*\b(?:INSERT|UPDATE|DELETE|REPLACE(?!\s*\())\b))",
     re.IGNORECASE | re.DOTALL,
 ).match
+
+# BEGIN IMMEDIATE would also lock the files that an engine attaches.
+_LOCK = update(OFFSETS).where(false()).values(position=0)
 
 _BY_SQLITE = (
     "SQLite has rolled back earlier changes of this batch, and the handler has caught the error and continued. The"
@@ -42,7 +45,8 @@ class SqliteGuard(BatchGuard):
 
     def __init__(self, connection: AsyncConnection, name: str, entry: Entry) -> None:
         super().__init__(connection, name, entry)
-        self._owns_transaction = self._began_late = False
+        self._owns_transaction = self._began_late = self._is_lent = False
+        self._is_spare = False  # whether the transaction is open only in case the driver is used
         self._mark = 0  # of the open transaction; 0 if it has none
         self._changes = 0  # how many rows the connection had changed before this transaction
         self._has_changed_schema = False  # SQLite counts only changes of rows
@@ -58,10 +62,22 @@ class SqliteGuard(BatchGuard):
                     if not self._connection.invalidated and self._driver.in_transaction:
                         await self._connection.exec_driver_sql("ROLLBACK")
 
+    async def lock(self) -> None:
+        """Lock the file, in a transaction that begins now if necessary."""
+        await self._connection.run_sync(self._lock)
+
     async def begin(self) -> None:
         """Begin the transaction, unless that is left to the first write."""
         if not self._is_watching and not self._driver.in_transaction:
-            await self._connection.run_sync(self._begin)
+            await self.lock()
+
+    async def lend(self) -> None:
+        """Keep a transaction open from now on."""
+        if not self._is_lent:
+            self._is_lent = True
+            event.listen(self._connection.sync_connection, "after_cursor_execute", self._after_cursor)
+        if not self._driver.in_transaction:
+            await self._connection.run_sync(self._after_cursor)
 
     async def watch(self) -> None:
         """Also mark a transaction that the engine or the driver has begun."""
@@ -80,20 +96,31 @@ class SqliteGuard(BatchGuard):
 
     def _check(self, connection: Connection) -> None:
         self._settle(connection)
-        if not connection.in_transaction():
-            connection.begin()
-        if not self._driver.in_transaction:
-            self._begin(connection)
 
     def _before_statement(self, connection: Connection, statement: str) -> None:
         if self._has_just_ended():
             self._settle(connection)
-        if not self._driver.in_transaction and not _NEEDS_NO_TRANSACTION(statement):
-            self._begin(connection)
+        is_unused = self._is_spare and self._driver.total_changes == self._changes
+        if not _NEEDS_NO_TRANSACTION(statement):
+            if is_unused or not self._driver.in_transaction:
+                self._lock(connection)
+        elif is_unused:
+            connection.exec_driver_sql("COMMIT")
+            self._forget_mark()
         if not self._mark and self._driver.in_transaction:
             self._write_mark(connection)
         if self._mark and _DEFINES(statement):
             self._has_changed_schema = True
+
+    def _after_cursor(self, connection: Connection, *_: object) -> None:
+        self._unwatched(self._begin_spare, connection)
+
+    def _begin_spare(self, connection: Connection) -> None:
+        if self._has_just_ended():
+            self._settle(connection)
+        if not self._has_ended and self._begin(connection):
+            self._write_mark(connection)
+            self._is_spare = True
 
     def _committing(self, connection: Connection) -> None:
         self._settle(connection)
@@ -104,19 +131,39 @@ class SqliteGuard(BatchGuard):
             self._forget_mark()
         super()._before_rollback(connection)
 
-    def _begin(self, connection: Connection) -> None:
+    def _begin(self, connection: Connection) -> bool:
+        """Begin a transaction without locks; return False if one is open, or if the engine begins one."""
+        if not connection.in_transaction():
+            connection.begin()
+        if self._driver.in_transaction:
+            return False
         self._owns_transaction = self._began_late = True
-        connection.exec_driver_sql("BEGIN IMMEDIATE")
+        connection.exec_driver_sql("BEGIN")
+        return True
+
+    def _lock(self, connection: Connection) -> None:
+        self._begin(connection)
+        connection.execute(_LOCK)
+        self._is_spare = False
 
     def _write_mark(self, connection: Connection) -> None:
+        """Prefer an attached database: while the temporary one is in use, SQLite refuses `PRAGMA temp_store`."""
         mark = 1 + randbits(30)
-        connection.exec_driver_sql(f"PRAGMA {_schema_of_marks(connection)}.user_version = {mark}")
+        if _MARKS not in connection.info:
+            connection.info[_MARKS] = _MARKS
+            with suppress(DatabaseError):
+                connection.exec_driver_sql(f"ATTACH ':memory:' AS {_MARKS}")
+        try:
+            connection.exec_driver_sql(f"PRAGMA {connection.info[_MARKS]}.user_version = {mark}")
+        except DatabaseError:  # the engine forbids attached databases, or detaches them
+            connection.info[_MARKS] = "temp"
+            connection.exec_driver_sql(f"PRAGMA temp.user_version = {mark}")
         self._mark = mark
 
     def _settle(self, connection: Connection) -> None:
         """Find out whether and how the transaction has ended."""
         has_ended, mark = self._has_just_ended(), self._mark
-        if mark and connection.exec_driver_sql(f"PRAGMA {_schema_of_marks(connection)}.user_version").scalar() != mark:
+        if mark and connection.exec_driver_sql(f"PRAGMA {connection.info[_MARKS]}.user_version").scalar() != mark:
             self._has_ended = True
             if self._has_changed_schema or self._driver.total_changes != self._changes:
                 self._refusal = self._refusal or _BY_SQLITE
@@ -125,16 +172,5 @@ class SqliteGuard(BatchGuard):
         self._forget_mark()
 
     def _forget_mark(self) -> None:
-        self._mark, self._changes, self._has_changed_schema = 0, self._driver.total_changes, False
-
-
-def _schema_of_marks(connection: Connection) -> str:
-    """Attach a database once. While the temporary one is in use, SQLite refuses `PRAGMA temp_store`."""
-    if _MARKS not in connection.info:
-        try:
-            connection.exec_driver_sql(f"ATTACH ':memory:' AS {_MARKS}")
-        except DatabaseError:  # the engine forbids it, or has used up its limit
-            connection.info[_MARKS] = "temp"
-        else:
-            connection.info[_MARKS] = _MARKS
-    return str(connection.info[_MARKS])
+        self._mark, self._changes = 0, self._driver.total_changes
+        self._has_changed_schema = self._is_spare = False

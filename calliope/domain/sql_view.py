@@ -465,7 +465,7 @@ class SqlView:
 
     def _guard(self, connection: AsyncConnection, name: str, entry: Entry) -> BatchGuard:
         if is_postgres(connection):
-            return PostgresGuard(connection, name, entry, is_rebuild=self.schema_beside is not None)
+            return PostgresGuard(connection, name, entry, self.schema_beside, self._tables)
         return (SqliteGuard if connection.dialect.name == "sqlite" else BatchGuard)(connection, name, entry)
 
     def _claim(self, name: str) -> Claim:

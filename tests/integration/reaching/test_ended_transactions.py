@@ -1,7 +1,7 @@
 """The transaction of a batch ends early: a handler commits or rolls back, or SQLite does."""
 
 import sqlite3
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, closing, nullcontext, suppress
 
 import anyio
 import pytest
@@ -580,3 +580,20 @@ async def test_an_object_can_be_added_after_the_end_of_the_transaction(journal, 
     async with SqlView(view.path or view._writing, Sale) as of_objects:
         await sales(journal, of_objects, add).catch_up()
         assert await of_objects.fetch("SELECT n FROM sale ORDER BY n") == [(1,), (2,)]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("table", ["sold", "audit"])
+async def test_a_rebuild_refuses_a_handler_that_names_the_schema_of_its_own_table(journal, view, table):
+    def add(record, rows):
+        rows.write(f"INSERT INTO {schema}.{table} (n) VALUES (:n)", n=record.data.number)
+        insert(record, rows)
+
+    async with view._writing.begin() as connection:
+        schema = await connection.scalar(text("SELECT current_schema()"))
+        await connection.execute(text("CREATE TABLE audit (n INTEGER)"))
+    await order(journal, [1, 2])
+    await sales(journal, view, insert).catch_up()
+    with pytest.raises(ProjectionParkedError, match="without a schema") if table == "sold" else nullcontext():
+        await sales(journal, view, add).rebuild()
+    assert await numbers(view) == [1, 2]

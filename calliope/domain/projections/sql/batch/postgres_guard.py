@@ -2,7 +2,7 @@
 
 The lock of the projection's row shows that the transaction is still the first one. If it is not, the server tells
 whether that one was committed. In a rebuild, a handler can end it only through SQLAlchemy, which then sets the search
-path again.
+path again. The locks of a rebuild's batch also show whether it has changed a table that is in use.
 """
 
 import re
@@ -14,6 +14,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.guard import ROLLED_BACK, BatchGuard
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry
+from calliope.domain.projections.sql.postgres import schema_beside
 
 _IS_COMMIT = re.compile(r"\s*(?:COMMIT|END)\b", re.IGNORECASE).match
 _IS_ROLLBACK = re.compile(r"\s*(?:ABORT|ROLLBACK)\b(?![^;]*\bTO\b)", re.IGNORECASE).match
@@ -24,6 +25,16 @@ _HAS_LOCK = select(literal_column("xmax::text = (txid_current() & 4294967295)::t
 )
 _IS_COMMITTED = text("SELECT txid_status(:id) = 'committed'")
 
+_CHANGED_TABLES = text(
+    "SELECT nspname, relname FROM pg_locks JOIN pg_class ON pg_class.oid = relation"
+    " JOIN pg_namespace ON pg_namespace.oid = relnamespace"
+    " WHERE pid = pg_backend_pid() AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND relkind IN ('r', 'p')"
+)
+
+_IN_USE = (
+    "a handler, a trigger or a function has changed the table {!r} that is in use, and not that of the rebuild. Name it"
+    " without a schema, and leave the search path as it is"
+)
 _BY_SQL = (
     "a handler must not roll back the transaction of its batch in SQL or through the driver. Use a savepoint:"
     " connection.begin_nested(). Then rebuild the view, which may have kept later writes of this event"
@@ -35,13 +46,22 @@ _IN_REBUILD = (
 
 
 class PostgresGuard(BatchGuard):
-    """`is_rebuild`: whether only the search path of this transaction leads to the right tables."""
+    """`beside` is the schema of a rebuild, or None. `tables` are the names of the view's tables."""
 
-    def __init__(self, connection: AsyncConnection, name: str, entry: Entry, *, is_rebuild: bool) -> None:
+    def __init__(
+        self, connection: AsyncConnection, name: str, entry: Entry, beside: str | None, tables: frozenset[str]
+    ) -> None:
         super().__init__(connection, name, entry)
-        self._is_rebuild = is_rebuild
-        self._by_sql = _IN_REBUILD if is_rebuild else _BY_SQL
+        self._beside, self._tables, self._is_rebuild = beside, tables, beside is not None
+        self._by_sql = _IN_REBUILD if self._is_rebuild else _BY_SQL
         self._awaits_begin = False  # whether SQLAlchemy has ended a transaction, and begun no other one yet
+
+    async def finish(self) -> None:
+        """Also refuse a batch of a rebuild that has changed a table of the view that is in use."""
+        await super().finish()
+        for schema, table in await self._connection.execute(_CHANGED_TABLES) if self._is_rebuild else ():
+            if table in self._tables and schema_beside(schema, self._name) == self._beside:
+                raise InvalidRequestError(_IN_USE.format(table))
 
     def _is_idle(self) -> bool:
         if self._connection.dialect.driver == "asyncpg":

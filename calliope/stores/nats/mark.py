@@ -139,6 +139,7 @@ class NatsMark:
         self._checked = (0, 0)
         self.noted_commits: int | None = None
         self.comparisons = 0
+        self._last_notes = 0, Place()  # a connection, and the end of the notes when it last wrote the note
         self._has_accepted_loss = self._has_warned = False
         self._losses: dict[str, CorruptJournalError] = {}
         self._due: asyncio.TimerHandle | None = None
@@ -236,8 +237,7 @@ class NatsMark:
         times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
         spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
         is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness)
-        # Unless both halves are long, one of them limits the number of events.
-        is_unusual = sum(spans) > USUAL_SECONDS and min(spans) <= UNNOTED_SECONDS
+        is_unusual = not is_old and (samples[0] is None or sum(spans) > USUAL_SECONDS)
         is_unusual = is_unusual and noted == await self._noted(self._subjects.mark)
         lacks_notes = lacks_commits = False
         with suppress(CorruptJournalError):  # readers of a damaged event report it
@@ -297,6 +297,13 @@ class NatsMark:
             self._has_warned = True
             _logger.error(_LOST_STATES, self._connection.address.shown, self._notes.stream)
 
+    async def _warn_of_fewer_notes(self, number: int) -> None:
+        """A restore ends no connection, and the next note would hide it from all later ones."""
+        (before, last), state = self._last_notes, (await self._notes.info()).state
+        self._last_notes = number, end_of(state)
+        if before == number and not await holds(self._notes, state, last):
+            _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, "its backup")
+
     def _write_soon(self) -> None:
         self._due = None
         self._thread.spawn(self.write())
@@ -310,6 +317,7 @@ class NatsMark:
             for log in self._logs:
                 await log.confirm()
                 places[log.stream] = end_of((await log.info()).state)
+            await self._warn_of_fewer_notes(number)
             for subject in (self._subjects.mark, self._subjects.witness):
                 if number == self._connection.number:
                     await self._connection.publish_unrepeated(subject, _encode(places))

@@ -1,5 +1,6 @@
 """Only the stream of events goes back, and an operator follows the remedy to its end, or half of the way."""
 
+import asyncio
 from contextlib import suppress
 from secrets import token_hex
 
@@ -335,19 +336,40 @@ async def test_the_lost_note_of_one_event_id_is_reported(running, name, url, mon
         assert caplog.text.count("stored again") == is_lost
 
 
-async def test_a_lost_note_is_found_behind_many_events_without_ids(running, name, url, monkeypatch, caplog):
+@pytest.mark.parametrize("story", ["short", "the first event is deleted", "long, and without a witness"])
+async def test_a_lost_note_is_found_behind_many_events_without_ids(running, name, url, monkeypatch, caplog, story):
     async with Journal.open(url) as journal:
         await buy(journal, "tea")
+    if "witness" in story:
+        await purge(running, name, "w")
     restore = await saved_streams(running.url, name, ["_notes"])
-    monkeypatch.setattr("calliope.stores.nats.mark.USUAL_SECONDS", 0)
-    monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 3_600)
+    monkeypatch.setattr("calliope.stores.nats.mark.USUAL_SECONDS", 3_600 if "deleted" in story else 0)
+    monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 0 if "long" in story else 3_600)
     async with Journal.open(url) as journal:
+        await journal.event_stream("brief", Bought).persist(Bought("salt"))
         for _ in range(3):
             await journal.event_stream("photos", Bought).persist(Bought(token_hex(200_000)))
         await journal.event_stream("order", Bought).persist(Bought("jam"), event_id="once")
+        if "deleted" in story:
+            await journal.delete_stream("brief")
     await restore()
     async with Journal.open(url):
         assert caplog.text.count("stored again") == 1
+
+
+async def test_a_running_writer_notices_lost_notes_before_its_next_mark_hides_that(running, name, url, caplog):
+    async with Journal.open(url) as journal:
+        await buy(journal, "tea")
+    restore = await saved_streams(running.url, name, ["_notes"])
+    async with Journal.open(url) as journal:
+        await journal.event_stream("order", Bought).persist(Bought("jam"), event_id="once")
+        await asyncio.wrap_future(
+            asyncio.run_coroutine_threadsafe(journal.store._mark.write(), journal.store._mark._thread.loop)
+        )
+        assert not caplog.text
+        await restore()
+        await buy(journal, "rice")
+    assert caplog.text.count("stored again") == 1
 
 
 async def test_a_removal_that_ends_after_its_notes_is_no_loss(url, monkeypatch, caplog):

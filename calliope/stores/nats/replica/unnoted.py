@@ -6,7 +6,9 @@ The note of a plain event's id is written before the event, and a commit before 
 from collections import deque
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 
+from calliope.errors import CorruptRecordError
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.message import MessageRows
@@ -33,6 +35,12 @@ class UnnotedEvents:
 
     async def losses(self, first: int, last: int, is_complete: bool) -> tuple[bool, bool]:  # noqa: FBT001
         """Return whether a range of messages shows lost notes, and whether it shows lost commits."""
+        try:
+            return await self.events.despite_removals(partial(self._losses, first, last, is_complete=is_complete))
+        except CorruptRecordError:  # without its note, a removed event looks damaged
+            return self.events.has_removals, False
+
+    async def _losses(self, first: int, last: int, *, is_complete: bool) -> tuple[bool, bool]:
         ids, streams, size = deque[tuple[int, str]](maxlen=CHECKED_IDS), deque[str](maxlen=CHECKED_IDS), 0
         async with aclosing(self.events.between(self.subjects.events, first, last)) as messages:
             async for raw in messages:

@@ -367,7 +367,8 @@ class Journal:
             TypeError, ValueError: the id or the type is invalid.
         """
         reader = None if self._open_archive is None else self._reader
-        return EventStream(self._store, stream_id, self._codecs.plain(event_type), self._clock, reader, self._joint)
+        codec = self._codecs.plain(event_type)
+        return EventStream(self._store, stream_id, codec, self._clock, reader, self._joint, self._reader)
 
     def replicated_event_stream(
         self, stream_id: str, event_type: TypeForm[E], *, replica_id: str, follows: Follows | None = None

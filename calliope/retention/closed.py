@@ -13,7 +13,6 @@ from hashlib import blake2b
 from calliope.limits import RESERVED
 from calliope.retention.archive import Archive
 from calliope.retention.ledger import Ledger
-from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import EventStore, StoredSnapshot
@@ -26,12 +25,12 @@ _TYPE = StoredType("calliope.closed", 1)
 _IDS_AT_ONCE = 1_024
 
 
-async def is_closed(reader: WholeReader, stream_id: str) -> bool:
+async def is_closed(store: EventStore, archive: Archive | None, stream_id: str) -> bool:
     """Return whether the id of a stream without events is closed. A damaged snapshot counts as closed."""
-    found = await reader.load_snapshot(_id_of(stream_id), through=0)
+    found = await store.load_snapshot(_id_of(stream_id), through=0)
     if found is not None:
         return found.payload != encode_plain(False)
-    return reader.archive is not None and await version_of(reader.archive.store, stream_id) > 0
+    return archive is not None and await version_of(archive.store, stream_id) > 0
 
 
 async def set_closed(store: EventStore, stream_id: str, timestamp: int, *, closed: bool) -> None:

@@ -4,18 +4,27 @@ An event is first stored in the archive, then included in the ledger, then remov
 order, so it misses no event that moves meanwhile.
 """
 
+import logging
 from dataclasses import replace
 
 from calliope.errors import EventsRemovedError
 from calliope.retention.archive import Archive
+from calliope.retention.closed import is_closed
 from calliope.retention.ledger import Gap, Ledger, ledger_of
 from calliope.retention.removal_count import RemovalCount
 from calliope.retention.replicated.mover import LogMover
-from calliope.retention.stream_ends import last_removed
+from calliope.retention.stream_ends import last_removed, version_of
 from calliope.stores.protocol import EventStore, Page, StoredSnapshot, before_last_seen
 from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.record import Selection, StreamKind
 from calliope.stores.run import RecordRun
+
+_CLOSED = (
+    "a query of one stream in journal %s may lack events, because that stream was archived as a whole, or deleted and"
+    " closed. To read archived ones, use journal.records(prefix=…) with archive=. To do without, pass skip_removed=True"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class WholeReader(ReadOnlyStore):
@@ -38,6 +47,7 @@ class WholeReader(ReadOnlyStore):
         self.removals = RemovalCount(store)
         self.removed_types = frozenset[str]()
         self._ledger = Ledger(store.journal_id)
+        self._has_warned = False
 
     @property
     def archive_id(self) -> str:
@@ -55,6 +65,18 @@ class WholeReader(ReadOnlyStore):
 
     def _unreadable(self, gaps: list[Gap]) -> list[Gap]:
         return [gap for gap in gaps if self.archive is None or gap.archive_id != self.archive.id]
+
+    async def is_closed(self, stream_id: str) -> bool:
+        """Return whether the id of a stream without events is closed; see `closed.py`."""
+        return await is_closed(self._events, self.archive, stream_id)
+
+    async def warn_if_closed(self, stream_id: str, *, had_events: bool, is_replaced: bool) -> None:
+        """See `ClosedStreams`; log only once. A journal that has removed nothing needs no read for a new stream."""
+        if self._has_warned or not (had_events or await self.removals.current()):
+            return
+        if await self.is_closed(stream_id) and (is_replaced or not await version_of(self._events, stream_id)):
+            self._has_warned = True
+            _logger.warning(_CLOSED, self.journal_id)
 
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """See `EventStore`."""

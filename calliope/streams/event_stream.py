@@ -23,6 +23,7 @@ from calliope.streams.many_writes import PreparedWrite
 from calliope.streams.persisting import append_request, checked_tags
 from calliope.streams.reading import (
     PAGE_RECORDS_MIN,
+    ClosedStreams,
     Codec,
     check_not_replicated,
     event_decoder,
@@ -53,9 +54,11 @@ class EventStream(Generic[E]):
         clock: MicrosecondClock,
         reader: EventStore | None = None,
         joint: JointWriter | None = None,
+        closed: ClosedStreams | None = None,
     ) -> None:
         self.stream_id = checked_text("stream_id", stream_id, STREAM_ID_BYTES_MAX)
         self._store = store
+        self._closed = closed
         self._reader = store if reader is None else reader
         self._joint = joint
         self._codec = codec
@@ -200,7 +203,9 @@ class EventStream(Generic[E]):
         The source raises `UnreadableEventError` for an event that the code cannot read, and `CorruptRecordError` for
         a damaged one. It yields all events before that one first.
         """
-        return stored_source(self._reader, self._selection(skip_removed=skip_removed), after, until, self._events)
+        return stored_source(
+            self._reader, self._selection(skip_removed=skip_removed), after, until, self._events, self._closed
+        )
 
     def live_query(self, after: int = 0, *, skip_removed: bool = False) -> Source[E]:
         """Yield the stored events, then new ones as they are committed, forever.
@@ -209,17 +214,19 @@ class EventStream(Generic[E]):
             after: start after this sequence number.
             skip_removed: start at the first event that is left, instead of raising `EventsRemovedError`.
         """
-        return live_source(self._reader, self._selection(skip_removed=skip_removed), after, self._events)
+        return live_source(self._reader, self._selection(skip_removed=skip_removed), after, self._events, self._closed)
 
     def records(
         self, after: int = 0, until: int | None = None, *, skip_removed: bool = False
     ) -> Source[RecordedEvent[E]]:
         """Yield the events of `query`, each with its position, id, time, tags and metadata."""
-        return stored_source(self._reader, self._selection(skip_removed=skip_removed), after, until, self._records)
+        return stored_source(
+            self._reader, self._selection(skip_removed=skip_removed), after, until, self._records, self._closed
+        )
 
     def live_records(self, after: int = 0, *, skip_removed: bool = False) -> Source[RecordedEvent[E]]:
         """Yield the events of `live_query`, each with its position, id, time, tags and metadata."""
-        return live_source(self._reader, self._selection(skip_removed=skip_removed), after, self._records)
+        return live_source(self._reader, self._selection(skip_removed=skip_removed), after, self._records, self._closed)
 
     async def restore(self, state_type: TypeForm[S], *, evolve_version: int = 1) -> Restored[S, E]:
         """Return the newest usable snapshot of this stream together with the events that follow it.

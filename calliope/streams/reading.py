@@ -27,7 +27,6 @@ from calliope.limits import POSITION_MAX, RESERVED, checked_number
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import key_ids_in
 from calliope.stores.protocol import EventStore, Page, StreamSummary
-from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.stores.run import RecordRun, Run
 
@@ -42,6 +41,14 @@ PAGE_RECORDS_MAX = 2_048
 
 DECODERS_REMEMBERED_MAX = 256
 """The number of cached decoders. Handles on streams of one type share a decoder, so a handle uses little memory."""
+
+
+class ClosedStreams(Protocol):
+    """Knows which streams have left a journal as a whole."""
+
+    async def warn_if_closed(self, stream_id: str, *, had_events: bool, is_replaced: bool) -> None:
+        """Log that a reader may lack events. It has found none, or those of a new stream."""
+        ...
 
 
 class Codec(Protocol[E]):
@@ -83,9 +90,13 @@ class Reading:
         store: the store to read.
         selection: the records to read; if it has a stream id, only those of that stream.
         after: start after this sequence number (one stream) or position (journal).
+        closed: is asked when the stream has no further events.
     """
 
-    def __init__(self, store: EventStore, selection: Selection, after: int) -> None:
+    def __init__(
+        self, store: EventStore, selection: Selection, after: int, closed: ClosedStreams | None = None
+    ) -> None:
+        self._closed = None if selection.skip_removed else closed
         self.store = store
         self.selection = selection
         self.after = after
@@ -98,6 +109,8 @@ class Reading:
         """Read the next page and move past it."""
         if self.selection.stream_id is not None:
             page = await self._page_of(self.selection.stream_id, limit)
+            if not page.run:
+                await self._warn_if_closed(is_replaced=False)
             if is_live and self.after and not page.run and self._may_be_replicated():
                 await self._find_last_position(self.selection.stream_id, page)
             if self._may_be_replicated():
@@ -150,6 +163,7 @@ class Reading:
         behind = self.after, self._last_position
         self.after, self._last_position = before  # so that an error below skips nothing
         if await self._was_replaced():  # asked after the page was read, so a deletion in between is noticed too
+            await self._warn_if_closed(is_replaced=True)
             self.after = self._last_position = 0
             return await self.next_page(limit)
         self.after, self._last_position = behind
@@ -169,13 +183,17 @@ class Reading:
                     removed = error.through
                 else:
                     return bool(first.run) and first.run.last_position > self._last_position
-            # No event with a known number is left, so ask whether a removed one is new. Only the store knows exactly.
-            store = self.store.wrapped if isinstance(self.store, ReadOnlyStore) else self.store
-            try:
-                await store.read_all(Selection(stream_id=stream_id, kind="plain"), after=self._last_position, limit=1)
-            except EventsRemovedError as error:
-                return error.through <= self.after
+            try:  # no event with a known number is left, so ask whether a removed one may be new
+                selection = Selection(stream_id=stream_id, kind="plain")
+                await self.store.read_all(selection, after=self._last_position, limit=1)
+            except EventsRemovedError:
+                return True
         return False
+
+    async def _warn_if_closed(self, *, is_replaced: bool) -> None:
+        stream_id = self.selection.stream_id
+        if self._closed is not None and stream_id is not None and not stream_id.startswith(RESERVED):
+            await self._closed.warn_if_closed(stream_id, had_events=bool(self._last_position), is_replaced=is_replaced)
 
     def _may_be_replicated(self) -> bool:
         return self.selection.kind == "plain" and self.selection.stream_id is not None and not self._last_position
@@ -356,7 +374,12 @@ class Undelivered(Generic[T]):
 
 
 def stored_source(
-    store: EventStore, selection: Selection, after: int, until: int | None, decoder: RecordDecoder[T]
+    store: EventStore,
+    selection: Selection,
+    after: int,
+    until: int | None,
+    decoder: RecordDecoder[T],
+    closed: ClosedStreams | None = None,
 ) -> Source[T]:
     """Return a source of the records that are stored when it runs.
 
@@ -366,17 +389,19 @@ def stored_source(
     checked_number("after", after)
     if until is not None:
         checked_number("until", until)
-    return Source.from_inlet(lambda: StoredInlet(Reading(store, selection, after), decoder, until))
+    return Source.from_inlet(lambda: StoredInlet(Reading(store, selection, after, closed), decoder, until))
 
 
-def live_source(store: EventStore, selection: Selection, after: int, decoder: RecordDecoder[T]) -> Source[T]:
+def live_source(
+    store: EventStore, selection: Selection, after: int, decoder: RecordDecoder[T], closed: ClosedStreams | None = None
+) -> Source[T]:
     """Return a source of the stored records, followed by new ones.
 
     Raises:
         TypeError, ValueError: `after` is not a valid position.
     """
     checked_number("after", after)
-    return Source.from_inlet(lambda: LiveInlet(Reading(store, selection, after), decoder))
+    return Source.from_inlet(lambda: LiveInlet(Reading(store, selection, after, closed), decoder))
 
 
 class StoredInlet(Generic[T]):

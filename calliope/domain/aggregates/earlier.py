@@ -17,7 +17,6 @@ from calliope.errors import AggregateClosedError, EventsRemovedError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import POSITION_MAX, TIMESTAMP_MAX
-from calliope.retention.closed import is_closed
 from calliope.retention.ledger import LEDGER_ID, ledger_in
 from calliope.retention.stream_ends import last_record, version_of
 from calliope.stores.record import Selection, StoredRecord
@@ -126,7 +125,7 @@ class EarlierStates(Generic[State, Event]):
         if not moment.position:
             return
         await reader.read_stream(stream_id, after=0, limit=1, kind="plain")  # raises if its first events are gone
-        if not await version_of(reader, stream_id) and await is_closed(reader, stream_id):
+        if not await version_of(reader, stream_id) and await reader.is_closed(stream_id):
             raise AggregateClosedError(stream_id)
         changed = await last_record(self.journal.store, LEDGER_ID)
         ledger = ledger_in(changed, self.journal.store)

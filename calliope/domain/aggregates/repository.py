@@ -35,7 +35,6 @@ from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_number, checked_text
-from calliope.retention.closed import is_closed
 from calliope.runtime.background_tasks import owned
 from calliope.runtime.instants import microseconds_of
 from calliope.runtime.setbacks import Setbacks
@@ -426,7 +425,7 @@ class Repository(Generic[State, Command, Event]):
                 stream,
                 lambda: journal.event_stream(stream_id, UntypedEvent),
                 journal.reader.removals,
-                lambda: is_closed(journal.reader, stream_id),
+                lambda: journal.reader.is_closed(stream_id),
             )
         return ReplicatedAggregate(
             self.decider,

@@ -26,7 +26,6 @@ from calliope.domain.reacting.leader_election import Turn, TurnLostError
 from calliope.errors import ExpectedVersionError, StreamKindError
 from calliope.journal import Journal
 from calliope.personal.payloads import key_ids_in
-from calliope.retention.closed import is_closed
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import version_of
 from calliope.runtime.submitting import outcomes_of
@@ -149,7 +148,7 @@ class Storing:
                 " discard the row if its stream has lost events in that way; otherwise retry it"
             )
         is_empty = self._removals and await journal.store.stream(row.stream_id) is None
-        if is_empty and await is_closed(journal.reader, row.stream_id):
+        if is_empty and await journal.reader.is_closed(row.stream_id):
             raise OutboxError("the stream is closed. Call `reopen_stream` and retry the row, or save and discard it")
         await _check_keys(journal, events)
         return events

@@ -8,7 +8,6 @@ import pytest
 
 from calliope import EventsRemovedError, Journal, UntypedEvent
 from calliope.domain import AtLeastOnce, JournalOffsets, ParkedEvents, Projection, ProjectionParkedError
-from calliope.retention.closed import is_closed
 from calliope.testing.everything import everything
 from calliope.testing.removal_contract import LEFT
 
@@ -65,7 +64,7 @@ async def check_continues(url: str, archive: str) -> None:
     async with Journal.open(url) as bare:
         with pytest.raises(EventsRemovedError):
             await bare.records(event_type=UntypedEvent).run_collect()
-        assert await is_closed(bare.reader, "old")
+        assert await bare.reader.is_closed("old")
     async with Journal.open(url, archive=archive) as journal:
         await buy(journal, "tea", "rice")  # the first is a repeated request
         assert await mails(journal) == ["rice"]

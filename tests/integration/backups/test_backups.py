@@ -9,7 +9,6 @@ import pytest
 
 from calliope import ArchiveError, CorruptJournalError, Journal, JournalFormatError, UntypedEvent
 from calliope.copying import CopyError, CopyRefusedError, back_up, backup, copy_journal, restore, walking
-from calliope.retention.closed import is_closed
 from calliope.stores.nats import restorer
 from calliope.testing.everything import everything
 from calliope.testing.removal_contract import LEFT
@@ -292,6 +291,6 @@ async def test_the_stored_sample_is_restored(sample, tmp_path):
         records = await journal.records(types="Counted", event_type=UntypedEvent).run_collect()
     assert [(record.position, record.stream_id) for record in records] == list(enumerate("ababacc", 1))
     async with Journal.open(tmp_path / "j.db") as journal:
-        assert [await is_closed(journal.reader, stream_id) for stream_id in "bd"] == [True, False]
+        assert [await journal.reader.is_closed(stream_id) for stream_id in "bd"] == [True, False]
         reply = await journal.event_stream("a", UntypedEvent).persist(UntypedEvent("Counted", {"n": 7}))
         assert reply.sequence_number == 4

@@ -12,7 +12,7 @@ except ModuleNotFoundError as error:
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.batch.guard import BatchGuard, needs_watch
+from calliope.domain.projections.sql.batch.guard import BatchGuard, may_end_transaction
 from calliope.domain.projections.sql.batch.together import PlainText, Writes, can_send_together, send_together
 from calliope.domain.projections.sql.batch.values import COMMON, QueuedValues
 from calliope.domain.projections.sql.orm import mapped
@@ -66,7 +66,7 @@ class SqlTransaction:
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
-        self._needs_watch = False  # then the queue is sent when the handler returns
+        self._may_end = False  # whether the queue may end the transaction; it is then sent when the handler returns
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
         self._dropped_after: Executable | None = None
@@ -91,8 +91,8 @@ class SqlTransaction:
             last[1].append(values)
         else:
             self._queue.append((executable, [values]))
-            if isinstance(executable, TextClause) and needs_watch(executable.text):
-                self._needs_watch = True
+            if isinstance(executable, TextClause) and may_end_transaction(executable.text):
+                self._may_end = True
 
     async def execute(self, statement: str | Executable, /, **values: Any) -> CursorResult[Any]:
         """Send all queued statements, then this one, and return its result."""
@@ -146,7 +146,7 @@ class SqlTransaction:
         if self._guard is not None:
             await self._guard.watch()
         self._values.check()
-        queue, earlier, self._earlier, self._needs_watch = self._queue.copy(), self._earlier, 0, False
+        queue, earlier, self._earlier, self._may_end = self._queue.copy(), self._earlier, 0, False
         self._queue.clear()
         for index, step in enumerate(queue):
             try:
@@ -170,15 +170,15 @@ class SqlTransaction:
         await self._connection.execute(statement, rows[0] if len(rows) == 1 else rows)
 
     def _after_handler(self) -> Awaitable[None] | None:
-        if self._needs_watch:
-            return self._finish_watched()
+        if self._may_end:
+            return self._finish_early()
         self._earlier = len(self._queue)
         self._handled += 1
         if self._guard is not None:
             self._guard.has_earlier_events = True
         return None if self._objects is None else self._finish()
 
-    async def _finish_watched(self) -> None:
+    async def _finish_early(self) -> None:
         await self.flush()
         if (rest := self._after_handler()) is not None:
             await rest
@@ -190,7 +190,10 @@ class SqlTransaction:
 
     async def _end(self) -> None:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""
-        self._guard = None  # no handler can catch an error of these writes
+        guard, self._guard = self._guard, None  # no handler can catch an error of these writes
+        if guard is not None:
+            first = self._queue[0][0] if self._queue and isinstance(self._queue[0], tuple) else None
+            await guard.begin(first.text if isinstance(first, TextClause) else "")
         if self._earlier_failure is not None:
             raise InvalidRequestError(_LOST_WRITES) from self._earlier_failure
         # An event that fails is tried alone in the end, and its error must name the statement and the values.

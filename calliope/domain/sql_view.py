@@ -348,7 +348,6 @@ class SqlView:
                 try:
                     with holding_connection():
                         yield batch
-                    await guard.begin()
                     await rows._end()  # noqa: SLF001 - not for handlers
                 finally:
                     _in_batch.pop(task, None)

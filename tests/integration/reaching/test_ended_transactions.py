@@ -1,5 +1,6 @@
 """The transaction of a batch ends early: a handler commits or rolls back, or SQLite does."""
 
+import asyncio
 import sqlite3
 from contextlib import AsyncExitStack, closing, nullcontext, suppress
 
@@ -12,7 +13,6 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError, SqlView
-from calliope.domain.projections.sql.batch import guard
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import Place
 from tests.integration.reaching.test_costs import INSERT, SOLD, UPDATE, insert, order, sales
@@ -36,7 +36,6 @@ async def journal():
 
 @pytest.fixture(params=[*SQLITE, *DRIVERS])
 async def view(request, tmp_path):
-    guard.warn_once.cache_clear()
     options = {"isolation_level": "AUTOCOMMIT"} if request.param == "autocommit" else {}
     database = engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **options)
     if request.param == "path":
@@ -246,8 +245,8 @@ async def test_a_caught_rollback_loses_no_table_of_an_earlier_event(journal, vie
 @pytest.mark.parametrize("view", ["path", "engine"], indirect=True)
 async def test_a_rollback_on_the_connection_of_the_driver_is_noticed(journal, view):
     async def add(record, rows):
+        await rows.execute(INSERT, n=1)
         driver = await driver_of(rows)
-        await driver.execute(INSERT, {"n": 1})
         with suppress(sqlite3.IntegrityError):
             await driver.execute(CONFLICT)
         await driver.execute(INSERT, {"n": 2})
@@ -299,7 +298,9 @@ async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_p
             await sales(journal, view, add).catch_up()
 
 
-@pytest.mark.parametrize("view", ["engine", "autocommit"], indirect=True)
+@pytest.mark.parametrize(
+    ("view", "has_connection"), [("engine", False), ("engine", True), ("autocommit", False)], indirect=["view"]
+)
 @pytest.mark.parametrize(
     "statement",
     [
@@ -308,7 +309,6 @@ async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_p
         "PRAGMA table_info(sold)",
     ],
 )
-@pytest.mark.parametrize("has_connection", [False, True])
 async def test_a_handler_can_write_on_a_second_connection_before_its_batch(journal, view, statement, has_connection):
     async def add(record, rows):
         await (await rows.connection() if has_connection else rows).execute(text(statement))
@@ -408,7 +408,7 @@ async def test_a_write_through_the_driver_is_part_of_the_batch(journal, view, re
         driver = await driver_of(rows)
         if reads:
             await rows.execute("SELECT * FROM sold")
-        await driver.execute("WITH one AS (SELECT ?) INSERT INTO sold (n) SELECT * FROM one", [record.data.number])
+        await driver.execute(INSERT, {"n": record.data.number})
         if record.data.number == 2:
             raise ValueError("no such order")
 
@@ -596,4 +596,66 @@ async def test_a_rebuild_refuses_a_handler_that_names_the_schema_of_its_own_tabl
     await sales(journal, view, insert).catch_up()
     with pytest.raises(ProjectionParkedError, match="without a schema") if table == "sold" else nullcontext():
         await sales(journal, view, add).rebuild()
+    assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("how", ["commits", "defers", "reads"])
+async def test_a_rebuild_notices_other_ways_to_a_table_in_use(journal, view, how, caplog):
+    async def add(record, rows):
+        await rows.execute(statements[how], n=record.data.number)
+        if how == "commits":
+            await (await rows.connection()).commit()
+
+    async with view._writing.begin() as connection:
+        schema = await connection.scalar(text("SELECT current_schema()"))
+        body = f"BEGIN INSERT INTO {schema}.sold VALUES (NEW.n); RETURN NULL; END"
+        for statement in (
+            "TABLE audit (n INTEGER)",
+            f"FUNCTION copy() RETURNS trigger LANGUAGE plpgsql AS '{body}'",
+            "CONSTRAINT TRIGGER copy AFTER INSERT ON audit INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION copy()",
+        ):
+            await connection.execute(text(f"CREATE {statement}"))
+    statements = {
+        "commits": f"INSERT INTO {schema}.sold VALUES (:n)",
+        "defers": "INSERT INTO audit VALUES (:n)",
+        "reads": f"INSERT INTO sold SELECT * FROM {schema}.sold WHERE n = :n",
+    }
+    await order(journal, [1, 2])
+    await sales(journal, view, insert).catch_up()
+    for _ in range(2):
+        with nullcontext() if how == "reads" else pytest.raises(ProjectionParkedError, match="without a schema"):
+            await sales(journal, view, add).rebuild()
+    assert (await numbers(view), caplog.text.count("has read or altered")) == ([1, 2], 2 if how == "reads" else 0)
+
+
+@in_sqlite
+@pytest.mark.parametrize("first", ["SELECT 1", "DELETE FROM once"])
+@pytest.mark.parametrize("has_connection", [False, True])
+async def test_statements_of_several_tasks_are_part_of_the_batch(journal, view, first, has_connection):
+    async def add(record, rows):
+        run = (await rows.connection() if has_connection else rows).execute
+        await asyncio.gather(run(text(first)), run(text(f"INSERT INTO sold (n) VALUES ({record.data.number})")))
+        if record.data.number == 3:
+            raise ValueError("no such order")
+
+    await order(journal, [1, 2, 3])
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("view", ["engine"], indirect=True)
+async def test_a_streamed_result_and_a_queued_pragma_leave_the_file_to_others(journal, view):
+    async def add(record, rows):
+        if record.data.number == 1:
+            async with (await rows.connection()).stream(text("SELECT * FROM sold")) as result:
+                await result.all()
+        with closing(sqlite3.connect(view._file(), timeout=0)) as other, other:
+            other.execute("INSERT INTO once VALUES (?)", [record.data.number])
+        rows.write("PRAGMA foreign_keys = ON")
+        insert(record, rows)
+
+    await order(journal, [1, 2])
+    await sales(journal, view, add).catch_up()
     assert await numbers(view) == [1, 2]

@@ -378,8 +378,6 @@ async def test_a_live_query_fails_when_its_stream_begins_as_a_replicated_one(jou
 async def test_a_new_stream_in_a_file_is_read_without_asking_for_its_kind(tmp_path, monkeypatch: pytest.MonkeyPatch):
     async with Journal.open(tmp_path / "journal.db") as journal:
         events = journal.event_stream("new", OrderEvent)
-        monkeypatch.setattr("calliope.retention.removal_count.LOOK_SECONDS", 3_600)
-        await journal.reader.removals.current()  # all streams share this read
         with monkeypatch.context() as patch:
             patch.delattr(SqliteReader, "stream")
             assert await events.query().run_collect() == []

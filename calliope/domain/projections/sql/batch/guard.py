@@ -4,6 +4,7 @@ A handler can commit or roll back. The batch then ends with its event, and is re
 This class sees what a handler does through SQLAlchemy. Those for SQLite and PostgreSQL also see SQL and the driver.
 """
 
+import asyncio
 import logging
 import re
 from collections.abc import Callable
@@ -13,6 +14,7 @@ from typing import Any, Self
 from sqlalchemy import Connection, event
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
+from sqlalchemy.util import await_only
 
 from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.projections.sql.offsets import Entry, entry_of
@@ -20,17 +22,15 @@ from calliope.domain.projections.sql.offsets import Entry, entry_of
 COMMENTS = r"(?:\s|--[^\n]*|/\*.*?\*/)*+"
 """A pattern for what can stand before a statement."""
 
-_CONTROLS = re.compile(
-    rf"(?:^|;){COMMENTS}(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK|SET|RESET|PRAGMA|ATTACH|DETACH|VACUUM)\b|search_path",
-    re.IGNORECASE | re.DOTALL,
-).search
+_ENDS = re.compile(rf"(?:^|;){COMMENTS}(?:COMMIT|END|ABORT|ROLLBACK)\b", re.IGNORECASE | re.DOTALL).search
 
 ROLLED_BACK = (
     "a handler has rolled back the changes of earlier events in its batch. Use a savepoint: connection.begin_nested()"
 )
 _COMMITTED = (
     "a handler of projection %r has committed the transaction of its batch. After an error or a kill, or with a second"
-    " worker, events can then count twice or get lost. Remove the commit, and rebuild the view"
+    " worker, events can then count twice or get lost. Remove the commit, and rebuild the view. SQLite's driver"
+    " commits a first savepoint or WITH statement by itself: send these through SQLAlchemy"
 )
 _UNDONE = (
     "a handler of projection %r has called rollback(). That takes back all changes of its event, also those that a"
@@ -53,6 +53,8 @@ class BatchGuard:
         self._is_active = True  # false for the statements after the last handler
         self._is_watching = self._has_ended = self._had_rollback = self.has_earlier_events = False
         self._refusal = ""
+        self._turn = asyncio.Lock()
+        self._worker: object = None  # the task that has the turn
 
     async def __aenter__(self) -> Self:
         self._driver = (await self._connection.get_raw_connection()).driver_connection
@@ -68,8 +70,8 @@ class BatchGuard:
     async def lock(self) -> None:
         """Keep other writers out, if reading an entry with a lock does not do that."""
 
-    async def begin(self) -> None:
-        """Call this after the last handler, before the rest of the batch is written."""
+    async def begin(self, sql: str) -> None:
+        """Call this after the last handler, with the first queued statement if that is a text."""
 
     async def lend(self) -> None:
         """Call this after `watch` if a handler gets the connection itself, and with it the driver."""
@@ -95,12 +97,16 @@ class BatchGuard:
         if self._refusal:
             raise InvalidRequestError(self._refusal)
         if self._had_rollback:  # only now, because a handler that raises after its rollback loses nothing
-            warn_once(_UNDONE, self._name)
+            self._warn(_UNDONE)
         if not self._was_always_locked():
             await self.lock()
             now, before = await entry_of(self._connection, self._name, locked=True), self._entry
             if (now.position, now.lineage) != (before.position, before.lineage):
                 raise OffsetMovedError(self._name, before.position, now.position)
+
+    def _warn(self, message: str) -> None:
+        """Log once for a view, and again for each rebuild."""
+        _warn_once(message, self._name, self._entry.build)
 
     def _has_just_ended(self) -> bool:
         """Ask the driver, without a statement."""
@@ -123,12 +129,15 @@ class BatchGuard:
 
     def _unwatched(self, step: Callable[..., None], *arguments: object) -> None:
         """Run a step that may send statements of its own, unless the last handler has returned."""
-        if self._is_active:
-            self._is_active = False
-            try:
-                step(*arguments)
-            finally:
-                self._is_active = True
+        if not self._is_active or self._worker is (task := asyncio.current_task()):
+            return
+        await_only(self._turn.acquire())  # a handler may use the connection in several tasks
+        self._worker = task
+        try:
+            step(*arguments)
+        finally:
+            self._worker = None
+            self._turn.release()
 
     def _committing(self, connection: Connection) -> None:
         if self._refusal:  # the batch will be repeated, so nothing of it may stay
@@ -139,7 +148,7 @@ class BatchGuard:
 
     def _note_commit(self) -> None:
         self._has_ended, self.has_earlier_events = True, False
-        warn_once(_COMMITTED, self._name)
+        self._warn(_COMMITTED)
 
     def _before_rollback(self, _: Connection) -> None:
         self._has_ended = self._had_rollback = True
@@ -148,12 +157,11 @@ class BatchGuard:
 
 
 @lru_cache(256)
-def needs_watch(sql: str) -> bool:
-    """Return whether SQL may end a transaction, change the search path, or depend on being outside a transaction."""
-    return _CONTROLS(sql) is not None
+def may_end_transaction(sql: str) -> bool:
+    """Return whether SQL seems to commit or to roll back."""
+    return _ENDS(sql) is not None
 
 
 @lru_cache(1_024)
-def warn_once(message: str, name: str) -> None:
-    """Log a warning about a projection."""
+def _warn_once(message: str, name: str, _build: str) -> None:
     _logger.warning(message, name)

@@ -9,12 +9,15 @@ import re
 from contextlib import suppress
 
 from sqlalchemy import Boolean, Connection, bindparam, literal_column, select, text
-from sqlalchemy.exc import InvalidRequestError, SQLAlchemyError
+from sqlalchemy.exc import DBAPIError, InvalidRequestError, SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.guard import ROLLED_BACK, BatchGuard
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry
 from calliope.domain.projections.sql.postgres import schema_beside
+from calliope.stores.postgres.client.outages import sqlstate_of
+
+_IN_FAILED_TRANSACTION = "25P02"
 
 _IS_COMMIT = re.compile(r"\s*(?:COMMIT|END)\b", re.IGNORECASE).match
 _IS_ROLLBACK = re.compile(r"\s*(?:ABORT|ROLLBACK)\b(?![^;]*\bTO\b)", re.IGNORECASE).match
@@ -25,15 +28,25 @@ _HAS_LOCK = select(literal_column("xmax::text = (txid_current() & 4294967295)::t
 )
 _IS_COMMITTED = text("SELECT txid_status(:id) = 'committed'")
 
-_CHANGED_TABLES = text(
-    "SELECT nspname, relname FROM pg_locks JOIN pg_class ON pg_class.oid = relation"
-    " JOIN pg_namespace ON pg_namespace.oid = relnamespace"
-    " WHERE pid = pg_backend_pid() AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND relkind IN ('r', 'p')"
+_MAY_SEE_LOCKS = text(
+    "SELECT has_table_privilege('pg_locks', 'SELECT') AND has_function_privilege('pg_lock_status()', 'EXECUTE')"
+)
+_LOCKED_TABLES = text(
+    "SELECT nspname, relname, mode = 'RowExclusiveLock' FROM pg_locks JOIN pg_class ON pg_class.oid = relation"
+    " JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p')"
 )
 
 _IN_USE = (
     "a handler, a trigger or a function has changed the table {!r} that is in use, and not that of the rebuild. Name it"
     " without a schema, and leave the search path as it is"
+)
+_READS_IN_USE = (
+    "the rebuild of projection %r has read or altered a table that is in use, in place of its own. Unless that is"
+    " intended, name the table without a schema in handlers, triggers and functions, and rebuild again"
+)
+_UNCHECKED = (
+    "the rebuild of projection %r cannot check that its handlers leave the tables in use alone, because its role may"
+    " not read pg_locks. Grant that, or make sure that they name the view's tables without a schema"
 )
 _BY_SQL = (
     "a handler must not roll back the transaction of its batch in SQL or through the driver. Use a savepoint:"
@@ -56,12 +69,10 @@ class PostgresGuard(BatchGuard):
         self._by_sql = _IN_REBUILD if self._is_rebuild else _BY_SQL
         self._awaits_begin = False  # whether SQLAlchemy has ended a transaction, and begun no other one yet
 
-    async def finish(self) -> None:
-        """Also refuse a batch of a rebuild that has changed a table of the view that is in use."""
-        await super().finish()
-        for schema, table in await self._connection.execute(_CHANGED_TABLES) if self._is_rebuild else ():
-            if table in self._tables and schema_beside(schema, self._name) == self._beside:
-                raise InvalidRequestError(_IN_USE.format(table))
+    async def begin(self, sql: str) -> None:
+        """Watch every batch of a rebuild, because a queued statement can reach the tables in use too."""
+        if self._is_rebuild:
+            await self.watch()
 
     def _is_idle(self) -> bool:
         if self._connection.dialect.driver == "asyncpg":
@@ -78,6 +89,7 @@ class PostgresGuard(BatchGuard):
     def _check(self, connection: Connection) -> None:
         if self._has_changed_unseen() or not (self._has_ended or self._has_lock(connection)):
             self._settle(connection)
+        self._check_tables(connection)
 
     def _before_statement(self, connection: Connection, statement: str) -> None:
         if self._has_changed_unseen():
@@ -95,12 +107,35 @@ class PostgresGuard(BatchGuard):
                 is_whole = self._has_lock(connection)
             if not is_whole:
                 self._refusal = self._refusal or ROLLED_BACK
+        try:
+            self._check_tables(connection)
+        except DBAPIError as error:
+            if sqlstate_of(error) != _IN_FAILED_TRANSACTION:  # whose commit stores nothing
+                raise
         self._awaits_begin = True
         super()._committing(connection)
 
     def _before_rollback(self, connection: Connection) -> None:
         self._awaits_begin = True
         super()._before_rollback(connection)
+
+    def _check_tables(self, connection: Connection) -> None:
+        """Refuse a transaction of a rebuild that has changed rows which are in use."""
+        if not self._is_rebuild or self._refusal:
+            return
+        if not connection.scalar(_MAY_SEE_LOCKS):
+            self._warn(_UNCHECKED)
+            return
+        connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # so deferred triggers run before the check
+        locked = [
+            (table, is_changed)
+            for schema, table, is_changed in connection.execute(_LOCKED_TABLES)
+            if table in self._tables and schema_beside(schema, self._name) == self._beside
+        ]
+        if changed := [table for table, is_changed in locked if is_changed]:
+            self._refusal = _IN_USE.format(changed[0])
+        elif locked:
+            self._warn(_READS_IN_USE)
 
     def _has_lock(self, connection: Connection) -> bool:
         return bool(connection.scalar(_HAS_LOCK, {"name": self._name}))

@@ -2,7 +2,7 @@
 
 A user's engine may begin a transaction only at an `INSERT`, or never. So the guard begins it. Statements that only read
 or set a `PRAGMA` stay outside it until the first write, as they would with the engine alone. The guard sees no use of
-the driver, so while a handler has the connection, it keeps a transaction without locks open between such statements.
+the driver. If that would begin no transaction, the guard begins one before a handler gets the connection.
 
 SQLite rolls back by itself at some errors, which a handler may catch, and then goes on without the earlier changes. So
 the guard writes a random *mark* to a database in the connection's memory. A commit keeps the mark, and a rollback takes
@@ -14,7 +14,7 @@ from contextlib import suppress
 from secrets import randbits
 
 import anyio
-from sqlalchemy import Connection, event, false, update
+from sqlalchemy import Connection, false, update
 from sqlalchemy.exc import DatabaseError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
@@ -45,8 +45,7 @@ class SqliteGuard(BatchGuard):
 
     def __init__(self, connection: AsyncConnection, name: str, entry: Entry) -> None:
         super().__init__(connection, name, entry)
-        self._owns_transaction = self._began_late = self._is_lent = False
-        self._is_spare = False  # whether the transaction is open only in case the driver is used
+        self._owns_transaction = self._began_late = False
         self._mark = 0  # of the open transaction; 0 if it has none
         self._changes = 0  # how many rows the connection had changed before this transaction
         self._has_changed_schema = False  # SQLite counts only changes of rows
@@ -66,18 +65,15 @@ class SqliteGuard(BatchGuard):
         """Lock the file, in a transaction that begins now if necessary."""
         await self._connection.run_sync(self._lock)
 
-    async def begin(self) -> None:
+    async def begin(self, sql: str) -> None:
         """Begin the transaction, unless that is left to the first write."""
         if not self._is_watching and not self._driver.in_transaction:
-            await self.lock()
+            await (self.watch() if _NEEDS_NO_TRANSACTION(sql) else self.lock())
 
     async def lend(self) -> None:
-        """Keep a transaction open from now on."""
-        if not self._is_lent:
-            self._is_lent = True
-            event.listen(self._connection.sync_connection, "after_cursor_execute", self._after_cursor)
-        if not self._driver.in_transaction:
-            await self._connection.run_sync(self._after_cursor)
+        """Begin the transaction if the driver would commit each write."""
+        if not self._driver.in_transaction and self._driver.isolation_level is None:
+            await self._connection.run_sync(self._before_cursor, None, "INSERT")  # as if one followed
 
     async def watch(self) -> None:
         """Also mark a transaction that the engine or the driver has begun."""
@@ -85,7 +81,7 @@ class SqliteGuard(BatchGuard):
             self._changes, self._began_late = self._driver.total_changes, not self._driver.in_transaction
         await super().watch()
         if not self._mark and self._driver.in_transaction:
-            await self._connection.run_sync(lambda connection: self._unwatched(self._write_mark, connection))
+            await self._connection.run_sync(self._before_cursor, None, "SELECT")
 
     def _has_just_ended(self) -> bool:
         has_begun = bool(self._mark) or self._driver.total_changes != self._changes
@@ -100,27 +96,12 @@ class SqliteGuard(BatchGuard):
     def _before_statement(self, connection: Connection, statement: str) -> None:
         if self._has_just_ended():
             self._settle(connection)
-        is_unused = self._is_spare and self._driver.total_changes == self._changes
-        if not _NEEDS_NO_TRANSACTION(statement):
-            if is_unused or not self._driver.in_transaction:
-                self._lock(connection)
-        elif is_unused:
-            connection.exec_driver_sql("COMMIT")
-            self._forget_mark()
+        if not self._driver.in_transaction and not _NEEDS_NO_TRANSACTION(statement):
+            self._lock(connection)
         if not self._mark and self._driver.in_transaction:
             self._write_mark(connection)
         if self._mark and _DEFINES(statement):
             self._has_changed_schema = True
-
-    def _after_cursor(self, connection: Connection, *_: object) -> None:
-        self._unwatched(self._begin_spare, connection)
-
-    def _begin_spare(self, connection: Connection) -> None:
-        if self._has_just_ended():
-            self._settle(connection)
-        if not self._has_ended and self._begin(connection):
-            self._write_mark(connection)
-            self._is_spare = True
 
     def _committing(self, connection: Connection) -> None:
         self._settle(connection)
@@ -131,20 +112,13 @@ class SqliteGuard(BatchGuard):
             self._forget_mark()
         super()._before_rollback(connection)
 
-    def _begin(self, connection: Connection) -> bool:
-        """Begin a transaction without locks; return False if one is open, or if the engine begins one."""
-        if not connection.in_transaction():
-            connection.begin()
-        if self._driver.in_transaction:
-            return False
-        self._owns_transaction = self._began_late = True
-        connection.exec_driver_sql("BEGIN")
-        return True
-
     def _lock(self, connection: Connection) -> None:
-        self._begin(connection)
+        if not connection.in_transaction():  # the engine may then begin one in SQLite too
+            connection.begin()
+        if not self._driver.in_transaction:
+            self._owns_transaction = self._began_late = True
+            connection.exec_driver_sql("BEGIN")
         connection.execute(_LOCK)
-        self._is_spare = False
 
     def _write_mark(self, connection: Connection) -> None:
         """Prefer an attached database: while the temporary one is in use, SQLite refuses `PRAGMA temp_store`."""
@@ -172,5 +146,4 @@ class SqliteGuard(BatchGuard):
         self._forget_mark()
 
     def _forget_mark(self) -> None:
-        self._mark, self._changes = 0, self._driver.total_changes
-        self._has_changed_schema = self._is_spare = False
+        self._mark, self._changes, self._has_changed_schema = 0, self._driver.total_changes, False

@@ -8,6 +8,7 @@ import logging
 from dataclasses import replace
 
 from calliope.errors import EventsRemovedError
+from calliope.limits import RESERVED
 from calliope.retention.archive import Archive
 from calliope.retention.closed import is_closed
 from calliope.retention.ledger import Gap, Ledger, ledger_of
@@ -19,9 +20,13 @@ from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.record import Selection, StreamKind
 from calliope.stores.run import RecordRun
 
+WARNED_STREAMS = 100
+"""For how many closed streams a journal logs that a query may lack their events."""
+
 _CLOSED = (
-    "a query of one stream in journal %s may lack events, because that stream was archived as a whole, or deleted and"
-    " closed. To read archived ones, use journal.records(prefix=…) with archive=. To do without, pass skip_removed=True"
+    "a query of stream %r may lack events, because that stream was archived as a whole, or deleted and closed. Open the"
+    " journal with its archive, and select them by their stream_id from journal.records(prefix=…). To do without them,"
+    " pass skip_removed=True"
 )
 
 _logger = logging.getLogger(__name__)
@@ -47,7 +52,7 @@ class WholeReader(ReadOnlyStore):
         self.removals = RemovalCount(store)
         self.removed_types = frozenset[str]()
         self._ledger = Ledger(store.journal_id)
-        self._has_warned = False
+        self._warned: set[str] = set()
 
     @property
     def archive_id(self) -> str:
@@ -70,13 +75,17 @@ class WholeReader(ReadOnlyStore):
         """Return whether the id of a stream without events is closed; see `closed.py`."""
         return await is_closed(self._events, self.archive, stream_id)
 
-    async def warn_if_closed(self, stream_id: str, *, had_events: bool, is_replaced: bool) -> None:
-        """See `ClosedStreams`; log only once. A journal that has removed nothing needs no read for a new stream."""
-        if self._has_warned or not (had_events or await self.removals.current()):
+    async def warn_if_closed(self, stream_id: str, head: int, *, is_replaced: bool = False) -> None:
+        """See `ClosedStreams`. It does not ask the archive, which may be away."""
+        if stream_id.startswith(RESERVED) or stream_id in self._warned or len(self._warned) >= WARNED_STREAMS:
             return
-        if await self.is_closed(stream_id) and (is_replaced or not await version_of(self._events, stream_id)):
-            self._has_warned = True
-            _logger.warning(_CLOSED, self.journal_id)
+        if not (await self.removals.last(head, len(self.tail.setbacks))).number:
+            return
+        if await is_closed(self._events, None, stream_id) and (
+            is_replaced or not await version_of(self._events, stream_id)
+        ):
+            self._warned.add(stream_id)
+            _logger.warning(_CLOSED, stream_id)
 
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """See `EventStore`."""

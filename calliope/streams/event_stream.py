@@ -254,6 +254,8 @@ class EventStream(Generic[E]):
             through = stored.sequence_number - 1
         if snapshot is None:
             await check_not_replicated(self._reader, self.stream_id, page)
+            if not page.run and self._closed is not None:
+                await self._closed.warn_if_closed(self.stream_id, page.head)
         records = self._records.decoded(page.records)
         return Restored(snapshot, records, page.complete and len(records) == len(page.run))
 

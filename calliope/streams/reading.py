@@ -46,8 +46,8 @@ DECODERS_REMEMBERED_MAX = 256
 class ClosedStreams(Protocol):
     """Knows which streams have left a journal as a whole."""
 
-    async def warn_if_closed(self, stream_id: str, *, had_events: bool, is_replaced: bool) -> None:
-        """Log that a reader may lack events. It has found none, or those of a new stream."""
+    async def warn_if_closed(self, stream_id: str, head: int, *, is_replaced: bool = False) -> None:
+        """Log that a reader may lack events. It has found none up to the position `head`, or those of a new stream."""
         ...
 
 
@@ -109,8 +109,8 @@ class Reading:
         """Read the next page and move past it."""
         if self.selection.stream_id is not None:
             page = await self._page_of(self.selection.stream_id, limit)
-            if not page.run:
-                await self._warn_if_closed(is_replaced=False)
+            if not page.run and self._closed is not None:
+                await self._closed.warn_if_closed(self.selection.stream_id, page.head)
             if is_live and self.after and not page.run and self._may_be_replicated():
                 await self._find_last_position(self.selection.stream_id, page)
             if self._may_be_replicated():
@@ -163,7 +163,8 @@ class Reading:
         behind = self.after, self._last_position
         self.after, self._last_position = before  # so that an error below skips nothing
         if await self._was_replaced():  # asked after the page was read, so a deletion in between is noticed too
-            await self._warn_if_closed(is_replaced=True)
+            if self._closed is not None:
+                await self._closed.warn_if_closed(self.selection.stream_id or "", page.head, is_replaced=True)
             self.after = self._last_position = 0
             return await self.next_page(limit)
         self.after, self._last_position = behind
@@ -189,11 +190,6 @@ class Reading:
             except EventsRemovedError:
                 return True
         return False
-
-    async def _warn_if_closed(self, *, is_replaced: bool) -> None:
-        stream_id = self.selection.stream_id
-        if self._closed is not None and stream_id is not None and not stream_id.startswith(RESERVED):
-            await self._closed.warn_if_closed(stream_id, had_events=bool(self._last_position), is_replaced=is_replaced)
 
     def _may_be_replicated(self) -> bool:
         return self.selection.kind == "plain" and self.selection.stream_id is not None and not self._last_position

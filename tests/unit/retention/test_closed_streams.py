@@ -59,3 +59,19 @@ async def test_streams_that_an_earlier_release_archived_are_closed_too(tmp_path)
         await journal.archive(tmp_path / "old.db", prefix="z")
         await check_closed(counters(journal), "b")
         assert (await counters(journal).execute("d", "count")).version == 1
+
+
+async def test_queries_warn_once_for_each_closed_stream_and_repositories_do_not(whole, bare, monkeypatch, caplog):
+    for stream_id in ("a1", "a2", "b"):
+        await counters(whole).execute(stream_id, "count")
+    assert await bare.event_stream("new", UntypedEvent).query().run_collect() == []
+    await whole.archive(prefix="a", whole_streams=True)
+    await check_closed(counters(bare), "a1")
+    monkeypatch.setattr(whole.reader.archive, "store", None)  # as if it were away
+    assert await whole.event_stream("b", UntypedEvent).query(after=1).run_collect() == []
+    assert await bare.event_stream("a1", UntypedEvent).query(skip_removed=True).run_collect() == []
+    assert not caplog.text
+    for _ in range(2):
+        assert await bare.event_stream("a1", UntypedEvent).query().run_collect() == []
+        assert (await bare.event_stream("a2", UntypedEvent).restore(int)).records == []
+    assert [each.args for each in caplog.records] == [("a1",), ("a2",)]

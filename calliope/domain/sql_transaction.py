@@ -1,5 +1,6 @@
 """`SqlTransaction`: lets a projection's handler change a SQL view."""
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Collection, Sequence
 from functools import lru_cache
@@ -66,6 +67,8 @@ class SqlTransaction:
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
+        self._turn = asyncio.Lock()
+        self._sender: object = None  # the task that has the turn
         self._may_end = False  # whether the queue may end the transaction; it is then sent when the handler returns
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
@@ -136,6 +139,19 @@ class SqlTransaction:
 
     async def _send(self, *, is_followed: bool) -> None:
         """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
+        if self._guard is not None and self._guard.is_sending():
+            return
+        if self._sender is asyncio.current_task():
+            await self._send_in_turn(is_followed=is_followed)
+            return
+        async with self._turn:  # another task's statement must not overtake the queue
+            self._sender = asyncio.current_task()
+            try:
+                await self._send_in_turn(is_followed=is_followed)
+            finally:
+                self._sender = None
+
+    async def _send_in_turn(self, *, is_followed: bool) -> None:
         if self._failure is not None:
             raise InvalidRequestError(_LOST_OBJECTS) from self._failure
         if self._dropped_after is not None:  # only now it is certain that the handler has caught the error

@@ -77,13 +77,15 @@ class WholeReader(ReadOnlyStore):
 
     async def warn_if_closed(self, stream_id: str, head: int, *, is_replaced: bool = False) -> None:
         """See `ClosedStreams`. It does not ask the archive, which may be away."""
-        if stream_id.startswith(RESERVED) or stream_id in self._warned or len(self._warned) >= WARNED_STREAMS:
-            return
-        if not (await self.removals.last(head, len(self.tail.setbacks))).number:
+        if stream_id.startswith(RESERVED) or not (await self.removals.last(head, len(self.tail.setbacks))).number:
             return
         if await is_closed(self._events, None, stream_id) and (
             is_replaced or not await version_of(self._events, stream_id)
         ):
+            self._warn_once(stream_id)
+
+    def _warn_once(self, stream_id: str) -> None:
+        if stream_id not in self._warned and len(self._warned) < WARNED_STREAMS:
             self._warned.add(stream_id)
             _logger.warning(_CLOSED, stream_id)
 

@@ -7,12 +7,13 @@ from contextlib import AsyncExitStack, closing, nullcontext, suppress
 import anyio
 import pytest
 from sqlalchemy import event, text
-from sqlalchemy.exc import IntegrityError
+from sqlalchemy.exc import IntegrityError, InvalidRequestError
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError, SqlView
+from calliope.flow import Backoff
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import Place
 from tests.integration.reaching.test_costs import INSERT, SOLD, UPDATE, insert, order, sales
@@ -659,3 +660,65 @@ async def test_a_streamed_result_and_a_queued_pragma_leave_the_file_to_others(jo
     await order(journal, [1, 2])
     await sales(journal, view, add).catch_up()
     assert await numbers(view) == [1, 2]
+
+
+async def test_reads_of_several_tasks_see_all_queued_writes(journal, view):
+    async def add(record, rows):
+        for number in (1, 2, 3):
+            rows.write(f"INSERT INTO once VALUES ({number})")
+        for found in await asyncio.gather(*[rows.execute("SELECT count(*) FROM once") for _ in range(2)]):
+            rows.write(INSERT, n=found.scalar())
+
+    await order(journal, [1])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [3, 3]
+
+
+@in_sqlite
+@pytest.mark.parametrize("has_connection", [False, True])
+async def test_a_task_that_outlives_its_failed_handler_stores_nothing(journal, view, has_connection):
+    async def store(run):
+        while True:
+            await run(text("INSERT INTO sold (n) VALUES (1)"))
+
+    async def add(record, rows):
+        tasks.append(asyncio.create_task(store((await rows.connection() if has_connection else rows).execute)))
+        for _ in tasks:  # each attempt fails at another moment
+            await asyncio.sleep(0)
+        raise ValueError("no such order")
+
+    tasks = []
+    await order(journal, [1])
+    projection = Projection("sold", journal, view, attempts=40, backoff=Backoff(0.001, 0.001))
+    projection.on(Placed)(add)
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await projection.catch_up()
+    errors = await asyncio.gather(*tasks, return_exceptions=True)
+    assert (await numbers(view), all(isinstance(each, InvalidRequestError) for each in errors)) == ([], True)
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+async def test_a_rebuild_with_locks_that_change_nothing_in_use_goes_through(journal, view, caplog):
+    def add(record, rows):
+        rows.add(Sale(n=record.data.number))
+
+    def remove(record, rows):
+        rows.write("DELETE FROM shop WHERE n = 7")
+        insert(record, rows)
+
+    await order(journal, [1])
+    async with SqlView(view._writing, Sale) as of_objects:
+        async with view._writing.begin() as connection:
+            for statement in (
+                "CREATE FUNCTION sales() RETURNS bigint BEGIN ATOMIC SELECT count(*) FROM sale; END",
+                "CREATE TABLE shop (n INTEGER PRIMARY KEY)",
+                "INSERT INTO shop VALUES (7)",
+                "ALTER TABLE once ADD FOREIGN KEY (n) REFERENCES shop ON DELETE CASCADE",
+            ):
+                await connection.execute(text(statement))
+        projection = Projection("objects", journal, of_objects)
+        projection.on(Placed)(add)
+        await projection.rebuild()
+    assert not caplog.text
+    await sales(journal, view, remove).rebuild()
+    assert await numbers(view) == [1]

@@ -27,6 +27,7 @@ _ENDS = re.compile(rf"(?:^|;){COMMENTS}(?:COMMIT|END|ABORT|ROLLBACK)\b", re.IGNO
 ROLLED_BACK = (
     "a handler has rolled back the changes of earlier events in its batch. Use a savepoint: connection.begin_nested()"
 )
+_TOO_LATE = "the batch has ended, so this task cannot use it. A handler must wait for its tasks, as a TaskGroup does"
 _COMMITTED = (
     "a handler of projection %r has committed the transaction of its batch. After an error or a kill, or with a second"
     " worker, events can then count twice or get lost. Remove the commit, and rebuild the view. SQLite's driver"
@@ -55,6 +56,7 @@ class BatchGuard:
         self._refusal = ""
         self._turn = asyncio.Lock()
         self._worker: object = None  # the task that has the turn
+        self._owner, self._has_other_tasks = asyncio.current_task(), False
 
     async def __aenter__(self) -> Self:
         self._driver = (await self._connection.get_raw_connection()).driver_connection
@@ -62,6 +64,10 @@ class BatchGuard:
 
     async def __aexit__(self, error_class: object, *_: object) -> None:
         self._is_active = False
+
+    def is_sending(self) -> bool:
+        """Return whether the guard is sending a statement of its own in this task."""
+        return self._worker is asyncio.current_task()
 
     def has_ended(self) -> bool:
         """Return whether the transaction is known to have ended. Then the batch must take no further event."""
@@ -123,18 +129,23 @@ class BatchGuard:
 
     def _before_cursor(self, connection: Connection, _cursor: object, statement: str, *_: object) -> None:
         self._unwatched(self._before_statement, connection, statement)
+        if asyncio.current_task() is not self._owner and not self.is_sending():
+            self._has_other_tasks = True
+            if not self._is_active:  # as after an error in `gather`
+                raise InvalidRequestError(_TOO_LATE)
 
     def _before_commit(self, connection: Connection) -> None:
         self._unwatched(self._committing, connection)
 
     def _unwatched(self, step: Callable[..., None], *arguments: object) -> None:
         """Run a step that may send statements of its own, unless the last handler has returned."""
-        if not self._is_active or self._worker is (task := asyncio.current_task()):
+        if not self._is_active or self.is_sending():
             return
         await_only(self._turn.acquire())  # a handler may use the connection in several tasks
-        self._worker = task
+        self._worker = asyncio.current_task()
         try:
-            step(*arguments)
+            if self._is_active:
+                step(*arguments)
         finally:
             self._worker = None
             self._turn.release()

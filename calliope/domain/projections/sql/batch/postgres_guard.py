@@ -31,10 +31,15 @@ _IS_COMMITTED = text("SELECT txid_status(:id) = 'committed'")
 _MAY_SEE_LOCKS = text(
     "SELECT has_table_privilege('pg_locks', 'SELECT') AND has_function_privilege('pg_lock_status()', 'EXECUTE')"
 )
-_LOCKED_TABLES = text(
-    "SELECT nspname, relname, mode = 'RowExclusiveLock' FROM pg_locks JOIN pg_class ON pg_class.oid = relation"
-    " JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p')"
-)
+# The action of a foreign key locks a table also if it changes no row.
+_LOCKED_TABLES = text("""
+    WITH own AS (SELECT relation, mode = 'RowExclusiveLock' AS writes FROM pg_locks WHERE pid = pg_backend_pid())
+    SELECT nspname, relname, own.writes AND NOT EXISTS (
+        SELECT FROM pg_constraint JOIN own parent ON parent.relation = confrelid AND parent.writes
+        WHERE conrelid = own.relation AND confrelid <> conrelid
+    )
+    FROM own JOIN pg_class ON pg_class.oid = relation JOIN pg_namespace ON pg_namespace.oid = relnamespace
+    WHERE relkind IN ('r', 'p')""")
 
 _IN_USE = (
     "a handler, a trigger or a function has changed the table {!r} that is in use, and not that of the rebuild. Name it"

@@ -15,7 +15,7 @@ from secrets import randbits
 
 import anyio
 from sqlalchemy import Connection, false, update
-from sqlalchemy.exc import DatabaseError
+from sqlalchemy.exc import DatabaseError, SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.guard import COMMENTS, BatchGuard
@@ -52,6 +52,10 @@ class SqliteGuard(BatchGuard):
 
     async def __aexit__(self, error_class: object, *_: object) -> None:
         await super().__aexit__(error_class)
+        if error_class is not None and (self._has_other_tasks or self._turn.locked()):
+            with anyio.CancelScope(shield=True), suppress(SQLAlchemyError):
+                async with self._turn:  # the rollback must not overtake a statement of another task
+                    await self._connection.exec_driver_sql("SELECT 1")
         if self._owns_transaction:  # then the engine may not end it
             with anyio.CancelScope(shield=True):
                 try:

@@ -118,7 +118,10 @@ class Routines:
             return Routines(version, tuple(_in_sqlite(connection)), (), _views(connection))
         if dialect == "postgresql":
             partitions = tuple((parent, child) for parent, child in connection.exec_driver_sql(_PARTITIONS))
-            return Routines(version, tuple(_in_postgres(connection)), partitions, _views(connection))
+            with connection.begin_nested() as savepoint:
+                found = tuple(_in_postgres(connection))
+                savepoint.rollback()  # reading a function's text locks its tables
+            return Routines(version, found, partitions, _views(connection))
         _logger.warning(
             "a view cannot read the triggers and functions of %s; after one has changed the row of a handler's object,"
             " load that again with `rows.get`",

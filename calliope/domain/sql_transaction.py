@@ -1,8 +1,8 @@
 """`SqlTransaction`: lets a projection's handler change a SQL view."""
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Collection, Sequence
+from contextlib import nullcontext
 from functools import lru_cache
 from typing import Any, TypeVar, cast
 
@@ -14,6 +14,7 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.guard import BatchGuard, may_end_transaction
+from calliope.domain.projections.sql.batch.task_lock import TaskLock
 from calliope.domain.projections.sql.batch.together import PlainText, Writes, can_send_together, send_together
 from calliope.domain.projections.sql.batch.values import COMMON, QueuedValues
 from calliope.domain.projections.sql.orm import mapped
@@ -67,8 +68,7 @@ class SqlTransaction:
         self._objects: Objects | None = None
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
-        self._turn = asyncio.Lock()
-        self._sender: object = None  # the task that has the turn
+        self._turn = TaskLock()  # so that another task's statement does not overtake the queue
         self._may_end = False  # whether the queue may end the transaction; it is then sent when the handler returns
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
@@ -98,7 +98,11 @@ class SqlTransaction:
                 self._may_end = True
 
     async def execute(self, statement: str | Executable, /, **values: Any) -> CursorResult[Any]:
-        """Send all queued statements, then this one, and return its result."""
+        """Send all queued statements, then this one, and return its result.
+
+        If the handler lets an error or a cancellation pass, the batch is rolled back. A task that outlives its batch
+        gets SQLAlchemy's `InvalidRequestError`.
+        """
         executable = _text(statement) if isinstance(statement, str) else statement
         await self._send(is_followed=True)
         return await self._connection.execute(executable, values)
@@ -141,15 +145,8 @@ class SqlTransaction:
         """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
         if self._guard is not None and self._guard.is_sending():
             return
-        if self._sender is asyncio.current_task():
+        async with nullcontext() if self._turn.is_held_here() else self._turn:
             await self._send_in_turn(is_followed=is_followed)
-            return
-        async with self._turn:  # another task's statement must not overtake the queue
-            self._sender = asyncio.current_task()
-            try:
-                await self._send_in_turn(is_followed=is_followed)
-            finally:
-                self._sender = None
 
     async def _send_in_turn(self, *, is_followed: bool) -> None:
         if self._failure is not None:

@@ -10,7 +10,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.stores.record import Selection
 from calliope.streams.backwards import page_backwards
-from calliope.streams.reading import recorded_event_decoder
+from calliope.streams.decoding import recorded_event_decoder
 
 SEARCH_SECONDS = 0.5
 """After how many seconds a search pauses, unless its caller chooses otherwise."""

@@ -22,7 +22,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import version_of
-from calliope.streams.reading import recorded_event_decoder
+from calliope.streams.decoding import recorded_event_decoder
 from calliope.streams.selecting import selection_of
 
 STATES = ("parked", "sending", "waiting", "finished")

@@ -13,9 +13,10 @@ from calliope.stores.postgres.standby import head_after_standby
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.restoring import RESTORED_ID, last_restore
+from calliope.streams.decoding import UNDECODED
 from calliope.streams.epochs import FIRST, bookmark_of, load_epochs
 from calliope.streams.older_nodes import warn_of_older_node
-from calliope.streams.reading import UNDECODED, stored_source
+from calliope.streams.reading import stored_source
 
 _UNCHECKED = (
     "%s continues after an event that journal %s cannot compare, because it is removed or damaged, or its epoch is not"

@@ -14,8 +14,9 @@ from calliope.personal.forgetting import STREAM_ID, KeysDestroyed
 from calliope.personal.key_store import KEY_ID_BYTES
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
+from calliope.streams.decoding import UNDECODED
 from calliope.streams.event_stream import EventStream
-from calliope.streams.reading import UNDECODED, live_source, stored_source
+from calliope.streams.reading import live_source, stored_source
 
 SPARE_ID = "calliope:forgotten:plain"
 

@@ -18,8 +18,9 @@ from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.stores.replica.fences import KEYS_STREAM_ID
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import REPLICA_ID_BYTES_MAX, replica_of
+from calliope.streams.decoding import UNDECODED
 from calliope.streams.event_stream import MicrosecondClock
-from calliope.streams.reading import PAGE_RECORDS_MIN, UNDECODED, Reading, live_source
+from calliope.streams.reading import PAGE_RECORDS_MIN, Reading, live_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
 
 STREAM_ID = KEYS_STREAM_ID

@@ -10,7 +10,8 @@ from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage, SearchingStore
-from calliope.streams.reading import PAGE_RECORDS_MAX, RecordDecoder, Undelivered
+from calliope.streams.decoding import RecordDecoder, Undelivered
+from calliope.streams.reading import PAGE_RECORDS_MAX
 
 T = TypeVar("T")
 

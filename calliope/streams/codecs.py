@@ -9,7 +9,7 @@ from calliope.events.names_in_use import NamesInUse
 from calliope.events.recorded_event import RecordedEvent
 from calliope.personal.keyring import Keyring
 from calliope.personal.sharing import Encrypting
-from calliope.streams.reading import RecordDecoder, recorded_event_decoder
+from calliope.streams.decoding import RecordDecoder, recorded_event_decoder
 
 
 class Codecs:

@@ -19,18 +19,10 @@ from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.conditional.change import Change
 from calliope.streams.conditional.query import Condition
 from calliope.streams.conditional.writing import JointWriter
+from calliope.streams.decoding import Codec, event_decoder, recorded_event_decoder
 from calliope.streams.many_writes import PreparedWrite
 from calliope.streams.persisting import append_request, checked_tags
-from calliope.streams.reading import (
-    PAGE_RECORDS_MIN,
-    ClosedStreams,
-    Codec,
-    check_not_replicated,
-    event_decoder,
-    live_source,
-    recorded_event_decoder,
-    stored_source,
-)
+from calliope.streams.reading import PAGE_RECORDS_MIN, ClosedStreams, check_not_replicated, live_source, stored_source
 from calliope.streams.snapshots import Restored, decoded_snapshot
 
 E = TypeVar("E")
@@ -58,7 +50,7 @@ class EventStream(Generic[E]):
     ) -> None:
         self.stream_id = checked_text("stream_id", stream_id, STREAM_ID_BYTES_MAX)
         self._store = store
-        self._closed = closed
+        self._closed_streams = closed
         self._reader = store if reader is None else reader
         self._joint = joint
         self._codec = codec
@@ -204,7 +196,7 @@ class EventStream(Generic[E]):
         a damaged one. It yields all events before that one first.
         """
         return stored_source(
-            self._reader, self._selection(skip_removed=skip_removed), after, until, self._events, self._closed
+            self._reader, self._selection(skip_removed=skip_removed), after, until, self._events, self._closed_streams
         )
 
     def live_query(self, after: int = 0, *, skip_removed: bool = False) -> Source[E]:
@@ -214,19 +206,23 @@ class EventStream(Generic[E]):
             after: start after this sequence number.
             skip_removed: start at the first event that is left, instead of raising `EventsRemovedError`.
         """
-        return live_source(self._reader, self._selection(skip_removed=skip_removed), after, self._events, self._closed)
+        return live_source(
+            self._reader, self._selection(skip_removed=skip_removed), after, self._events, self._closed_streams
+        )
 
     def records(
         self, after: int = 0, until: int | None = None, *, skip_removed: bool = False
     ) -> Source[RecordedEvent[E]]:
         """Yield the events of `query`, each with its position, id, time, tags and metadata."""
         return stored_source(
-            self._reader, self._selection(skip_removed=skip_removed), after, until, self._records, self._closed
+            self._reader, self._selection(skip_removed=skip_removed), after, until, self._records, self._closed_streams
         )
 
     def live_records(self, after: int = 0, *, skip_removed: bool = False) -> Source[RecordedEvent[E]]:
         """Yield the events of `live_query`, each with its position, id, time, tags and metadata."""
-        return live_source(self._reader, self._selection(skip_removed=skip_removed), after, self._records, self._closed)
+        return live_source(
+            self._reader, self._selection(skip_removed=skip_removed), after, self._records, self._closed_streams
+        )
 
     async def restore(self, state_type: TypeForm[S], *, evolve_version: int = 1) -> Restored[S, E]:
         """Return the newest usable snapshot of this stream together with the events that follow it.
@@ -254,8 +250,8 @@ class EventStream(Generic[E]):
             through = stored.sequence_number - 1
         if snapshot is None:
             await check_not_replicated(self._reader, self.stream_id, page)
-            if not page.run and self._closed is not None:
-                await self._closed.warn_if_closed(self.stream_id, page.head)
+            if not page.run and self._closed_streams is not None:
+                await self._closed_streams.warn_if_closed(self.stream_id, page.head)
         records = self._records.decoded(page.records)
         return Restored(snapshot, records, page.complete and len(records) == len(page.run))
 

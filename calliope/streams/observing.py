@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from calliope.flow.inlet import EVERYTHING, Inlet
 from calliope.stores.record import StoredRecord
 from calliope.stores.run import Run
-from calliope.streams.reading import RecordDecoder
+from calliope.streams.decoding import RecordDecoder
 from crdts import VersionVector
 from crdts.causality.version_vector import of_one_value
 

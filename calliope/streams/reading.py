@@ -6,31 +6,23 @@ positions tell them apart, and the inlet awaits nothing between checking the tai
 Invariant: memory use is limited by one page, however long the stream is.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
-from functools import lru_cache
-from itertools import repeat
 from operator import attrgetter
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from calliope.errors import (
     CorruptRecordError,
-    EventError,
     EventsRemovedError,
-    KeyPendingError,
-    MissingKeyError,
     StreamKindError,
 )
-from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
 from calliope.limits import POSITION_MAX, RESERVED, checked_number
-from calliope.personal.keyring import Keyring
-from calliope.personal.payloads import key_ids_in
 from calliope.stores.protocol import EventStore, Page, StreamSummary
-from calliope.stores.record import Selection, StoredRecord, StoredType
+from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.run import RecordRun, Run
+from calliope.streams.decoding import RecordDecoder, Undelivered
 
-E = TypeVar("E")
 T = TypeVar("T")
 
 PAGE_RECORDS_MIN = 256
@@ -39,9 +31,6 @@ PAGE_RECORDS_MIN = 256
 PAGE_RECORDS_MAX = 2_048
 """The maximum number of records to read, decode and hold at once."""
 
-DECODERS_REMEMBERED_MAX = 256
-"""The number of cached decoders. Handles on streams of one type share a decoder, so a handle uses little memory."""
-
 
 class ClosedStreams(Protocol):
     """Knows which streams have left a journal as a whole."""
@@ -49,27 +38,6 @@ class ClosedStreams(Protocol):
     async def warn_if_closed(self, stream_id: str, head: int, *, is_replaced: bool = False) -> None:
         """Log that a reader may lack events. It has found none up to the position `head`, or those of a new stream."""
         ...
-
-
-class Codec(Protocol[E]):
-    """Decodes records into events: one by one, or many of one type at once.
-
-    Attributes:
-        keyring: decrypts personal data.
-    """
-
-    @property
-    def keyring(self) -> Keyring | None: ...  # noqa: D102 - see above
-
-    def decode(self, record: StoredRecord) -> E:
-        """Return the event of one record; raise an `EventError` that names the record."""
-        ...
-
-    def decode_array(self, stored_type: StoredType, array: bytes) -> list[E]:
-        """Return the events of one type from a msgpack array of their payloads; raise any error if that fails."""
-        ...
-
-    def __hash__(self) -> int: ...
 
 
 async def check_not_replicated(store: EventStore, stream_id: str, page: Page) -> None:
@@ -96,7 +64,7 @@ class Reading:
     def __init__(
         self, store: EventStore, selection: Selection, after: int, closed: ClosedStreams | None = None
     ) -> None:
-        self._closed = None if selection.skip_removed else closed
+        self._closed_streams = None if selection.skip_removed else closed
         self.store = store
         self.selection = selection
         self.after = after
@@ -109,8 +77,8 @@ class Reading:
         """Read the next page and move past it."""
         if self.selection.stream_id is not None:
             page = await self._page_of(self.selection.stream_id, limit)
-            if not page.run and self._closed is not None:
-                await self._closed.warn_if_closed(self.selection.stream_id, page.head)
+            if not page.run and self._closed_streams is not None:
+                await self._closed_streams.warn_if_closed(self.selection.stream_id, page.head)
             if is_live and self.after and not page.run and self._may_be_replicated():
                 await self._find_last_position(self.selection.stream_id, page)
             if self._may_be_replicated():
@@ -163,8 +131,8 @@ class Reading:
         behind = self.after, self._last_position
         self.after, self._last_position = before  # so that an error below skips nothing
         if await self._was_replaced():  # asked after the page was read, so a deletion in between is noticed too
-            if self._closed is not None:
-                await self._closed.warn_if_closed(self.selection.stream_id or "", page.head, is_replaced=True)
+            if self._closed_streams is not None:
+                await self._closed_streams.warn_if_closed(self.selection.stream_id or "", page.head, is_replaced=True)
             self.after = self._last_position = 0
             return await self.next_page(limit)
         self.after, self._last_position = behind
@@ -216,157 +184,6 @@ class Reading:
     def _step_behind(self, run: Run) -> None:
         if run:
             self.after, self._last_position = self._last_place(run), run.last_position
-
-
-class RecordDecoder(Generic[T]):
-    """Decodes records into the elements of a source: events, or recorded events.
-
-    Args:
-        decode: decodes one record; raises an `EventError` that names it.
-        decode_run: decodes many records quickly. After any error, `decode` decodes them one by one.
-        keyring: decrypts personal data.
-    """
-
-    _keyring: Keyring | None = None
-
-    def __init__(
-        self,
-        decode: Callable[[StoredRecord], T],
-        decode_run: Callable[[Run], list[T]],
-        keyring: Keyring | None = None,
-    ) -> None:
-        self._keyring = keyring
-        self.decode = decode
-        self._decode_run = decode_run
-
-    async def prepare(self, run: Run) -> None:
-        """Do what decoding these records would otherwise have to wait for."""
-        if self._keyring is None or not run:
-            return
-        if not self._keyring.may_wait:
-            await self._keyring.refresh()
-            return
-        needed = set[bytes]()
-        for record in run.records:
-            with suppress(ValueError):  # decoding reports the damage
-                needed |= key_ids_in(record.payload)
-        if needed:  # so readers of other events do not depend on the store of keys
-            await self._keyring.fetch(needed)
-
-    async def wait_for_keys(self, record: StoredRecord, *, for_ever: bool) -> None:
-        """Wait for the keys of a record that other replicas must send; see `Arrivals.wait_for`."""
-        if self._keyring is not None and self._keyring.arrivals is not None:
-            await self._keyring.arrivals.wait_for(key_ids_in(record.payload), for_ever=for_ever)
-
-    def all_decoded(self, run: Run) -> list[T] | None:
-        """Return the elements of all records, or None if one does not decode or must be decoded when it is taken."""
-        try:
-            return self._decode_run(run)
-        except Exception:
-            return None
-
-    def decoded(self, records: Sequence[StoredRecord]) -> list[T]:
-        """Return the elements before the first undecodable record; if there are none, raise that record's error."""
-        elements = self.all_decoded(RecordRun(records))
-        return self._up_to_error(records) if elements is None else elements
-
-    def _up_to_error(self, records: Sequence[StoredRecord]) -> list[T]:
-        elements: list[T] = []
-        for record in records:
-            try:
-                elements.append(self.decode(record))
-            except (EventError, KeyPendingError):
-                if elements:
-                    break
-                raise
-        return elements
-
-
-UNDECODED: RecordDecoder[StoredRecord] = RecordDecoder(lambda record: record, lambda run: run.records)
-"""Returns the records as they are stored."""
-
-
-def event_decoder(codec: Codec[E]) -> RecordDecoder[E]:
-    """Return a decoder that returns only the events."""
-    return _event_decoder(codec)
-
-
-def recorded_event_decoder(codec: Codec[E], journal_id: str) -> RecordDecoder[RecordedEvent[E]]:
-    """Return a decoder that returns each event with its position, id, time, tags and metadata."""
-    return _recorded_event_decoder(codec, journal_id)
-
-
-@lru_cache(DECODERS_REMEMBERED_MAX)
-def _event_decoder(codec: Codec[Any]) -> RecordDecoder[Any]:
-    return RecordDecoder(codec.decode, lambda run: run.typed_payloads().decoded(codec.decode_array), codec.keyring)
-
-
-@lru_cache(DECODERS_REMEMBERED_MAX)
-def _recorded_event_decoder(codec: Codec[Any], journal_id: str) -> RecordDecoder[RecordedEvent[Any]]:
-    def decode(record: StoredRecord) -> RecordedEvent[Any]:
-        return RecordedEvent(record, codec.decode(record), journal_id)
-
-    def decode_run(run: Run) -> list[RecordedEvent[Any]]:
-        events = run.typed_payloads().decoded(codec.decode_array)
-        return list(map(RecordedEvent, run.records, events, repeat(journal_id)))
-
-    return RecordDecoder(decode, decode_run, codec.keyring)
-
-
-class Undelivered(Generic[T]):
-    """Records that were read but not returned yet.
-
-    They are decoded all at once. If that fails, they are decoded only as far as the consumer requests them.
-
-    Args:
-        decoder: decodes the records.
-    """
-
-    def __init__(self, decoder: RecordDecoder[T]) -> None:
-        self._decoder = decoder
-        self._run: Run | None = None
-        self._elements: list[T] = []
-        self._records: list[StoredRecord] = []
-
-    def __bool__(self) -> bool:
-        return self._run is not None or bool(self._elements or self._records)
-
-    def put(self, run: Run) -> None:
-        """Add the records of the next page; all earlier elements must have been taken."""
-        self._run = run or None
-
-    def take(self, limit: int) -> list[T]:
-        """Return the next elements; raise the error of an undecodable record after the elements before it."""
-        if self._run is not None:
-            elements = self._decoder.all_decoded(self._run)
-            if elements is None:
-                self._records = self._run.records
-            else:
-                self._elements = elements
-            self._run = None
-        if self._records:
-            elements = self._decoder.decoded(self._records[:limit])
-            self._records = self._records[len(elements) :]
-            return elements
-        elements, self._elements = self._elements, self._elements[limit:]
-        del elements[limit:]
-        return elements
-
-    async def take_with_keys(self, limit: int, *, for_ever: bool) -> list[T]:
-        """Like `take`, but wait for a key that another replica must send. Cancellation loses nothing."""
-        if not self._elements:
-            await self._decoder.prepare(self._run or RecordRun(self._records[:limit]))
-        try:
-            return self.take(limit)
-        except (MissingKeyError, KeyPendingError):
-            await self._decoder.wait_for_keys(self._records[0], for_ever=for_ever)
-        await self._decoder.prepare(RecordRun(self._records[:limit]))
-        return self.take(limit)
-
-    def clear(self) -> None:
-        """Drop the elements that were read ahead."""
-        self._run = None
-        self._elements, self._records = [], []
 
 
 def stored_source(

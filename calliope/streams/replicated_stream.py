@@ -22,17 +22,11 @@ from calliope.stores.versioned import REPLICA_ID_BYTES_MAX as REPLICA_ID_BYTES_M
 from calliope.stores.versioned import checked_replica_id
 from calliope.streams.conditional.writing import REPLICATED
 from calliope.streams.conflicts import ConflictInlet
+from calliope.streams.decoding import RecordDecoder, event_decoder, recorded_event_decoder
 from calliope.streams.following import Follows, LostEditWarning, checked_follows
 from calliope.streams.observing import Observed, ObservingDecoder, ObservingInlet
 from calliope.streams.persisting import append_request, checked_tags
-from calliope.streams.reading import (
-    LiveInlet,
-    Reading,
-    RecordDecoder,
-    StoredInlet,
-    event_decoder,
-    recorded_event_decoder,
-)
+from calliope.streams.reading import LiveInlet, Reading, StoredInlet
 from calliope.streams.write_gate import WriteGate
 from crdts import VersionVector
 from crdts.causality.log_vector import check_version

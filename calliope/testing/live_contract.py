@@ -10,7 +10,8 @@ from anyio.lowlevel import checkpoint
 from calliope.errors import JournalClosedError
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
-from calliope.streams.reading import RecordDecoder, live_source
+from calliope.streams.decoding import RecordDecoder
+from calliope.streams.reading import live_source
 from calliope.testing.everything import ALL, everything
 from calliope.testing.requests import append_of
 

@@ -23,9 +23,10 @@ from calliope.retention.stream_ends import last_removed
 from calliope.stores.postgres.standby import wait_for_standby
 from calliope.stores.protocol import head_of
 from calliope.stores.record import Selection, StreamKind
+from calliope.streams.decoding import UNDECODED
 from calliope.streams.epochs import epochs_of
 from calliope.streams.event_stream import EventStream
-from calliope.streams.reading import UNDECODED, stored_source
+from calliope.streams.reading import stored_source
 from calliope.streams.replicated_stream import ReplicatedEventStream
 
 T = TypeVar("T")

@@ -23,8 +23,9 @@ from calliope.events.bookmark import Bookmark
 from calliope.limits import RESERVED_TYPES
 from calliope.runtime.tracing import span
 from calliope.stores.record import Selection, StreamKind
+from calliope.streams.decoding import UNDECODED
 from calliope.streams.following import Follows
-from calliope.streams.reading import UNDECODED, live_source, stored_source
+from calliope.streams.reading import live_source, stored_source
 from calliope.streams.reopening import reopened_at_setbacks
 from calliope.web.feed_ids import (
     REPLACED,

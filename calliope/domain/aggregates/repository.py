@@ -420,7 +420,7 @@ class Repository(Generic[State, Command, Event]):
         journal, replica_id = self._journal, self.replica_id
         if replica_id is None:
             stream = journal.event_stream(stream_id, self.event_type)
-            stream._closed = None  # noqa: SLF001 - the aggregate raises an error in place of the warning
+            stream._closed_streams = None  # noqa: SLF001 - the aggregate raises, so no warning is needed
             return PlainAggregate(
                 self.decider,
                 stream,

@@ -17,8 +17,8 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import RESERVED, RESERVED_TYPES
 from calliope.stores.record import StoredRecord, StoredType
+from calliope.streams.decoding import DECODERS_REMEMBERED_MAX
 from calliope.streams.event_stream import EventStream
-from calliope.streams.reading import DECODERS_REMEMBERED_MAX
 
 E = TypeVar("E")
 

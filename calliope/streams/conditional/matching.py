@@ -23,8 +23,9 @@ from calliope.streams.conditional.spelling import Spelling
 from calliope.streams.conditional.unknown_types import UnknownTypes
 from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
+from calliope.streams.decoding import UNDECODED
 from calliope.streams.epochs import bookmark_of
-from calliope.streams.reading import UNDECODED, stored_source
+from calliope.streams.reading import stored_source
 
 T = TypeVar("T")
 

@@ -28,7 +28,7 @@ from calliope.streams.conditional.listing import EVERYTHING, Lineage, Listing, l
 from calliope.streams.conditional.query import Query
 from calliope.streams.conditional.untagged import decoded
 from calliope.streams.conditional.whole_journal import WholeJournal
-from calliope.streams.reading import event_decoder
+from calliope.streams.decoding import event_decoder
 
 QUERIES_REMEMBERED_MAX = 1_024
 """For how many combinations of types the suspects are remembered."""

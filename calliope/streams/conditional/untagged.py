@@ -34,7 +34,7 @@ from calliope.stores.run import RecordRun
 from calliope.streams.codecs import Codecs
 from calliope.streams.conditional.notes import Notes, recipe_of
 from calliope.streams.conditional.whole_journal import WholeJournal
-from calliope.streams.reading import RecordDecoder, event_decoder
+from calliope.streams.decoding import RecordDecoder, event_decoder
 
 T = TypeVar("T")
 

@@ -15,7 +15,8 @@ from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams import epochs
-from calliope.streams.reading import LiveInlet, Reading, RecordDecoder
+from calliope.streams.decoding import RecordDecoder
+from calliope.streams.reading import LiveInlet, Reading
 from calliope.testing.requests import append_of
 from tests.postgres import new_schema, url_of_schema
 

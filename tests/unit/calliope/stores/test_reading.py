@@ -13,14 +13,12 @@ from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord, StoredType, encode_plain
 from calliope.stores.run import RecordRun
 from calliope.stores.sqlite import SqliteStore
+from calliope.streams.decoding import RecordDecoder, Undelivered, event_decoder
 from calliope.streams.reading import (
     PAGE_RECORDS_MAX,
     PAGE_RECORDS_MIN,
     Reading,
-    RecordDecoder,
     StoredInlet,
-    Undelivered,
-    event_decoder,
     live_source,
     stored_source,
 )

@@ -17,6 +17,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.util import await_only
 
 from calliope.domain.projections.errors import OffsetMovedError
+from calliope.domain.projections.sql.batch.task_lock import TaskLock
 from calliope.domain.projections.sql.offsets import Entry, entry_of
 
 COMMENTS = r"(?:\s|--[^\n]*|/\*.*?\*/)*+"
@@ -54,8 +55,7 @@ class BatchGuard:
         self._is_active = True  # false for the statements after the last handler
         self._is_watching = self._has_ended = self._had_rollback = self.has_earlier_events = False
         self._refusal = ""
-        self._turn = asyncio.Lock()
-        self._worker: object = None  # the task that has the turn
+        self._turn = TaskLock()
         self._owner, self._has_other_tasks = asyncio.current_task(), False
 
     async def __aenter__(self) -> Self:
@@ -67,7 +67,7 @@ class BatchGuard:
 
     def is_sending(self) -> bool:
         """Return whether the guard is sending a statement of its own in this task."""
-        return self._worker is asyncio.current_task()
+        return self._turn.is_held_here()
 
     def has_ended(self) -> bool:
         """Return whether the transaction is known to have ended. Then the batch must take no further event."""
@@ -142,12 +142,10 @@ class BatchGuard:
         if not self._is_active or self.is_sending():
             return
         await_only(self._turn.acquire())  # a handler may use the connection in several tasks
-        self._worker = asyncio.current_task()
         try:
             if self._is_active:
                 step(*arguments)
         finally:
-            self._worker = None
             self._turn.release()
 
     def _committing(self, connection: Connection) -> None:

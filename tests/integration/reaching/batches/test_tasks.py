@@ -1,0 +1,66 @@
+"""A handler sends statements from several tasks."""
+
+import asyncio
+
+import pytest
+from sqlalchemy import text
+from sqlalchemy.exc import InvalidRequestError
+
+from calliope.domain import Projection, ProjectionParkedError
+from calliope.flow import Backoff
+from tests.integration.reaching.batches.parts import in_sqlite, numbers
+from tests.integration.reaching.test_costs import INSERT, order, sales
+from tests.outboxes import Placed
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+
+@in_sqlite
+@pytest.mark.parametrize("first", ["SELECT 1", "DELETE FROM once"])
+@pytest.mark.parametrize("has_connection", [False, True])
+async def test_statements_of_several_tasks_are_part_of_the_batch(journal, view, first, has_connection):
+    async def add(record, rows):
+        run = (await rows.connection() if has_connection else rows).execute
+        await asyncio.gather(run(text(first)), run(text(f"INSERT INTO sold (n) VALUES ({record.data.number})")))
+        if record.data.number == 3:
+            raise ValueError("no such order")
+
+    await order(journal, [1, 2, 3])
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2]
+
+
+async def test_reads_of_several_tasks_see_all_queued_writes(journal, view):
+    async def add(record, rows):
+        for number in (1, 2, 3):
+            rows.write(f"INSERT INTO once VALUES ({number})")
+        for found in await asyncio.gather(*[rows.execute("SELECT count(*) FROM once") for _ in range(2)]):
+            rows.write(INSERT, n=found.scalar())
+
+    await order(journal, [1])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [3, 3]
+
+
+@in_sqlite
+@pytest.mark.parametrize("has_connection", [False, True])
+async def test_a_task_that_outlives_its_failed_handler_stores_nothing(journal, view, has_connection):
+    async def store(run):
+        while True:
+            await run(text("INSERT INTO sold (n) VALUES (1)"))
+
+    async def add(record, rows):
+        tasks.append(asyncio.create_task(store((await rows.connection() if has_connection else rows).execute)))
+        for _ in tasks:  # each attempt fails at another moment
+            await asyncio.sleep(0)
+        raise ValueError("no such order")
+
+    tasks = []
+    await order(journal, [1])
+    projection = Projection("sold", journal, view, attempts=40, backoff=Backoff(0.001, 0.001))
+    projection.on(Placed)(add)
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await projection.catch_up()
+    errors = await asyncio.gather(*tasks, return_exceptions=True)
+    assert (await numbers(view), all(isinstance(each, InvalidRequestError) for each in errors)) == ([], True)

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Awaitable, Collection, Sequence
 from contextlib import nullcontext
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, TypeVar, cast
 
 try:
@@ -30,6 +30,10 @@ _LOST_OBJECTS = (
     " Use `rows.get` to find out whether an object exists"
 )
 _LOST_WRITES = "a write of an earlier event may have failed, and a handler caught that error; the batch is rolled back"
+_ONE_TASK = (
+    "a handler that uses objects must use `rows` in one task at a time, or changes of its objects could get lost."
+    " Await the calls in turn"
+)
 _DROPPED = (
     "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
     " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
@@ -69,6 +73,7 @@ class SqlTransaction:
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
         self._turn = TaskLock()  # so that another task's statement does not overtake the queue
+        self._has_second_task = False
         self._may_end = False  # whether the queue may end the transaction; it is then sent when the handler returns
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
@@ -141,12 +146,24 @@ class SqlTransaction:
         """Send the queued statements and the changes of objects. If one fails, those after it are dropped."""
         await self._send(is_followed=False)
 
-    async def _send(self, *, is_followed: bool) -> None:
+    async def _send(self, *, is_followed: bool, may_overlap: bool = False) -> None:
         """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
         if self._guard is not None and self._guard.is_sending():
             return
+        if not may_overlap:
+            self._refuse_second_task()
         async with nullcontext() if self._turn.is_held_here() else self._turn:
+            if not may_overlap:
+                self._refuse_second_task()
             await self._send_in_turn(is_followed=is_followed)
+
+    def _refuse_second_task(self) -> None:
+        """A session forgets a change that another task makes while it stores or loads objects."""
+        if self._objects is not None:
+            is_second = self._turn.locked() and not self._turn.is_held_here()
+            self._has_second_task |= is_second or self._objects.is_used_by_another_task()
+        if self._has_second_task:  # also later, because the handler may catch the error
+            raise InvalidRequestError(_ONE_TASK)
 
     async def _send_in_turn(self, *, is_followed: bool) -> None:
         if self._failure is not None:
@@ -212,10 +229,12 @@ class SqlTransaction:
         # An event that fails is tried alone in the end, and its error must name the statement and the values.
         has_several = self._handled > 1 and len(self._queue) > 1
         if has_several and self._objects is None and self._failure is None and can_send_together(self._connection):
-            self._values.check()
-            writes = cast(list[Writes], self._queue)
-            if await send_together(self._connection, writes):
-                writes.clear()
+            async with self._turn:  # a task that has outlived its handler would send the queue again
+                self._values.check()
+                writes = cast(list[Writes], self._queue.copy())
+                self._queue.clear()
+                if writes and not await send_together(self._connection, writes):
+                    self._queue[:0] = writes
         await self.flush()
 
     def _release(self) -> None:
@@ -227,7 +246,8 @@ class SqlTransaction:
         if not self._tables:
             raise TypeError("this view has no mapped classes: pass them to it, as in SqlView(database, Order)")
         if self._objects is None:
-            self._objects = Objects(self._connection, self._tables, self._routines, self._queue, self.flush)
+            flush = partial(self._send, is_followed=False, may_overlap=True)  # several tasks may await attributes
+            self._objects = Objects(self._connection, self._tables, self._routines, self._queue, flush)
         return self._objects
 
 

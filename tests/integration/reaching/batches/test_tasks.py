@@ -6,10 +6,10 @@ import pytest
 from sqlalchemy import text
 from sqlalchemy.exc import InvalidRequestError
 
-from calliope.domain import Projection, ProjectionParkedError
+from calliope.domain import Projection, ProjectionParkedError, SqlView
 from calliope.flow import Backoff
-from tests.integration.reaching.batches.parts import in_sqlite, numbers
-from tests.integration.reaching.test_costs import INSERT, order, sales
+from tests.integration.reaching.batches.parts import Sale, in_sqlite, numbers
+from tests.integration.reaching.test_costs import INSERT, insert, order, sales
 from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -64,3 +64,36 @@ async def test_a_task_that_outlives_its_failed_handler_stores_nothing(journal, v
         await projection.catch_up()
     errors = await asyncio.gather(*tasks, return_exceptions=True)
     assert (await numbers(view), all(isinstance(each, InvalidRequestError) for each in errors)) == ([], True)
+
+
+@pytest.mark.parametrize("steps", range(4))
+async def test_a_task_that_outlives_its_handler_does_not_send_the_queue_again(journal, view, steps):
+    async def read(rows):
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        await rows.execute("SELECT 1")
+
+    def add(record, rows):
+        insert(record, rows)
+        rows.write("INSERT INTO sold (n) VALUES (0)")
+        if record.data.number == 2:
+            tasks.append(asyncio.create_task(read(rows)))
+
+    tasks = []
+    await order(journal, [1, 2])
+    await sales(journal, view, add).catch_up()
+    await asyncio.gather(*tasks, return_exceptions=True)
+    assert await numbers(view) == [0, 0, 1, 2]
+
+
+@pytest.mark.parametrize("view", ["path", "engine", "psycopg"], indirect=True)
+async def test_objects_refuse_several_tasks_at_once(journal, view):
+    async def add(record, rows):
+        rows.add(Sale(n=1))
+        await asyncio.gather(rows.get(Sale, 1), rows.get(Sale, 2), return_exceptions=True)
+
+    await order(journal, [1])
+    async with SqlView(view.path or view._writing, Sale) as of_objects:
+        with pytest.raises(ProjectionParkedError, match="one task at a time"):
+            await sales(journal, of_objects, add).catch_up()
+        assert await of_objects.fetch("SELECT n FROM sale") == []

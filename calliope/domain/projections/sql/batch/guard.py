@@ -28,7 +28,7 @@ _ENDS = re.compile(rf"(?:^|;){COMMENTS}(?:COMMIT|END|ABORT|ROLLBACK)\b", re.IGNO
 ROLLED_BACK = (
     "a handler has rolled back the changes of earlier events in its batch. Use a savepoint: connection.begin_nested()"
 )
-_TOO_LATE = "the batch has ended, so this task cannot use it. A handler must wait for its tasks, as a TaskGroup does"
+_TOO_LATE = "the batch has ended, so this task cannot use it. A handler must wait for all its tasks"
 _COMMITTED = (
     "a handler of projection %r has committed the transaction of its batch. After an error or a kill, or with a second"
     " worker, events can then count twice or get lost. Remove the commit, and rebuild the view. SQLite's driver"

@@ -156,6 +156,10 @@ class Objects:
         """Queue the changes within lists and dicts, as in a JSON column. SQLAlchemy does not see them."""
         self._in_place.flag_changes()
 
+    def is_used_by_another_task(self) -> bool:
+        """Return whether SQLAlchemy is loading or storing objects for another task."""
+        return bool(self._workers) and not self._is_working
+
     def close(self) -> None:
         """Let all objects refuse changes from now on. The transaction of the batch stays as it is."""
         event.remove(self._connection.sync_connection, "before_cursor_execute", self._before_sql)

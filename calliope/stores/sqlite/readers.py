@@ -4,6 +4,8 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
+import apsw
+
 from calliope.errors import JournalBusyError, JournalClosedError
 from calliope.stores.sqlite.connection import Connect, close_quietly, leave_log_alone
 from calliope.stores.sqlite.files.still_connection import is_current
@@ -54,7 +56,8 @@ class SqliteReaders:
                 try:
                     result = read(reader)
                 finally:  # afterwards, so that the history includes all that the caller gets
-                    self._history.compare(reader.connection)
+                    if not _is_in_the_past(reader):
+                        self._history.compare(reader.connection)
             except Exception:
                 if reader is None or is_current(reader.connection):
                     raise
@@ -94,6 +97,9 @@ class SqliteReaders:
             return None
 
     def _give_back(self, reader: SqliteReader | None) -> None:
+        if reader is not None and _is_in_the_past(reader):
+            close_quietly(reader.connection)
+            reader = None
         with self._changed:
             self._busy -= 1
             if reader is not None:
@@ -105,3 +111,8 @@ class SqliteReaders:
         connection.pragma("query_only", True)
         leave_log_alone(connection)
         return SqliteReader(connection, self._summaries)
+
+
+def _is_in_the_past(reader: SqliteReader) -> bool:
+    """An error's traceback can keep a cursor open. Its connection then sees no later commit."""
+    return reader.connection.txn_state() != apsw.SQLITE_TXN_NONE

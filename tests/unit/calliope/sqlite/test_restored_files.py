@@ -8,6 +8,7 @@ from pathlib import Path
 import anyio
 import apsw
 import pytest
+from anyio import from_thread, to_thread
 
 from calliope import Journal, StorageError, UntypedEvent
 from calliope.domain import InMemory, Projection
@@ -202,6 +203,35 @@ async def test_maintenance_removals_and_a_new_format_are_no_restore(path, statem
             head = await other.head()
         await persist(journal)
         assert await journal.head() == head + 1
+    assert not caplog.records
+
+
+async def test_a_commit_that_a_reader_sees_during_a_poll_is_no_restore(path, monkeypatch, caplog):
+    def overtaken(connection):
+        monkeypatch.undo()
+        from_thread.run(persist, other)
+        assert from_thread.run(journal.head) == 5
+        return writer.history.compare_content(connection)
+
+    async with Journal.open(path) as journal, Journal.open(path) as other:
+        await persist(other)
+        writer = journal._store._writer  # its own thread is idle, because nothing waits for events
+        monkeypatch.setattr(writer.history, "compare_content", overtaken)
+        advance = await to_thread.run_sync(writer.poll)
+        assert [record.position for record in advance.records] == [4, 5]
+    assert not caplog.records
+
+
+async def test_an_error_that_keeps_its_cursor_keeps_no_reader_in_the_past(path, caplog):
+    def fail(reader):
+        for _ in (rows := reader.connection.execute("SELECT position FROM event")):
+            raise ValueError(rows)
+
+    async with Journal.open(path) as journal:
+        with pytest.raises(ValueError, match="Cursor") as _kept:
+            await journal._store._read(fail)
+        await persist(journal)
+        assert await journal.head() == 4
     assert not caplog.records
 
 

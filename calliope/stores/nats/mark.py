@@ -50,9 +50,6 @@ CLOSING_SECONDS = 2.0
 UNNOTED_SECONDS = 5.0
 """If each half of the events after the note took longer, the stream of notes has probably gone back."""
 
-USUAL_SECONDS = 1.0
-"""If the events after the note took longer, and no writer renews it, all of them are checked. A kill leaves fewer."""
-
 _LOST_NOTES = (
     "%s seems to have lost what its stream %r got after %s, but not the events. Requests since then are stored again if"
     " they are repeated, and followers repeat their work. If you have restored that stream alone, restore all three"
@@ -237,11 +234,9 @@ class NatsMark:
         times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
         spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
         is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness)
-        is_unusual = not is_old and (samples[0] is None or sum(spans) > USUAL_SECONDS)
-        is_unusual = is_unusual and noted == await self._noted(self._subjects.mark)
         lacks_notes = lacks_commits = False
         with suppress(CorruptJournalError):  # readers of a damaged event report it
-            lacks_notes, lacks_commits = await self._losses_in(place.sequence + 1, state.last_seq, is_unusual)
+            lacks_notes, lacks_commits = await self._losses_in(place.sequence + 1, state.last_seq, not is_old)
         if is_old or lacks_notes:
             _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
         if lacks_commits:

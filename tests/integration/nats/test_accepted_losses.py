@@ -343,7 +343,6 @@ async def test_a_lost_note_is_found_behind_many_events_without_ids(running, name
     if "witness" in story:
         await purge(running, name, "w")
     restore = await saved_streams(running.url, name, ["_notes"])
-    monkeypatch.setattr("calliope.stores.nats.mark.USUAL_SECONDS", 3_600 if "deleted" in story else 0)
     monkeypatch.setattr("calliope.stores.nats.mark.UNNOTED_SECONDS", 0 if "long" in story else 3_600)
     async with Journal.open(url) as journal:
         await journal.event_stream("brief", Bought).persist(Bought("salt"))

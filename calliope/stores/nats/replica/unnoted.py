@@ -20,7 +20,7 @@ CHECKED_IDS = 8
 """How many of the newest event ids are checked. Concurrent writers store notes and events in different orders."""
 
 CHECKED_BYTES = 512 * 1024
-"""After how many bytes of events a search ends that need not be complete, so that an opening stays quick."""
+"""After how many bytes of events the search ends if a loss is reported anyway. The events may then span days."""
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Awaitable, Collection, Sequence
 from contextlib import nullcontext
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Any, TypeVar, cast
 
 try:
@@ -30,10 +30,6 @@ _LOST_OBJECTS = (
     " Use `rows.get` to find out whether an object exists"
 )
 _LOST_WRITES = "a write of an earlier event may have failed, and a handler caught that error; the batch is rolled back"
-_ONE_TASK = (
-    "a handler that uses objects must use `rows` in one task at a time, or changes of its objects could get lost."
-    " Await the calls in turn"
-)
 _DROPPED = (
     "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
     " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
@@ -73,7 +69,6 @@ class SqlTransaction:
         self._earlier = 0  # how many steps at the start of the queue have writes of earlier events
         self._handled = 0
         self._turn = TaskLock()  # so that another task's statement does not overtake the queue
-        self._has_second_task = False
         self._may_end = False  # whether the queue may end the transaction; it is then sent when the handler returns
         self._failure: BaseException | None = None
         self._earlier_failure: BaseException | None = None
@@ -146,24 +141,18 @@ class SqlTransaction:
         """Send the queued statements and the changes of objects. If one fails, those after it are dropped."""
         await self._send(is_followed=False)
 
-    async def _send(self, *, is_followed: bool, may_overlap: bool = False) -> None:
+    async def _send(self, *, is_followed: bool) -> None:
         """Send the queue. `is_followed`: the caller has a statement of its own, to which it may ascribe an error."""
         if self._guard is not None and self._guard.is_sending():
             return
-        if not may_overlap:
-            self._refuse_second_task()
+        self._refuse_second_task()
         async with nullcontext() if self._turn.is_held_here() else self._turn:
-            if not may_overlap:
-                self._refuse_second_task()
+            self._refuse_second_task()  # the task before this one may have begun to use objects
             await self._send_in_turn(is_followed=is_followed)
 
     def _refuse_second_task(self) -> None:
-        """A session forgets a change that another task makes while it stores or loads objects."""
         if self._objects is not None:
-            is_second = self._turn.locked() and not self._turn.is_held_here()
-            self._has_second_task |= is_second or self._objects.is_used_by_another_task()
-        if self._has_second_task:  # also later, because the handler may catch the error
-            raise InvalidRequestError(_ONE_TASK)
+            self._objects.refuse_second_task()
 
     async def _send_in_turn(self, *, is_followed: bool) -> None:
         if self._failure is not None:
@@ -246,8 +235,7 @@ class SqlTransaction:
         if not self._tables:
             raise TypeError("this view has no mapped classes: pass them to it, as in SqlView(database, Order)")
         if self._objects is None:
-            flush = partial(self._send, is_followed=False, may_overlap=True)  # several tasks may await attributes
-            self._objects = Objects(self._connection, self._tables, self._routines, self._queue, flush)
+            self._objects = Objects(self._connection, self._tables, self._routines, self._queue, self.flush, self._turn)
         return self._objects
 
 

@@ -73,15 +73,16 @@ async def test_changes_within_awaited_values_are_stored(club, view):
 
 
 @on_sqlite
-async def test_values_may_be_awaited_in_several_tasks(club, view):
+async def test_values_cannot_be_awaited_in_several_tasks_at_once(club, view):
     async def note(box):
         (await box.awaitable_attrs.notes).append(1)
 
     async def note_both(rows):
         await asyncio.gather(note(await rows.get(Box, 1)), note(await rows.get(Box, 2)))
 
-    await run(club, view, pack, note_both)
-    assert await view.fetch("SELECT notes FROM box WHERE id < 3") == [("[1]",)] * 2
+    with pytest.raises(ProjectionParkedError, match="one task at a time"):
+        await run(club, view, pack, note_both)
+    assert await view.fetch("SELECT id FROM box WHERE notes = '[1]'") == []
 
 
 @on_sqlite

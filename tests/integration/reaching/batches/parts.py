@@ -1,6 +1,8 @@
 """The tables and helpers of these tests."""
 
 import pytest
+from sqlalchemy import JSON
+from sqlalchemy.ext.asyncio import AsyncAttrs
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 LOG = "CREATE TABLE IF NOT EXISTS sold (n INTEGER, note TEXT)"
@@ -11,13 +13,14 @@ SQLITE = ["path", "engine", "autocommit"]
 in_sqlite = pytest.mark.parametrize("view", SQLITE, indirect=True)
 
 
-class Base(DeclarativeBase):
+class Base(AsyncAttrs, DeclarativeBase):
     pass
 
 
 class Sale(Base):
     __tablename__ = "sale"
     n: Mapped[int] = mapped_column(primary_key=True)
+    notes: Mapped[list | None] = mapped_column(JSON)
 
 
 async def numbers(view):

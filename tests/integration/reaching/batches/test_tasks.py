@@ -1,9 +1,10 @@
 """A handler sends statements from several tasks."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
-from sqlalchemy import text
+from sqlalchemy import select, text
 from sqlalchemy.exc import InvalidRequestError
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
@@ -97,3 +98,77 @@ async def test_objects_refuse_several_tasks_at_once(journal, view):
         with pytest.raises(ProjectionParkedError, match="one task at a time"):
             await sales(journal, of_objects, add).catch_up()
         assert await of_objects.fetch("SELECT n FROM sale") == []
+
+
+@pytest.mark.parametrize("change", ["assignment", "in place", "awaited"])
+@pytest.mark.parametrize("busy", ["stores", "loads"])
+@pytest.mark.parametrize("view", ["path", "engine", "psycopg"], indirect=True)
+async def test_a_change_beside_the_work_of_another_task_is_stored_or_refused(journal, view, busy, change):
+    async def meddle(sale):
+        with suppress(InvalidRequestError):
+            if change == "assignment":
+                sale.notes = ["a", "b"]
+            else:
+                (await sale.awaitable_attrs.notes if change == "awaited" else sale.notes).append("b")
+
+    async def add(record, rows):
+        rows.add(Sale(n=1, notes=[]))
+        (sale := await rows.get(Sale, 1)).notes = ["a"]
+        if busy == "loads":
+            await rows.flush()
+        await asyncio.gather(rows.get(Sale, 1), meddle(sale), return_exceptions=True)
+
+    await order(journal, [1])
+    async with SqlView(view.path or view._writing, Sale) as of_objects:
+        try:
+            await sales(journal, of_objects, add).catch_up()
+        except ProjectionParkedError:
+            assert await of_objects.fetch("SELECT n FROM sale") == []
+        else:
+            assert (await of_objects.get(Sale, 1)).notes == ["a", "b"]
+
+
+@pytest.mark.parametrize("has_connection", [False, True])
+@pytest.mark.parametrize("steps", range(1, 4))
+async def test_a_task_group_may_cancel_several_statements(journal, view, has_connection, steps):
+    async def check():
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        if len(calls) == 2:
+            raise ValueError("the service is away")
+
+    async def add(record, rows):
+        calls.append(None)
+        run = (await rows.connection() if has_connection else rows).execute
+        await run(text("DELETE FROM once"))
+        async with asyncio.TaskGroup() as group:
+            for _ in range(3):
+                group.create_task(run(text(f"INSERT INTO sold (n) VALUES ({record.data.number})")))
+            group.create_task(check())
+
+    calls = []
+    await order(journal, [1, 2])
+    projection = Projection("sold", journal, view, backoff=Backoff(0.001, 0.001))
+    projection.on(Placed)(add)
+    await projection.catch_up()
+    assert await numbers(view) == [1, 1, 1, 2, 2, 2]
+
+
+@pytest.mark.parametrize("view", ["path", "engine", "psycopg"], indirect=True)
+async def test_the_refusal_in_a_task_group_is_the_error_of_the_event(journal, view):
+    async def change(rows, sale):
+        sale.notes = []
+        await rows.flush()
+
+    async def add(record, rows):
+        rows.write("INSERT INTO sale (n) VALUES (1), (2), (3)")
+        found = await rows.fetch(select(Sale))
+        async with asyncio.TaskGroup() as group:
+            for sale in found:
+                group.create_task(change(rows, sale))
+
+    await order(journal, [1])
+    async with SqlView(view.path or view._writing, Sale) as of_objects:
+        with pytest.raises(ProjectionParkedError) as parked:
+            await sales(journal, of_objects, add).catch_up()
+    assert "one task at a time" in str(parked.value.__cause__.exceptions[0])

@@ -8,7 +8,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Self
 
 from sqlalchemy import Connection, event
@@ -71,7 +71,7 @@ class BatchGuard:
 
     def has_ended(self) -> bool:
         """Return whether the transaction is known to have ended. Then the batch must take no further event."""
-        return self._has_ended or (self._is_watching and not self._connection.invalidated and self._has_just_ended())
+        return self._has_ended or (self._is_watching and self._has_driver() and self._has_just_ended())
 
     async def lock(self) -> None:
         """Keep other writers out, if reading an entry with a lock does not do that."""
@@ -114,6 +114,11 @@ class BatchGuard:
         """Log once for a view, and again for each rebuild."""
         _warn_once(message, self._name, self._entry.build)
 
+    def _has_driver(self) -> bool:
+        """Return whether the connection is still the first one. A cancelled statement closes it."""
+        connection: Any = self._connection.sync_connection
+        return not connection.invalidated and connection.connection.driver_connection is self._driver
+
     def _has_just_ended(self) -> bool:
         """Ask the driver, without a statement."""
         return False
@@ -128,7 +133,11 @@ class BatchGuard:
         """Is called while handlers run."""
 
     def _before_cursor(self, connection: Connection, _cursor: object, statement: str, *_: object) -> None:
-        self._unwatched(self._before_statement, connection, statement)
+        self._before(connection, partial(self._before_statement, statement=statement))
+
+    def _before(self, connection: Connection, step: Callable[[Connection], None]) -> None:
+        """Run a step before a use of the connection. Refuse that use if its task has outlived the batch."""
+        self._unwatched(step, connection)
         if asyncio.current_task() is not self._owner and not self.is_sending():
             self._has_other_tasks = True
             if not self._is_active:  # as after an error in `gather`
@@ -137,14 +146,14 @@ class BatchGuard:
     def _before_commit(self, connection: Connection) -> None:
         self._unwatched(self._committing, connection)
 
-    def _unwatched(self, step: Callable[..., None], *arguments: object) -> None:
+    def _unwatched(self, step: Callable[[Connection], None], connection: Connection) -> None:
         """Run a step that may send statements of its own, unless the last handler has returned."""
         if not self._is_active or self.is_sending():
             return
         await_only(self._turn.acquire())  # a handler may use the connection in several tasks
         try:
             if self._is_active:
-                step(*arguments)
+                step(connection)
         finally:
             self._turn.release()
 

@@ -11,6 +11,7 @@ it back.
 
 import re
 from contextlib import suppress
+from functools import partial
 from secrets import randbits
 
 import anyio
@@ -62,7 +63,7 @@ class SqliteGuard(BatchGuard):
                     if error_class is None:
                         await self._connection.exec_driver_sql("COMMIT")
                 finally:
-                    if not self._connection.invalidated and self._driver.in_transaction:
+                    if self._has_driver() and self._driver.in_transaction:
                         await self._connection.exec_driver_sql("ROLLBACK")
 
     async def lock(self) -> None:
@@ -77,7 +78,7 @@ class SqliteGuard(BatchGuard):
     async def lend(self) -> None:
         """Begin the transaction if the driver would commit each write."""
         if not self._driver.in_transaction and self._driver.isolation_level is None:
-            await self._connection.run_sync(self._before_cursor, None, "INSERT")  # as if one followed
+            await self._connection.run_sync(self._before, partial(self._prepare, writes=True))
 
     async def watch(self) -> None:
         """Also mark a transaction that the engine or the driver has begun."""
@@ -85,7 +86,7 @@ class SqliteGuard(BatchGuard):
             self._changes, self._began_late = self._driver.total_changes, not self._driver.in_transaction
         await super().watch()
         if not self._mark and self._driver.in_transaction:
-            await self._connection.run_sync(self._before_cursor, None, "SELECT")
+            await self._connection.run_sync(self._before, self._prepare)
 
     def _has_just_ended(self) -> bool:
         has_begun = bool(self._mark) or self._driver.total_changes != self._changes
@@ -98,21 +99,25 @@ class SqliteGuard(BatchGuard):
         self._settle(connection)
 
     def _before_statement(self, connection: Connection, statement: str) -> None:
+        self._prepare(connection, writes=not _NEEDS_NO_TRANSACTION(statement))
+        if self._mark and _DEFINES(statement):
+            self._has_changed_schema = True
+
+    def _prepare(self, connection: Connection, *, writes: bool = False) -> None:
+        """Begin a transaction if a write follows, and mark any that is open."""
         if self._has_just_ended():
             self._settle(connection)
-        if not self._driver.in_transaction and not _NEEDS_NO_TRANSACTION(statement):
+        if writes and not self._driver.in_transaction:
             self._lock(connection)
         if not self._mark and self._driver.in_transaction:
             self._write_mark(connection)
-        if self._mark and _DEFINES(statement):
-            self._has_changed_schema = True
 
     def _committing(self, connection: Connection) -> None:
         self._settle(connection)
         super()._committing(connection)
 
     def _before_rollback(self, connection: Connection) -> None:
-        if not connection.invalidated:
+        if self._has_driver():
             self._forget_mark()
         super()._before_rollback(connection)
 

@@ -13,6 +13,10 @@ class TaskLock(asyncio.Lock):
         """Return whether the current task holds the lock."""
         return self._holder is asyncio.current_task()
 
+    def is_held_elsewhere(self) -> bool:
+        """Return whether another task holds the lock."""
+        return self.locked() and not self.is_held_here()
+
     async def acquire(self) -> Literal[True]:
         """Wait for the lock. After a cancellation, the task does not hold it."""
         await super().acquire()

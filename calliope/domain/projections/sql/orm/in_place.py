@@ -33,8 +33,11 @@ class InPlace:
         self._seen: dict[tuple[State, str], _Seen] = {}
         self._replaced: list[tuple[str, _Seen]] = []
 
-    def note(self, state: State) -> None:
-        """Remember the new values of an object. Changes within the known ones are still noticed."""
+    def note(self, state: State, *, by_handler: bool = True) -> None:
+        """Remember the new values of an object. Changes within the known ones are still noticed.
+
+        If a query has replaced a value, and not the handler, another task may have changed the old one meanwhile.
+        """
         collections = [each.key for each in state.mapper.relationships if each.uselist]
         for composite in state.mapper.composites:
             if all(each.key in state.dict for each in composite.props):
@@ -45,7 +48,9 @@ class InPlace:
                 self._seen[state, key] = old
                 continue
             if old is not None:
-                self._replaced.append((f"{state.class_.__name__}.{key}", old._replace(copy=old.copier(old.value))))
+                if by_handler or old.copier is not deepcopy:
+                    old = old._replace(copy=old.copier(old.value))
+                self._replaced.append((f"{state.class_.__name__}.{key}", old))
             if can_change(value):
                 copier = _members if key in collections else deepcopy
                 if not (seen := _Seen(value, copier(value), copier)).has_changed:  # it may compare by identity

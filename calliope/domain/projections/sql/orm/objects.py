@@ -22,6 +22,7 @@ from sqlalchemy.orm.attributes import flag_modified
 from sqlalchemy.util import await_only
 
 from calliope.domain.outbox.connections import STORES_VIEW
+from calliope.domain.projections.sql.batch.task_lock import TaskLock
 from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
@@ -33,6 +34,11 @@ T = TypeVar("T")
 
 _LISTENER = Routine("", "", "")
 """Stands for a listener of a mapped class. Its statements work like those of a trigger."""
+
+_ONE_TASK = (
+    "a handler that uses objects must use them and `rows` in one task at a time, or their changes could get lost."
+    " Await the calls in turn"
+)
 
 
 @dataclass(eq=False)
@@ -63,6 +69,7 @@ class Objects:
         routines: what its database does by itself.
         queue: the queue of the transaction.
         flush: sends that queue.
+        turn: is held while it is sent.
 
     Attributes:
         is_handled: whether the handler has returned. Outdated attributes then need no unloading.
@@ -75,16 +82,17 @@ class Objects:
         routines: Routines,
         queue: list[Any],
         flush: Callable[[], Awaitable[None]],
+        turn: TaskLock,
     ) -> None:
         self._connection, self._tables, self._queue, self._flush = connection, tables, queue, flush
-        self._routines = routines
+        self._routines, self._turn = routines, turn
         self._session = _Session(connection.sync_connection, autoflush=False, join_transaction_mode="rollback_only")
         self._held: dict[State, object] = {}  # SQLAlchemy would let go of an object that was changed only in place
         self._withheld: dict[tuple[State, str], tuple[object, object]] = {}
         self._started: set[Change] = set()  # what routines have done because of SQLAlchemy's own statements
         self._in_place = InPlace()
         self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
-        self.is_handled = self._may_be_stale = False
+        self.is_handled = self._may_be_stale = self._has_second_task = False
         self._deletions: set[Change] = set()
         self._sent: set[Change] = set()  # SQLAlchemy's own statements
         event.listen(connection.sync_connection, "before_cursor_execute", self._before_sql)
@@ -156,9 +164,14 @@ class Objects:
         """Queue the changes within lists and dicts, as in a JSON column. SQLAlchemy does not see them."""
         self._in_place.flag_changes()
 
-    def is_used_by_another_task(self) -> bool:
-        """Return whether SQLAlchemy is loading or storing objects for another task."""
-        return bool(self._workers) and not self._is_working
+    def refuse_second_task(self) -> None:
+        """Raise while another task loads or stores: the session would forget a change that is made meanwhile.
+
+        From then on every call raises, because the handler may catch the error.
+        """
+        self._has_second_task |= self._turn.is_held_elsewhere() or (bool(self._workers) and not self._is_working)
+        if self._has_second_task:
+            raise InvalidRequestError(_ONE_TASK)
 
     def close(self) -> None:
         """Let all objects refuse changes from now on. The transaction of the batch stays as it is."""
@@ -182,21 +195,22 @@ class Objects:
     @contextmanager
     def _working(self) -> Iterator[None]:
         """Let SQLAlchemy load, store or unload attributes, and note which values that replaces."""
-        self._note_values()  # an awaited relationship gets its list only after its query
+        self.refuse_second_task()
+        self._note_values(by_handler=True)  # an awaited relationship gets its list only after its query
         self._workers.append(task := current_task())
         try:
             yield
         finally:
             self._workers.remove(task)
-            self._note_values()
+            self._note_values(by_handler=False)
 
     @property
     def _is_working(self) -> bool:
         return bool(self._workers) and current_task() in self._workers
 
-    def _note_values(self) -> None:
+    def _note_values(self, *, by_handler: bool) -> None:
         for state in self._held:
-            self._in_place.note(state)
+            self._in_place.note(state, by_handler=by_handler)
 
     def _before_sql(self, _connection: object, _cursor: object, sql: str, *rest: Any) -> None:
         """Keep the objects in step with each statement, also with one that the handler sends on the connection."""
@@ -288,6 +302,7 @@ class Objects:
         self._hold(state)
 
     def _changes(self) -> Changes:
+        self.refuse_second_task()
         self._check_outside_savepoint()
         if not self._queue or not isinstance(self._queue[-1], Changes):
             self._queue.append(Changes())

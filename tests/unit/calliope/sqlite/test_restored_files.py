@@ -3,6 +3,7 @@
 import os
 import shutil
 from contextlib import AsyncExitStack, closing
+from itertools import count
 from pathlib import Path
 
 import anyio
@@ -10,7 +11,7 @@ import apsw
 import pytest
 from anyio import from_thread, to_thread
 
-from calliope import Journal, StorageError, UntypedEvent
+from calliope import Journal, StorageError, UntypedEvent, system_clock
 from calliope.domain import InMemory, Projection
 from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.sqlite.connection import connected
@@ -287,3 +288,14 @@ async def test_nothing_is_acknowledged_after_a_copy_of_sqlites_tools_has_overwri
         await anyio.run_process(["cp", tmp_path / "copy.db", path])
         with pytest.raises(StorageError, match="overwritten"):
             await journal.event_stream("t", UntypedEvent).persist(UntypedEvent("New", 1))
+
+
+@pytest.mark.parametrize("has_events", [False, True])
+@pytest.mark.parametrize("follows_system", [False, True])
+async def test_a_clock_that_may_repeat_the_times_of_lost_events_warns_once(path, has_events, follows_system, caplog):
+    times = count(system_clock() if follows_system else 1)
+    async with Journal.open(path if has_events else path.with_name("new.db"), clock=times.__next__) as journal:
+        first = journal.now()
+        await write(journal, "a", "b")
+        assert journal.now() == first + 3
+    assert caplog.text.count("may not notice the restore") == (has_events and not follows_system)

@@ -13,8 +13,7 @@ import asyncio
 import os
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
-from pathlib import Path
+from contextlib import AsyncExitStack, asynccontextmanager
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
@@ -32,21 +31,16 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
-from calliope.domain.projections.sql.batch.together import allow_sending_together
-from calliope.domain.projections.sql.cancellation import survive_cancellations
 from calliope.domain.projections.sql.claims import Claim, Exchange
+from calliope.domain.projections.sql.connecting.connections import ViewConnections
 from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
 from calliope.domain.projections.sql.engine import (
     SILENT_SECONDS,
-    named_file,
-    options_of,
-    sqlite_engine,
-    sqlite_file_of,
     transaction,
 )
 from calliope.domain.projections.sql.enums import define_enums, enums_in
-from calliope.domain.projections.sql.foreign_keys import needs_enforcing, warn_of_ignored_actions
-from calliope.domain.projections.sql.moments import for_one_query, one_moment, read_at_one_moment
+from calliope.domain.projections.sql.foreign_keys import warn_of_ignored_actions
+from calliope.domain.projections.sql.moments import one_moment, read_at_one_moment
 from calliope.domain.projections.sql.offsets import (
     Entry,
     entry_of,
@@ -56,7 +50,7 @@ from calliope.domain.projections.sql.offsets import (
     keep_offset,
     place_on_server,
 )
-from calliope.domain.projections.sql.one_connection import connection_in_turn, warn_of_one_connection
+from calliope.domain.projections.sql.one_connection import connection_in_turn
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.orm.routines import Routines
@@ -68,37 +62,24 @@ from calliope.domain.projections.sql.postgres import (
     is_postgres,
     until_planned_anew,
 )
-from calliope.domain.projections.sql.postgres_engines import needs_postgres_engine, postgres_engine
 from calliope.domain.projections.sql.postgres_pool import (
-    FILE_READERS,
     READERS,
-    Kind,
-    ReaderTurns,
-    SharedPool,
     holding_connection,
     is_holding_connection,
-    join_pool,
 )
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
-from calliope.domain.projections.sql.sqlite_driver import is_shared_memory
 from calliope.domain.projections.sql.sqlite_place import (
     DjangoConnection,
-    SqlitePlace,
-    is_open_here,
-    note_closing,
-    note_opening,
     path_beside,
 )
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
-from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.flow.arguments import check_count
 from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.runtime.waking import SharedReads
-from calliope.stores.sqlite.files.open_file import OpenFile
 
 __all__ = ["SqlView"]
 
@@ -138,69 +119,33 @@ class SqlView:
         readers: int = READERS,
     ) -> None:
         check_count("readers", readers)
-        self._readers = readers
         self._given = definitions
         self._definitions = mapped.definitions_in(definitions)
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
-        self._routines, self._options = Routines(), options_of(database)
-        self._pooled = database if needs_postgres_engine(database) else None
-        self._pool: SharedPool | None = None
-        self._turns: ReaderTurns | None = None
+        self._routines, self._connections = Routines(), ViewConnections(database, readers)
         self._entries = defaultdict[str, SharedReads[Entry]](SharedReads)
-        if self._pooled is not None:
-            database = postgres_engine(database)  # to check it now; the open view has the engine of its pool
-        self._sqlite = None if isinstance(database, AsyncEngine) else SqlitePlace(database)
-        self.path = None if self._sqlite is None else self._sqlite.path
-        self._engine = database if isinstance(database, AsyncEngine) else None
+        sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
+        self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
         self._unlogged: Sequence[str] = ()
-        on_postgres = self._engine is not None and is_postgres(self._engine)
-        self.can_rebuild = self._sqlite is not None or on_postgres
+        self.can_rebuild = sqlite is not None or on_postgres
         self._tables, self._shape = table_names(self._definitions, keeps_case=on_postgres), shape_of(self._definitions)
         self._is_defined = self._is_beside = False
-        self._writing: AsyncEngine | None = None
-        self._reading: AsyncEngine | None = None
-        self._open_file: OpenFile | None = None
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
-        if self._sqlite is None:
-            if (file := sqlite_file_of(_opened(self._engine))) is not None and is_journal_or_keys(file):
-                raise ValueError(f"a view would damage the journal or keys in {file}: give the path, not an engine")
-            note_opening(self, named_file(_opened(self._engine)))
-            warn_of_one_connection(_opened(self._engine))
-            if self._pooled is not None:
-                self._turns = self._pool = join_pool(self, self._pooled, self._readers)
-                self._engine = self._pool.engine
-            self._writing = self._reading = self._engine
-        else:
-            self.path = self._sqlite.open()
-            note_opening(self, self.path)
-            self._writing = sqlite_engine(
-                self.path, begin="IMMEDIATE", foreign_keys=needs_enforcing(self._mapped_tables), **self._options
-            )
-            if not is_shared_memory(self.path):  # there a step is repeated while a table is locked
-                allow_sending_together(self._writing)
-            # In shared memory, a reader that waits within a transaction would keep a switch from ending.
-            self._reading = sqlite_engine(
-                self.path, begin=None if is_shared_memory(self.path) else "DEFERRED", max_overflow=-1, **self._options
-            )
-            self._turns = ReaderTurns(readers := max(self._readers, FILE_READERS))
-            self._turns.join(self, readers)
+        self.path = self._connections.open(self._mapped_tables)
         try:
-            for engine in (self._writing, self._reading):
-                survive_cancellations(_opened(engine))
-            if enums := enums_in(self._definitions, _opened(self._writing).dialect):
-                async with transaction(_opened(self._writing)) as connection:
+            if enums := enums_in(self._definitions, self._connections.writing().dialect):
+                async with transaction(self._connections.writing()) as connection:
                     await define_enums(connection, enums)
-            async with transaction(self._usable(self._writing)) as connection:
+            async with transaction(self._connections.writing()) as connection:
                 self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
                 if connection.dialect.name == "sqlite" and not self._is_beside:
                     await warn_of_ignored_actions(connection, self._tables)
-            if self.path is not None and not is_shared_memory(self.path):
-                self._open_file = OpenFile(self.path)
-                self._open_file.forget_log()  # connections come and go, and each one checks the log that it uses
+            if self.path is not None:
+                self._connections.watch_file(self.path)
         except BaseException:
             await self._dispose()
             raise
@@ -214,7 +159,7 @@ class SqlView:
     @property
     def is_open(self) -> bool:
         """Whether this process is within the view's `async with` block."""
-        return is_open_here(self)
+        return self._connections.is_open
 
     @asynccontextmanager
     async def reading(self) -> AsyncIterator[AsyncConnection]:
@@ -226,7 +171,7 @@ class SqlView:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
                 Or a view in Django's test database in memory has changed meanwhile.
         """
-        async with self._turn("block"), one_moment(self._usable(self._reading), self._tables) as connection:
+        async with self._connections.turn("block"), one_moment(self._connections.reading(), self._tables) as connection:
             yield connection
 
     @overload
@@ -248,7 +193,10 @@ class SqlView:
 
         async def fetched() -> Sequence[Row[Any]]:
             # Only a rollback makes psycopg forget an outdated plan, so further attempts have a transaction.
-            async with self._turn("query"), self._querying(is_select=next(is_select, False)) as connection:
+            async with (
+                self._connections.turn("query"),
+                self._connections.querying(is_select=next(is_select, False)) as connection,
+            ):
                 return (await connection.execute(executable, values)).fetchall()
 
         return await until_planned_anew(fetched)
@@ -297,20 +245,20 @@ class SqlView:
 
     def place(self) -> str:
         """Return where the SQLite file is; empty if there is none."""
-        return "" if (path := self._file()) is None else place_of(path)
+        return "" if (path := self._connections.file()) is None else place_of(path)
 
     async def locate(self) -> str:
         """Return where the view is; see `Claimable`."""
-        if self._usable(self._writing).dialect.name == "sqlite":
+        if self._connections.writing().dialect.name == "sqlite":
             return self.place()
-        async with self._turn("offset"), self._querying(is_select=True) as connection:
+        async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
             return await place_on_server(connection)
 
     async def has_place(self, place: str) -> bool | None:
         """Return whether the place of another view exists; see `Claimable`."""
-        if self._usable(self._writing).dialect.name == "sqlite":
+        if self._connections.writing().dialect.name == "sqlite":
             return has_file(place)
-        async with self._turn("offset"), self._querying(is_select=True) as connection:
+        async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
             return await has_place_on_server(connection, place)
 
     async def claim(self, name: str) -> None:
@@ -330,7 +278,7 @@ class SqlView:
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
         """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
-        async with transaction(self._usable(self._writing)) as connection:
+        async with transaction(self._connections.writing()) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)
             if entry.position != offset:
@@ -364,18 +312,18 @@ class SqlView:
             ValueError: on PostgreSQL, a definition or a `schema_translate_map` names the schema of a table.
             ProjectionError: another projection owns one of the tables, or the role may not create a schema.
         """
-        async with self._querying() as connection:
+        async with self._connections.querying() as connection:
             await self._claim(name).check_sole(connection, "cannot be rebuilt")
-        if self._sqlite is None or self.path is None:
+        if self._connections.sqlite is None or self.path is None:
             async with self._rebuilding_in_schema(name) as beside:
                 yield beside
             return
-        path = self._sqlite.beside(self.path, name)
+        path = self._connections.sqlite.beside(self.path, name)
         remove_file(path)
         async with AsyncExitStack() as stack:
             stack.callback(remove_file, path)
             view = SqlView(path, *self._given)
-            view._is_beside, view._options = True, self._options
+            view._is_beside, view._connections.options = True, self._connections.options
             yield await stack.enter_async_context(view)
 
     async def switch(self, name: str, rebuilt: Target[SqlTransaction]) -> bool:
@@ -392,24 +340,23 @@ class SqlView:
         """Replace the tables, the offset and the lineage in one transaction; see `Claimable`."""
         if not isinstance(rebuilt, SqlView):
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
-        claim = self._claim(name)
+        claim, engine = self._claim(name), self._connections.writing()
 
         async def prepare(connection: AsyncConnection) -> Exchange | None:
             old = await entry_of(connection, name, locked=True)
             if is_postgres(connection):  # after the query, because a pooler lends its session only then
-                await check_spare_session(_opened(self._writing), name)
+                await check_spare_session(engine, name)
             if not await finish(old.position):
                 return None
-            async with rebuilt._querying() as beside:  # noqa: SLF001
+            async with rebuilt._connections.querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
             return await claim.switch(connection, old, new)
 
         if rebuilt.schema_beside is not None:
-            return await switch_schema(_opened(self._writing), name, rebuilt.schema_beside, prepare, rebuilt._unlogged)  # noqa: SLF001
+            return await switch_schema(engine, name, rebuilt.schema_beside, prepare, rebuilt._unlogged)  # noqa: SLF001
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
-        self._usable(self._writing)
         return await switch_tables(self.path, rebuilt.path, prepare)
 
     async def erase_deleted(self) -> None:
@@ -419,45 +366,26 @@ class SqlView:
             TimeoutError: a long transaction can still read the rows.
             PermissionError: on PostgreSQL, the role does not own a table.
         """
-        if is_postgres(engine := _opened(self._writing)):
+        if is_postgres(engine := self._connections.writing()):
             await purge_tables(engine, table_places(engine, self._definitions).values())
-        elif (path := self._file()) is not None:
+        elif (path := self._connections.file()) is not None:
             await purge_file(path, self._tables)
 
     async def purge(self, name: str) -> None:
         """Remove the remains of a killed rebuild, and erase deleted rows; see `Claimable`."""
-        if is_postgres(_opened(self._writing)):
-            await drop_beside(_opened(self._writing), name)
-        elif (path := self._file()) is not None:
+        if is_postgres(engine := self._connections.writing()):
+            await drop_beside(engine, name)
+        elif (path := self._connections.file()) is not None:
             remove_file(path_beside(path, name))
         try:
             await self.erase_deleted()
         except (TimeoutError, PermissionError) as error:
             raise ProjectionError(name, str(error)) from None
 
-    def _usable(self, engine: AsyncEngine | None) -> AsyncEngine:
-        """Return an open engine, unless its next connection would create an empty file or open a replacement."""
-        if self._open_file is not None:
-            self._open_file.check()
-        return _opened(engine)
-
-    def _turn(self, kind: Kind) -> AbstractAsyncContextManager[None]:
-        return nullcontext() if self._turns is None else self._turns.turn(self, kind)
-
-    def _querying(self, *, is_select: bool = False) -> AbstractAsyncContextManager[AsyncConnection]:
-        engine = self._usable(self._reading)
-        if is_select and self._pool is not None and self._pool.selects_without_transaction:
-            return transaction(engine, level="AUTOCOMMIT")
-        return for_one_query(engine)
-
-    def _file(self) -> Path | None:
-        """Return the SQLite file, even if the view was given an engine."""
-        return sqlite_file_of(self._usable(self._writing))
-
     @asynccontextmanager
     async def _locked(self, name: str) -> AsyncIterator[AsyncConnection]:
         """Provide a transaction in which to read and change an entry."""
-        engine = self._usable(self._writing)
+        engine = self._connections.writing()
         async with transaction(engine) as connection, self._guard(connection, name, Entry()) as guard:
             await guard.lock()
             yield connection
@@ -482,23 +410,23 @@ class SqlView:
                 return query(session)
 
         async def loaded() -> T:
-            return await read_at_one_moment(self._usable(self._reading), lambda connection: connection.run_sync(run))
+            return await read_at_one_moment(self._connections.reading(), lambda connection: connection.run_sync(run))
 
-        async with self._turn("query"):
+        async with self._connections.turn("query"):
             return await until_planned_anew(loaded)
 
     async def _entry(self, name: str) -> Entry:
         async def read() -> Entry:
-            async with self._turn("offset"), self._querying(is_select=True) as connection:
+            async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
                 return await entry_of(connection, name)
 
         # A caller with a connection must not wait for another caller's read, which may be waiting for that connection.
-        has_connection = is_holding_connection() or connection_in_turn(_opened(self._reading))
+        has_connection = is_holding_connection() or connection_in_turn(self._connections.reading())
         return await (read() if has_connection else self._entries[name].latest(read))
 
     @asynccontextmanager
     async def _rebuilding_in_schema(self, name: str) -> "AsyncIterator[SqlView]":
-        engine = _opened(self._writing)
+        engine = self._connections.writing()
         if not is_postgres(engine):
             raise TypeError(
                 f"a view in {engine.dialect.name} cannot be rebuilt next to itself, only one in PostgreSQL or in a"
@@ -517,21 +445,4 @@ class SqlView:
         with anyio.move_on_after(SILENT_SECONDS, shield=True):  # a waiter may have left its look running
             while self._entries:
                 await self._entries.popitem()[1].wait_until_idle()
-        self._open_file = None
-        engines, self._writing, self._reading = (self._writing, self._reading), None, None
-        pool, self._pool, self._turns = self._pool, None, None
-        with anyio.CancelScope(shield=True):
-            if pool is not None:
-                await pool.leave(self)
-            for engine in engines:
-                if engine is not None and self._sqlite is not None:
-                    await engine.dispose()
-        if self._sqlite is not None and self.is_open:  # a forked process leaves the files of its parent alone
-            self._sqlite.close()
-        note_closing(self)
-
-
-def _opened(engine: AsyncEngine | None) -> AsyncEngine:
-    if engine is None:
-        raise RuntimeError("the view is not open: use `async with SqlView(…) as view`")
-    return engine
+        await self._connections.close()

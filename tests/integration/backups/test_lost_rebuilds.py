@@ -53,7 +53,7 @@ async def backed_up(view):
     saved = {table: await view.fetch(f"SELECT * FROM {table}") for table in ("item", "calliope_projection")}
 
     async def restore():
-        async with view._writing.begin() as connection:
+        async with view._connections.writing().begin() as connection:
             for table, rows in saved.items():
                 await connection.exec_driver_sql(f"DELETE FROM {table}")
                 for row in rows:
@@ -219,7 +219,7 @@ async def test_a_requested_rebuild_warns_if_its_target_could_hide_a_restore(jour
 async def test_the_stored_sample_is_read(journal, view, shapes, caplog):
     sample = json.loads((Path(__file__).parents[2] / "data/stored/builds-1.json").read_text())
     await items(journal, view).catch_up()
-    async with view._writing.begin() as connection:
+    async with view._connections.writing().begin() as connection:
         await connection.exec_driver_sql(f"UPDATE calliope_projection SET shapes = '{sample[shapes]}'")
     note = sample["note of no build" if shapes == "shapes of 0.3.0" else "note"]
     payload = bytes.fromhex(sample["payload"])

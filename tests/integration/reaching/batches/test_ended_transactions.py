@@ -268,6 +268,6 @@ async def test_an_object_can_be_added_after_the_end_of_the_transaction(journal, 
         rows.add(Sale(n=record.data.number))
 
     await order(journal, [1, 2])
-    async with SqlView(view.path or view._writing, Sale) as of_objects:
+    async with SqlView(view.path or view._connections.writing(), Sale) as of_objects:
         await sales(journal, of_objects, add).catch_up()
         assert await of_objects.fetch("SELECT n FROM sale ORDER BY n") == [(1,), (2,)]

@@ -79,7 +79,7 @@ async def test_a_rebuild_refuses_a_handler_that_names_the_schema_of_its_own_tabl
         rows.write(f"INSERT INTO {schema}.{table} (n) VALUES (:n)", n=record.data.number)
         insert(record, rows)
 
-    async with view._writing.begin() as connection:
+    async with view._connections.writing().begin() as connection:
         schema = await connection.scalar(text("SELECT current_schema()"))
         await connection.execute(text("CREATE TABLE audit (n INTEGER)"))
     await order(journal, [1, 2])
@@ -97,7 +97,7 @@ async def test_a_rebuild_notices_other_ways_to_a_table_in_use(journal, view, how
         if how == "commits":
             await (await rows.connection()).commit()
 
-    async with view._writing.begin() as connection:
+    async with view._connections.writing().begin() as connection:
         schema = await connection.scalar(text("SELECT current_schema()"))
         body = f"BEGIN INSERT INTO {schema}.sold VALUES (NEW.n); RETURN NULL; END"
         for statement in (
@@ -129,8 +129,8 @@ async def test_a_rebuild_with_locks_that_change_nothing_in_use_goes_through(jour
         insert(record, rows)
 
     await order(journal, [1])
-    async with SqlView(view._writing, Sale) as of_objects:
-        async with view._writing.begin() as connection:
+    async with SqlView(view._connections.writing(), Sale) as of_objects:
+        async with view._connections.writing().begin() as connection:
             for statement in (
                 "CREATE FUNCTION sales() RETURNS bigint BEGIN ATOMIC SELECT count(*) FROM sale; END",
                 "CREATE TABLE shop (n INTEGER PRIMARY KEY)",

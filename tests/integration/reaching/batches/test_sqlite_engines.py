@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 @pytest.mark.parametrize("view", ["engine"], indirect=True)
 async def test_a_handler_that_only_queues_can_write_on_a_second_connection(journal, view):
     async def add(record, rows):
-        async with view._writing.begin() as other:
+        async with view._connections.writing().begin() as other:
             await other.execute(text("INSERT INTO once VALUES (:n)"), {"n": record.data.number})
         insert(record, rows)
 
@@ -43,7 +43,7 @@ async def test_a_handler_that_only_queues_can_write_on_a_second_connection(journ
 async def test_a_handler_can_write_on_a_second_connection_before_its_batch(journal, view, statement, has_connection):
     async def add(record, rows):
         await (await rows.connection() if has_connection else rows).execute(text(statement))
-        with closing(sqlite3.connect(view._file(), timeout=0)) as other, other:
+        with closing(sqlite3.connect(view._connections.file(), timeout=0)) as other, other:
             other.execute("INSERT INTO once VALUES (1)")
         insert(record, rows)
 
@@ -196,7 +196,7 @@ async def test_an_application_can_detach_all_databases(journal, view):
         with suppress(sqlite3.OperationalError):
             driver.cursor().execute("DETACH calliope_marks")
 
-    event.listen(view._writing.sync_engine, "checkout", detach)
+    event.listen(view._connections.writing().sync_engine, "checkout", detach)
     for number in range(1, 7):
         await order(journal, [number])
         await sales(journal, view, add).catch_up()
@@ -226,7 +226,7 @@ async def test_a_streamed_result_and_a_queued_pragma_leave_the_file_to_others(jo
         if record.data.number == 1:
             async with (await rows.connection()).stream(text("SELECT * FROM sqlite_master")) as result:
                 await result.all()
-        with closing(sqlite3.connect(view._file(), timeout=0)) as other, other:
+        with closing(sqlite3.connect(view._connections.file(), timeout=0)) as other, other:
             other.execute("INSERT INTO once VALUES (?)", [record.data.number])
         rows.write("PRAGMA foreign_keys = ON")
         insert(record, rows)

@@ -94,7 +94,7 @@ async def test_objects_refuse_several_tasks_at_once(journal, view):
         await asyncio.gather(rows.get(Sale, 1), rows.get(Sale, 2), return_exceptions=True)
 
     await order(journal, [1])
-    async with SqlView(view.path or view._writing, Sale) as of_objects:
+    async with SqlView(view.path or view._connections.writing(), Sale) as of_objects:
         with pytest.raises(ProjectionParkedError, match="one task at a time"):
             await sales(journal, of_objects, add).catch_up()
         assert await of_objects.fetch("SELECT n FROM sale") == []
@@ -119,7 +119,7 @@ async def test_a_change_beside_the_work_of_another_task_is_stored_or_refused(jou
         await asyncio.gather(rows.get(Sale, 1), meddle(sale), return_exceptions=True)
 
     await order(journal, [1])
-    async with SqlView(view.path or view._writing, Sale) as of_objects:
+    async with SqlView(view.path or view._connections.writing(), Sale) as of_objects:
         try:
             await sales(journal, of_objects, add).catch_up()
         except ProjectionParkedError:
@@ -168,7 +168,7 @@ async def test_the_refusal_in_a_task_group_is_the_error_of_the_event(journal, vi
                 group.create_task(change(rows, sale))
 
     await order(journal, [1])
-    async with SqlView(view.path or view._writing, Sale) as of_objects:
+    async with SqlView(view.path or view._connections.writing(), Sale) as of_objects:
         with pytest.raises(ProjectionParkedError) as parked:
             await sales(journal, of_objects, add).catch_up()
     assert "one task at a time" in str(parked.value.__cause__.exceptions[0])

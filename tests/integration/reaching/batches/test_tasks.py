@@ -172,3 +172,38 @@ async def test_the_refusal_in_a_task_group_is_the_error_of_the_event(journal, vi
         with pytest.raises(ProjectionParkedError) as parked:
             await sales(journal, of_objects, add).catch_up()
     assert "one task at a time" in str(parked.value.__cause__.exceptions[0])
+
+
+@pytest.mark.parametrize("steps", range(3))
+async def test_a_batch_that_fails_during_the_statement_of_another_task_is_repeated(journal, view, steps):
+    async def check():
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        if len(calls) == 2:
+            raise ValueError("the service is away")
+
+    async def add(record, rows):
+        calls.append(None)
+        await asyncio.gather(rows.execute(f"INSERT INTO sold (n) SELECT {record.data.number} {slowly}"), check())
+
+    calls, slowly = [], "" if view._connections.file() else "FROM pg_sleep(0.05)"
+    await order(journal, [1, 2])
+    projection = Projection("sold", journal, view, backoff=Backoff(0.001, 0.001))
+    projection.on(Placed)(add)
+    await projection.catch_up()
+    assert await numbers(view) == [1, 2]
+
+
+@in_sqlite
+async def test_writes_after_a_lost_connection_are_part_of_the_batch(journal, view):
+    async def add(record, rows):
+        calls.append(connection := await rows.connection())
+        if len(calls) in (1, 3):
+            await connection.invalidate()  # as a cancelled statement does
+            await connection.rollback()
+        await rows.execute(INSERT, n=record.data.number)
+
+    calls = []
+    await order(journal, [1, 2, 3])
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 3]

@@ -8,11 +8,13 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any, Self
 
-from sqlalchemy import Connection, event
-from sqlalchemy.exc import InvalidRequestError
+import anyio
+from sqlalchemy import Connection, event, literal_column, select
+from sqlalchemy.exc import InvalidRequestError, SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncConnection
 from sqlalchemy.util import await_only
 
@@ -64,6 +66,10 @@ class BatchGuard:
 
     async def __aexit__(self, error_class: object, *_: object) -> None:
         self._is_active = False
+        if error_class is not None and (self._has_other_tasks or self._turn.locked()):
+            with anyio.CancelScope(shield=True), suppress(SQLAlchemyError):
+                async with self._turn:  # the rollback must not overtake a statement of another task
+                    await self._connection.execute(select(literal_column("1")))
 
     def is_sending(self) -> bool:
         """Return whether the guard is sending a statement of its own in this task."""

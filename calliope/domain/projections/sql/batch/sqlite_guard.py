@@ -16,7 +16,7 @@ from secrets import randbits
 
 import anyio
 from sqlalchemy import Connection, false, update
-from sqlalchemy.exc import DatabaseError, SQLAlchemyError
+from sqlalchemy.exc import DatabaseError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.guard import COMMENTS, BatchGuard
@@ -53,10 +53,6 @@ class SqliteGuard(BatchGuard):
 
     async def __aexit__(self, error_class: object, *_: object) -> None:
         await super().__aexit__(error_class)
-        if error_class is not None and (self._has_other_tasks or self._turn.locked()):
-            with anyio.CancelScope(shield=True), suppress(SQLAlchemyError):
-                async with self._turn:  # the rollback must not overtake a statement of another task
-                    await self._connection.exec_driver_sql("SELECT 1")
         if self._owns_transaction:  # then the engine may not end it
             with anyio.CancelScope(shield=True):
                 try:
@@ -85,7 +81,7 @@ class SqliteGuard(BatchGuard):
         if not self._is_watching:
             self._changes, self._began_late = self._driver.total_changes, not self._driver.in_transaction
         await super().watch()
-        if not self._mark and self._driver.in_transaction:
+        if not self._has_driver() or (not self._mark and self._driver.in_transaction):
             await self._connection.run_sync(self._before, self._prepare)
 
     def _has_just_ended(self) -> bool:
@@ -105,6 +101,7 @@ class SqliteGuard(BatchGuard):
 
     def _prepare(self, connection: Connection, *, writes: bool = False) -> None:
         """Begin a transaction if a write follows, and mark any that is open."""
+        self._follow(connection)
         if self._has_just_ended():
             self._settle(connection)
         if writes and not self._driver.in_transaction:
@@ -145,6 +142,7 @@ class SqliteGuard(BatchGuard):
 
     def _settle(self, connection: Connection) -> None:
         """Find out whether and how the transaction has ended."""
+        self._follow(connection)
         has_ended, mark = self._has_just_ended(), self._mark
         if mark and connection.exec_driver_sql(f"PRAGMA {connection.info[_MARKS]}.user_version").scalar() != mark:
             self._has_ended = True
@@ -153,6 +151,12 @@ class SqliteGuard(BatchGuard):
         elif has_ended:
             self._note_commit()
         self._forget_mark()
+
+    def _follow(self, connection: Connection) -> None:
+        """Turn to the new connection that a handler gets if it rolls back after a cancelled statement."""
+        if not self._has_driver():
+            self._driver = connection.connection.driver_connection
+            self._forget_mark()
 
     def _forget_mark(self) -> None:
         self._mark, self._changes, self._has_changed_schema = 0, self._driver.total_changes, False

@@ -36,7 +36,8 @@ class InPlace:
     def note(self, state: State, *, by_handler: bool = True) -> None:
         """Remember the new values of an object. Changes within the known ones are still noticed.
 
-        If a query has replaced a value, and not the handler, another task may have changed the old one meanwhile.
+        A value that the handler has replaced by an assignment no longer matters. If a query has replaced it, another
+        task may have changed it meanwhile.
         """
         collections = [each.key for each in state.mapper.relationships if each.uselist]
         for composite in state.mapper.composites:
@@ -47,7 +48,8 @@ class InPlace:
             if old is not None and old.value is value:
                 self._seen[state, key] = old
                 continue
-            if old is not None:
+            is_assigned = by_handler and key in state.committed_state and key in state.dict and key not in collections
+            if old is not None and not is_assigned:
                 if by_handler or old.copier is not deepcopy:
                     old = old._replace(copy=old.copier(old.value))
                 self._replaced.append((f"{state.class_.__name__}.{key}", old))
@@ -68,13 +70,26 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        for (state, key), seen in list(self._seen.items()):
-            if seen.copier is deepcopy and state.dict.get(key) is seen.value and _differs(seen.value, seen.copy):
-                if key in state.mapper.composites:
-                    setattr(state.obj(), key, seen.value)  # that sets its columns
-                else:
-                    flag_modified(state.obj(), key)
-                self._seen[state, key] = seen._replace(copy=deepcopy(seen.value))
+        for state, key in list(self._seen):
+            self._flag(state, key)
+
+    def flag_changes_of(self, state: State) -> None:
+        """Do the same for an object that is about to be stored, because its listeners may have changed it."""
+        for key in state.committed_state.keys() & state.dict.keys() & set(state.mapper.column_attrs.keys()):
+            if (seen := self._seen.get((state, key))) and seen.has_changed:  # an assigned copy then looks unchanged
+                flag_modified(state.obj(), key)
+        self.note(state)
+        for key in (*state.mapper.column_attrs.keys(), *state.mapper.composites.keys()):
+            self._flag(state, key)
+
+    def _flag(self, state: State, key: str) -> None:
+        seen = self._seen.get((state, key))
+        if seen and seen.copier is deepcopy and state.dict.get(key) is seen.value and _differs(seen.value, seen.copy):
+            if key in state.mapper.composites:
+                setattr(state.obj(), key, seen.value)  # that sets its columns
+            else:
+                flag_modified(state.obj(), key)
+            self._seen[state, key] = seen._replace(copy=deepcopy(seen.value))
 
 
 def _members(collection: Any) -> list[int]:

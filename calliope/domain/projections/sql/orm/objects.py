@@ -24,7 +24,7 @@ from sqlalchemy.util import await_only
 from calliope.domain.outbox.connections import STORES_VIEW
 from calliope.domain.projections.sql.batch.task_lock import TaskLock
 from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
-from calliope.domain.projections.sql.orm.guards import State, freeze, watch
+from calliope.domain.projections.sql.orm.guards import BEFORE_STORING, State, follow_listeners, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
 from calliope.domain.projections.sql.orm.read_only import seal
 from calliope.domain.projections.sql.orm.relationships import awaited_parents, doubt_parents, outdated
@@ -91,6 +91,8 @@ class Objects:
         self._withheld: dict[tuple[State, str], tuple[object, object]] = {}
         self._started: set[Change] = set()  # what routines have done because of SQLAlchemy's own statements
         self._in_place = InPlace()
+        self._session.info[BEFORE_STORING] = self._in_place.flag_changes_of
+        self._known: list[State] = []  # the objects that the handler had when SQLAlchemy began its work
         self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
         self.is_handled = self._may_be_stale = self._has_second_task = False
         self._deletions: set[Change] = set()
@@ -129,6 +131,8 @@ class Objects:
         def flush() -> None:
             self._session.add_all([*changes.added.values(), *changes.linked.values()])
             stored = {inspect(each) for each in (*self._session.new, *self._session.dirty, *self._session.deleted)}
+            for mapper in {each.mapper for each in stored}:
+                follow_listeners(mapper)
             self._sent.clear()
             self._session.flush()
             if not self.is_handled:
@@ -197,6 +201,7 @@ class Objects:
         """Let SQLAlchemy load, store or unload attributes, and note which values that replaces."""
         self.refuse_second_task()
         self._note_values(by_handler=True)  # an awaited relationship gets its list only after its query
+        self._known = list(self._held)
         self._workers.append(task := current_task())
         try:
             yield
@@ -228,6 +233,9 @@ class Objects:
             self._check_overwriting(changes, self._started | started if has_many_rows else self._started)
             self._started |= started
             self._sent |= set(changes) - started
+        elif STORES_VIEW not in self._connection.info:  # another task may change what an earlier query has loaded
+            for state in self._known:
+                self._in_place.note(state, by_handler=False)
 
     def _is_from_listener(self, change: Change) -> bool:
         links = {each.secondary for mapper in {state.mapper for state in self._held} for each in mapper.relationships}

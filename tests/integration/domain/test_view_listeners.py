@@ -1,0 +1,133 @@
+"""Listeners and other tasks change values in place while a handler's objects are stored or loaded."""
+
+import asyncio
+from dataclasses import dataclass
+
+import pytest
+from sqlalchemy import JSON, ForeignKey, event
+from sqlalchemy.ext.mutable import MutableComposite, MutableList
+from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
+from sqlalchemy.orm.attributes import flag_modified
+
+from calliope import Journal
+from calliope.domain import ProjectionParkedError, SqlView
+from tests.integration.reaching.test_costs import order, sales
+
+pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+
+
+@dataclass
+class Point(MutableComposite):
+    x: int
+
+    def __setattr__(self, name, value):
+        super().__setattr__(name, value)
+        self.changed()
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Page(Base):
+    __tablename__ = "page"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    edits: Mapped[int] = mapped_column(default=0)
+    plain: Mapped[dict] = mapped_column(JSON, default=lambda: {"log": []})
+    tracked: Mapped[list] = mapped_column(MutableList.as_mutable(JSON), default=list)
+    point: Mapped[Point] = composite(mapped_column("x", default=0))
+    parent_id: Mapped[int | None] = mapped_column(ForeignKey("page.id"))
+    children: Mapped[list["Page"]] = relationship()
+
+
+async def edited(edit, listener=None, when="before_update"):
+    """Return the page after three events. A listener comes late, when the view has already used the class."""
+
+    async def handle(record, rows):
+        if record.data.number:
+            await edit(await rows.get(Page, 1), rows)
+        else:
+            rows.add(Page(id=1))
+
+    async with Journal.open("memory://") as journal, SqlView("memory://", Page) as view:
+        projection = sales(journal, view, handle)
+        await order(journal, [0])
+        await projection.catch_up()
+        await order(journal, [1, 2, 3])
+        event.listen(Page, when, listener := listener or (lambda *_: None))
+        try:
+            await projection.catch_up()
+        finally:
+            event.remove(Page, when, listener)
+        return await view.get(Page, 1)
+
+
+def counting(queries):
+    async def edit(page, rows):
+        page.edits += 1
+        for _ in range(queries):
+            await rows.get(Page, 2)
+
+    return edit
+
+
+def log_everywhere(_mapper, _connection, page):
+    page.plain["log"].append(page.edits)
+    page.tracked.append(page.edits)
+    page.point.x += 1
+
+
+def log_in_a_copy(mapper, connection, page):
+    page.plain = dict(page.plain)
+    flag_modified(page, "plain")
+    log_everywhere(mapper, connection, page)
+
+
+def log_and_copy(mapper, connection, page):
+    log_everywhere(mapper, connection, page)
+    page.plain = dict(page.plain)
+
+
+@pytest.mark.parametrize("queries", range(3))
+@pytest.mark.parametrize("listener", [log_everywhere, log_in_a_copy, log_and_copy])
+async def test_the_changes_of_a_listener_are_stored_once(listener, queries):
+    page = await edited(counting(queries), listener)
+    assert (page.plain, page.tracked, page.point.x) == ({"log": [1, 2, 3]}, [1, 2, 3], 3)
+
+
+async def test_a_change_during_the_last_statement_is_stored():
+    page = await edited(counting(0), lambda _, __, page: page.plain.update(last=page.edits), "after_update")
+    assert page.plain == {"log": [], "last": 3}
+
+
+async def test_a_change_after_every_statement_is_refused():
+    with pytest.raises(ProjectionParkedError, match="keep changing"):
+        await edited(counting(0), lambda _, __, page: page.plain["log"].append(0), "after_update")
+
+
+async def test_an_assigned_value_may_share_parts_with_the_one_before():
+    async def edit(page, rows):
+        page.plain = {**page.plain, "edited": True}
+        await rows.get(Page, 2)
+        page.plain["log"].append(0)
+
+    assert (await edited(edit)).plain == {"log": [0, 0, 0], "edited": True}
+
+
+async def test_a_change_by_another_task_between_two_queries_of_a_load_is_stored():
+    async def edit(page, rows):
+        async def meddle():
+            await is_loading_children.wait()
+            page.plain["log"].append(0)
+
+        def note(_connection, _cursor, sql, *_):
+            if " IN (" in sql:
+                is_loading_children.set()
+
+        page.edits += 1
+        is_loading_children, connection = asyncio.Event(), (await rows.connection()).sync_connection
+        event.listen(connection, "before_cursor_execute", note)
+        await asyncio.gather(rows.get(Page, 1), meddle())
+        event.remove(connection, "before_cursor_execute", note)
+
+    assert (await edited(edit)).plain == {"log": [0, 0, 0]}

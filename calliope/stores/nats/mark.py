@@ -191,7 +191,7 @@ class NatsMark:
             CorruptJournalError: messages are missing.
         """
         if self._needs_check:
-            noted: dict[str, Place] = {}
+            noted: dict[str, Place] | None = None
             async with self._checking:
                 if self._needs_check:
                     checked = self._connection.number, self._setbacks
@@ -200,12 +200,12 @@ class NatsMark:
                         _logger.warning("%s", self._outdated_snapshots())  # for programs that only read
                     self._checked = checked
                     self.comparisons += not self._losses
-            if noted:  # not earlier, because reads of events wait for the comparison
+            if noted is not None:  # not earlier, because reads of events wait for the comparison
                 await self._warn_of_late_losses(noted)
         if stream in self._losses:
             raise copy(self._losses[stream])
 
-    async def _found(self) -> tuple[dict[str, CorruptJournalError], bool, dict[str, Place]]:
+    async def _found(self) -> tuple[dict[str, CorruptJournalError], bool, dict[str, Place] | None]:
         """Return the loss of each stream with a loss, whether only the witness shows one, and the note if none does.
 
         A server of a cluster that reports too little is asked again.
@@ -221,19 +221,21 @@ class NatsMark:
             if pauses.over:
                 if not is_witnessed:  # its writer kept no witness, or ended between the two notes
                     await self._connection.publish_unrepeated(self._subjects.witness, _encode(noted))
-                return losses, is_witnessed and not losses, {}
+                return losses, is_witnessed and not losses, None
             await pauses.pause()
 
     async def _warn_of_late_losses(self, noted: dict[str, Place]) -> None:
         events = self._logs[0]
-        place, state = noted.get(events.stream), (await events.info()).state
-        if place is None or state.last_seq <= place.sequence:
+        place, state = noted.get(events.stream, Place()), (info := await events.info()).state
+        is_never_noted = not noted and info.config.deny_purge  # a journal of release 0.1.0
+        if state.last_seq <= place.sequence or is_never_noted:
             return
         # A kill or an outage keeps some events from being noted, but not at three different times.
         samples = [await events.at(each) for each in (place.sequence + 1, (place.sequence + 1 + state.last_seq) // 2)]
         times = [datetime.fromisoformat(each) for each in [*[raw.time for raw in samples if raw], state.last_ts]]
         spans = [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
-        is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and noted == await self._noted(self._subjects.witness)
+        is_old = spans[1:] and min(spans) > UNNOTED_SECONDS and bool(noted)  # an operator may have purged the note
+        is_old = is_old and noted == await self._noted(self._subjects.witness)
         lacks_notes = lacks_commits = False
         with suppress(CorruptJournalError):  # readers of a damaged event report it
             lacks_notes, lacks_commits = await self._losses_in(place.sequence + 1, state.last_seq, not is_old)

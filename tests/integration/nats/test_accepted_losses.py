@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import count
 from secrets import token_hex
 
 import msgspec
@@ -408,3 +409,23 @@ async def test_a_mark_that_is_only_behind_costs_no_second_completion(running, na
         monkeypatch.setattr(Redo, "carry_out", lambda *arguments: completed.append(None) or carry_out(*arguments))
         async with Journal.open(url):
             assert len(completed) == 1
+
+
+async def test_notes_that_go_back_to_before_the_first_mark_are_reported(running, name, url, caplog):
+    async with Journal.open(url):
+        restore = await saved_streams(running.url, name, ["_notes"])
+    async with Journal.open(url) as journal:
+        await journal.event_stream("order", Bought).persist(Bought("jam"), event_id="once")
+    await restore()
+    async with Journal.open(url):
+        assert caplog.text.count("stored again") == 1
+
+
+async def test_an_archive_that_is_being_filled_has_lost_no_notes(url, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
+    for item in ("tea", "jam"):  # before the first mark, and after it
+        async with Journal.open(tmp_path / "shop.db", archive=url, clock=count(1).__next__) as journal:
+            await buy(journal, item)
+            assert (await journal.archive(prefix="order", whole_streams=True)).events == 1
+            async with Journal.open(url, read_only=True):
+                assert "stored again" not in caplog.text

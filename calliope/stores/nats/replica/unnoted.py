@@ -6,21 +6,26 @@ The note of a plain event's id is written before the event, and a commit before 
 from collections import deque
 from contextlib import aclosing
 from dataclasses import dataclass
+from datetime import datetime
 from functools import partial
 
 from calliope.errors import CorruptRecordError
 from calliope.stores.nats.events import NatsEvents
-from calliope.stores.nats.log import NatsLog
+from calliope.stores.nats.log import NatsLog, Raw
 from calliope.stores.nats.message import MessageRows
 from calliope.stores.nats.replica.commit import part_of
 from calliope.stores.nats.replica.notes import NatsNotes, together
 from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.record import StoredRecord, is_minted
 
 CHECKED_IDS = 8
 """How many of the newest event ids are checked. Concurrent writers store notes and events in different orders."""
 
 CHECKED_BYTES = 512 * 1024
 """After how many bytes of events the search ends if a loss is reported anyway. The events may then span days."""
+
+FRESH_SECONDS = 2.0
+"""How long after its time a new event is usually stored."""
 
 
 @dataclass(frozen=True)
@@ -47,7 +52,7 @@ class UnnotedEvents:
                 for record in self.rows.records(raw.checked()):
                     if record.kind == "replicated":
                         streams.append(record.stream_id)
-                    elif (event_id := record.attributes.event_id) is not None:
+                    elif (event_id := record.attributes.event_id) is not None and not _is_copy(record, raw):
                         ids.append((raw.sequence, self.subjects.of_event_id(record.stream_id, event_id)))
                 if (size := size + len(raw.data)) > CHECKED_BYTES and not is_complete:
                     break
@@ -63,3 +68,9 @@ class UnnotedEvents:
             return False
         raw = await self.log.last(self.subjects.log)
         return raw is None or part_of(raw.sequence, raw.data).commit < newest
+
+
+def _is_copy(record: StoredRecord, raw: Raw) -> bool:
+    """Archives, imports and copies keep the time and the derived id of an event, and write no note of that id."""
+    age = datetime.fromisoformat(raw.time).timestamp() - record.timestamp / 1e6
+    return age > FRESH_SECONDS and is_minted(record.attributes.event_id or "")

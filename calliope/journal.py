@@ -127,8 +127,8 @@ class Journal:
             durability: "full": an acknowledged event survives a power failure. "relaxed": it survives a killed
                 process, but a power failure may lose the most recent events; this is faster on disks that sync
                 slowly. The settings of a NATS server decide how often that server syncs.
-            clock: returns the timestamp for new events, in microseconds since 1970 UTC. If it is far from the system's
-                time and the journal already has events, a warning says that views may not notice a restore.
+            clock: returns the timestamp for new events, in microseconds since 1970 UTC. If it does not follow the
+                system's time and the journal is not new, a warning says that views may not notice a restore.
             read_only: change and create nothing; this also works on read-only storage. Every write raises
                 `ReadOnlyJournalError`. Live queries yield the events that other processes persist.
             keys: the keys of personal data: a file, `postgresql://…`, or a store of your own, which you close yourself.
@@ -145,10 +145,12 @@ class Journal:
             raise ValueError(f"durability must be 'full' or 'relaxed', not {durability!r}")
         keyring = None if keys is None else keyring_of(keys, read_only=read_only)
         open_archive = None if archive is None else opener(archive, "full", read_only=read_only)
-        journal = cls(opener(url, durability, read_only=read_only), clock, keyring, open_archive)
-        journal.location = without_password(str(url))
+        open_store, location = opener(url, durability, read_only=read_only), without_password(str(url))
         if clock is not system_clock and not read_only:
-            journal._clock = OwnClock(clock, journal.location, lambda: journal._opened)
+            clock = OwnClock(clock, location)
+            open_store = partial(clock.open, url, open_store)
+        journal = cls(open_store, clock, keyring, open_archive)
+        journal.location = location
         return journal
 
     async def __aenter__(self) -> Self:

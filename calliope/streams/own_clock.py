@@ -5,40 +5,50 @@ system's time never gives a new event the time of a lost one. Any other clock ma
 """
 
 import logging
-from collections.abc import Callable
+import os
+from contextlib import suppress
 
+from calliope.errors import CalliopeError
 from calliope.runtime.instants import MicrosecondClock, system_clock
+from calliope.stores.opening import OpenStore, is_there
 from calliope.stores.protocol import EventStore
 
-APART_MICROSECONDS = 60_000_000
-"""How far from the system's time a clock may be, and still count as following it."""
+APART_MICROSECONDS = 20_000
+"""How far from the system's time a clock may be, and still count as following it. Windows ticks every 16 ms."""
 
 _MAY_REPEAT = (
-    "%s has events, and its clock is more than a minute from the system's time. If such a clock repeats its times after"
-    " a restore, views and feeds may not notice the restore: rebuild or reload them after each one"
+    "the clock of %s does not follow the system's time. If it repeats its times after a restore, views, feeds and"
+    " conditions may not notice the restore. After each one, rebuild the views, and let the others read again"
 )
 
 _logger = logging.getLogger(__name__)
 
 
 class OwnClock:
-    """Returns the times of a user's clock. It checks the first one: another call would move a clock that counts.
+    """Returns the times of a user's clock. It warns once, unless the journal is new and so cannot have lost events.
 
     Args:
         clock: the user's clock.
         location: names the journal.
-        store: returns its store, or None if it is not open.
     """
 
-    def __init__(self, clock: MicrosecondClock, location: str, store: Callable[[], EventStore | None]) -> None:
-        self._clock, self._location, self._store = clock, location, store
-        self._is_checked = False
+    def __init__(self, clock: MicrosecondClock, location: str) -> None:
+        self._clock, self._location = clock, location
+        self._store: EventStore | None = None  # until the warning
+        self._is_new = False
+
+    async def open(self, url: str | os.PathLike[str], open_store: OpenStore) -> EventStore:
+        """Open the journal's store, and note whether that creates it."""
+        with suppress(CalliopeError, OSError):  # the opening reports it
+            self._is_new = url == "memory://" or not await is_there(url)
+        self._store = await open_store()
+        return self._store
 
     def __call__(self) -> int:
         """Return the time."""
-        now = self._clock()
-        if not self._is_checked and type(now) is int and (store := self._store()) is not None:
-            self._is_checked = True
-            if store.tail.position and abs(now - system_clock()) > APART_MICROSECONDS:
-                _logger.warning(_MAY_REPEAT, self._location)
+        before, now = system_clock() - APART_MICROSECONDS, self._clock()
+        may_have_lost = self._store is not None and (not self._is_new or self._store.tail.setbacks)
+        if may_have_lost and type(now) is int and not before <= now <= system_clock() + APART_MICROSECONDS:
+            self._store = None
+            _logger.warning(_MAY_REPEAT, self._location)
         return now

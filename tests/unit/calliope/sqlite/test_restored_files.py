@@ -3,7 +3,7 @@
 import os
 import shutil
 from contextlib import AsyncExitStack, closing
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
 
 import anyio
@@ -11,7 +11,7 @@ import apsw
 import pytest
 from anyio import from_thread, to_thread
 
-from calliope import Journal, StorageError, UntypedEvent, system_clock
+from calliope import Journal, StorageError, UntypedEvent
 from calliope.domain import InMemory, Projection
 from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.sqlite.connection import connected
@@ -290,12 +290,15 @@ async def test_nothing_is_acknowledged_after_a_copy_of_sqlites_tools_has_overwri
             await journal.event_stream("t", UntypedEvent).persist(UntypedEvent("New", 1))
 
 
-@pytest.mark.parametrize("has_events", [False, True])
+@pytest.mark.parametrize("name", ["a.db", "empty.db", "new.db"])
 @pytest.mark.parametrize("follows_system", [False, True])
-async def test_a_clock_that_may_repeat_the_times_of_lost_events_warns_once(path, has_events, follows_system, caplog):
-    times = count(system_clock() if follows_system else 1)
-    async with Journal.open(path if has_events else path.with_name("new.db"), clock=times.__next__) as journal:
-        first = journal.now()
-        await write(journal, "a", "b")
-        assert journal.now() == first + 3
-    assert caplog.text.count("may not notice the restore") == (has_events and not follows_system)
+async def test_a_clock_that_may_repeat_the_times_of_lost_events_warns_once(
+    path, name, follows_system, monkeypatch, caplog
+):
+    await count_of(path.with_name("empty.db"))
+    monkeypatch.setattr("calliope.streams.own_clock.system_clock", lambda: 10**15)
+    times = chain([10**15], count(10**15 + 1 if follows_system else 1))
+    async with Journal.open(path.with_name(name), clock=times.__next__) as journal:
+        await write(journal, "a", "b", "c")
+        assert journal.now() % 10 == 3
+    assert caplog.text.count("may not notice the restore") == (name != "new.db" and not follows_system)

@@ -30,10 +30,6 @@ _LOST_OBJECTS = (
     " Use `rows.get` to find out whether an object exists"
 )
 _LOST_WRITES = "a write of an earlier event may have failed, and a handler caught that error; the batch is rolled back"
-_RESTLESS = (
-    "values of objects keep changing while they are stored, so the last change would get lost. Change them in"
-    " before_insert or before_update, not in a later listener, and wait for all tasks of the handler"
-)
 _DROPPED = (
     "a handler caught the error of the queued statement %r, so the statements that it gave after that one were not run."
     " Send a statement that may fail with `rows.execute`, after `await rows.flush()`"
@@ -207,14 +203,9 @@ class SqlTransaction:
             await rest
 
     async def _finish(self) -> None:
-        (objects := self._own_objects()).is_handled = True
-        for _ in range(2):  # a listener or another task may change a value in place while it is stored
-            await self.flush()
-            objects.notice_changes_in_place()
-            if not any(isinstance(each, Changes) for each in self._queue):
-                self._release()
-                return
-        raise InvalidRequestError(_RESTLESS)
+        self._own_objects().is_handled = True
+        await self.flush()
+        self._release()
 
     async def _end(self) -> None:
         """Send the rest of the batch. An error here blames no event: the projection tries smaller batches."""

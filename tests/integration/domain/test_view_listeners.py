@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass
 
 import pytest
-from sqlalchemy import JSON, ForeignKey, event
+from sqlalchemy import JSON, ForeignKey, PickleType, event
 from sqlalchemy.ext.mutable import MutableComposite, MutableList
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 from sqlalchemy.orm.attributes import flag_modified
@@ -35,6 +35,7 @@ class Page(Base):
     edits: Mapped[int] = mapped_column(default=0)
     plain: Mapped[dict] = mapped_column(JSON, default=lambda: {"log": []})
     tracked: Mapped[list] = mapped_column(MutableList.as_mutable(JSON), default=list)
+    pickled: Mapped[list] = mapped_column(PickleType, default=list)
     point: Mapped[Point] = composite(mapped_column("x", default=0))
     parent_id: Mapped[int | None] = mapped_column(ForeignKey("page.id"))
     children: Mapped[list["Page"]] = relationship()
@@ -73,36 +74,75 @@ def counting(queries):
 
 def log_everywhere(_mapper, _connection, page):
     page.plain["log"].append(page.edits)
+    flag_modified(page, "plain")
     page.tracked.append(page.edits)
     page.point.x += 1
 
 
 def log_in_a_copy(mapper, connection, page):
     page.plain = dict(page.plain)
-    flag_modified(page, "plain")
     log_everywhere(mapper, connection, page)
-
-
-def log_and_copy(mapper, connection, page):
-    log_everywhere(mapper, connection, page)
-    page.plain = dict(page.plain)
 
 
 @pytest.mark.parametrize("queries", range(3))
-@pytest.mark.parametrize("listener", [log_everywhere, log_in_a_copy, log_and_copy])
+@pytest.mark.parametrize("listener", [log_everywhere, log_in_a_copy])
 async def test_the_changes_of_a_listener_are_stored_once(listener, queries):
     page = await edited(counting(queries), listener)
     assert (page.plain, page.tracked, page.point.x) == ({"log": [1, 2, 3]}, [1, 2, 3], 3)
 
 
-async def test_a_change_during_the_last_statement_is_stored():
-    page = await edited(counting(0), lambda _, __, page: page.plain.update(last=page.edits), "after_update")
-    assert page.plain == {"log": [], "last": 3}
+def log_unflagged(_mapper, _connection, page):
+    page.plain["log"].append(0)
 
 
-async def test_a_change_after_every_statement_is_refused():
-    with pytest.raises(ProjectionParkedError, match="keep changing"):
-        await edited(counting(0), lambda _, __, page: page.plain["log"].append(0), "after_update")
+def log_and_copy(mapper, connection, page):
+    log_unflagged(mapper, connection, page)
+    page.plain = dict(page.plain)  # SQLAlchemy finds it equal to the earlier value
+
+
+@pytest.mark.parametrize("queries", range(2))
+@pytest.mark.parametrize(
+    ("listener", "when"),
+    [(log_unflagged, "before_update"), (log_and_copy, "before_update"), (log_everywhere, "after_update")],
+)
+async def test_a_change_of_a_listener_that_is_not_sent_is_refused(listener, when, queries):
+    with pytest.raises(ProjectionParkedError, match=r"Page\.plain was changed while objects were stored"):
+        await edited(counting(queries), listener, when)
+
+
+async def test_a_change_of_a_value_that_a_listener_has_replaced_is_refused():
+    async def edit(page, rows):
+        (plain := page.plain)["a"] = page.edits = page.edits + 1
+        await rows.flush()
+        plain["b"] = 1
+
+    with pytest.raises(ProjectionParkedError, match="earlier value"):
+        await edited(edit, lambda _, __, page: setattr(page, "plain", {**page.plain, "is_checked": True}))
+
+
+class Note:
+    """Equals only itself."""
+
+    def __init__(self):
+        self.text = ""
+
+
+@pytest.mark.parametrize("new", [Note, lambda: float("nan")], ids=["object", "NaN"])
+async def test_changes_beside_a_value_that_equals_no_copy_are_stored(new, caplog):
+    async def edit(page, rows):
+        page.pickled.append(new())
+
+    assert len((await edited(edit)).pickled) == 3
+    assert not caplog.text
+
+
+async def test_a_value_that_cannot_be_compared_is_logged(caplog):
+    async def edit(page, rows):
+        page.pickled = [note := Note()]
+        note.text = note
+
+    await edited(edit)
+    assert caplog.text.count("cannot notice changes within a value of Page.pickled") == 1
 
 
 async def test_an_assigned_value_may_share_parts_with_the_one_before():

@@ -10,15 +10,12 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy import Connection, event, inspect
 from sqlalchemy.exc import InvalidRequestError
-from sqlalchemy.orm import EXT_CONTINUE, InstanceState, Mapper, MapperProperty, Session
+from sqlalchemy.orm import InstanceState, Mapper, MapperProperty, Session
 
 State = InstanceState[Any]
 
 Watcher = Callable[[State, MapperProperty[Any], str, Any], None]
 """Gets the object, its attribute, the name of SQLAlchemy's event and the value, before a change. It may refuse that."""
-
-BEFORE_STORING = "calliope_before_storing"
-"""The key in `Session.info` of a function for `follow_listeners`."""
 
 _watchers: WeakKeyDictionary[State, Watcher] = WeakKeyDictionary()
 _listened: WeakSet[Mapper[Any]] = WeakSet()
@@ -32,16 +29,6 @@ def watch(state: State, watcher: Watcher) -> None:
         for attribute in (*state.mapper.column_attrs, *state.mapper.relationships):
             for name in ("set", "append", "remove", "modified"):
                 event.listen(getattr(state.class_, attribute.key), name, partial(_tell, attribute, name), raw=True)
-
-
-def follow_listeners(mapper: Mapper[Any]) -> None:
-    """Call a session's `BEFORE_STORING` with each object of a class, after the listeners that may change it."""
-    for name in ("before_insert", "before_update"):
-        listeners = list(getattr(mapper.dispatch, name))
-        if listeners and listeners[-1] is not _before_storing:
-            if _before_storing in listeners:
-                event.remove(mapper, name, _before_storing)
-            event.listen(mapper, name, _before_storing, raw=True, retval=True)
 
 
 def freeze(state: State) -> None:
@@ -59,12 +46,6 @@ def reading_session(connection: Connection) -> Session:
 def _tell(attribute: MapperProperty[Any], name: str, state: State, value: Any, *_: Any, **__: Any) -> None:
     if (watcher := _watchers.get(state)) is not None:
         watcher(state, attribute, name, value)
-
-
-def _before_storing(_mapper: object, _connection: object, state: State) -> object:
-    if state.session is not None and (call := state.session.info.get(BEFORE_STORING)):
-        call(state)
-    return EXT_CONTINUE
 
 
 def _refuse(state: State, attribute: MapperProperty[Any], name: str, value: Any) -> None:

@@ -23,8 +23,9 @@ from sqlalchemy.util import await_only
 
 from calliope.domain.outbox.connections import STORES_VIEW
 from calliope.domain.projections.sql.batch.task_lock import TaskLock
+from calliope.domain.projections.sql.batch.values import COMMON
 from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
-from calliope.domain.projections.sql.orm.guards import BEFORE_STORING, State, follow_listeners, freeze, watch
+from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
 from calliope.domain.projections.sql.orm.read_only import seal
 from calliope.domain.projections.sql.orm.relationships import awaited_parents, doubt_parents, outdated
@@ -91,7 +92,7 @@ class Objects:
         self._withheld: dict[tuple[State, str], tuple[object, object]] = {}
         self._started: set[Change] = set()  # what routines have done because of SQLAlchemy's own statements
         self._in_place = InPlace()
-        self._session.info[BEFORE_STORING] = self._in_place.flag_changes_of
+        self._last_context: object = None
         self._known: list[State] = []  # the objects that the handler had when SQLAlchemy began its work
         self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
         self.is_handled = self._may_be_stale = self._has_second_task = False
@@ -131,10 +132,9 @@ class Objects:
         def flush() -> None:
             self._session.add_all([*changes.added.values(), *changes.linked.values()])
             stored = {inspect(each) for each in (*self._session.new, *self._session.dirty, *self._session.deleted)}
-            for mapper in {each.mapper for each in stored}:
-                follow_listeners(mapper)
             self._sent.clear()
             self._session.flush()
+            self._in_place.check_stored()
             if not self.is_handled:
                 for state, key in outdated(self._held, stored):
                     self._unload(state, [key])
@@ -226,6 +226,9 @@ class Objects:
                 self._expire(changes)
         elif changes := changes_by(sql, self._routines):
             _, context, has_many_rows = rest
+            if context is not self._last_context:  # a large INSERT has several statements
+                self._last_context, rows = context, getattr(context, "compiled_parameters", ())
+                self._in_place.note_sent(value for row in rows for value in row.values() if type(value) not in COMMON)
             # SQLAlchemy stores objects with the cache of their mapper, but not the rows of link tables.
             if "compiled_cache" not in context.execution_options and self._is_from_listener(changes[0]):
                 changes = tuple(each._replace(routine=each.routine or _LISTENER) for each in changes)

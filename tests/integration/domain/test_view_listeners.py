@@ -2,9 +2,12 @@
 
 import asyncio
 from dataclasses import dataclass
+from functools import cached_property, partial
+from types import SimpleNamespace
 
+import msgspec
 import pytest
-from sqlalchemy import JSON, ForeignKey, PickleType, event
+from sqlalchemy import JSON, ForeignKey, PickleType, event, inspect, text, update
 from sqlalchemy.ext.mutable import MutableComposite, MutableList
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 from sqlalchemy.orm.attributes import flag_modified
@@ -19,6 +22,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyn
 @dataclass
 class Point(MutableComposite):
     x: int
+    updates: int
 
     def __setattr__(self, name, value):
         super().__setattr__(name, value)
@@ -36,7 +40,9 @@ class Page(Base):
     plain: Mapped[dict] = mapped_column(JSON, default=lambda: {"log": []})
     tracked: Mapped[list] = mapped_column(MutableList.as_mutable(JSON), default=list)
     pickled: Mapped[list] = mapped_column(PickleType, default=list)
-    point: Mapped[Point] = composite(mapped_column("x", default=0))
+    point: Mapped[Point] = composite(
+        mapped_column("x", default=0), mapped_column("updates", default=0, onupdate=text("updates + 1"))
+    )
     parent_id: Mapped[int | None] = mapped_column(ForeignKey("page.id"))
     children: Mapped[list["Page"]] = relationship()
 
@@ -88,7 +94,7 @@ def log_in_a_copy(mapper, connection, page):
 @pytest.mark.parametrize("listener", [log_everywhere, log_in_a_copy])
 async def test_the_changes_of_a_listener_are_stored_once(listener, queries):
     page = await edited(counting(queries), listener)
-    assert (page.plain, page.tracked, page.point.x) == ({"log": [1, 2, 3]}, [1, 2, 3], 3)
+    assert (page.plain, page.tracked, page.point) == ({"log": [1, 2, 3]}, [1, 2, 3], Point(3, 3))
 
 
 def log_unflagged(_mapper, _connection, page):
@@ -100,10 +106,20 @@ def log_and_copy(mapper, connection, page):
     page.plain = dict(page.plain)  # SQLAlchemy finds it equal to the earlier value
 
 
+def log_and_audit(mapper, connection, page):
+    log_unflagged(mapper, connection, page)
+    connection.execute(update(Page).where(Page.id == 2).values(plain=page.plain))
+
+
 @pytest.mark.parametrize("queries", range(2))
 @pytest.mark.parametrize(
     ("listener", "when"),
-    [(log_unflagged, "before_update"), (log_and_copy, "before_update"), (log_everywhere, "after_update")],
+    [
+        (log_unflagged, "before_update"),
+        (log_and_copy, "before_update"),
+        (log_and_audit, "before_update"),
+        (log_everywhere, "after_update"),
+    ],
 )
 async def test_a_change_of_a_listener_that_is_not_sent_is_refused(listener, when, queries):
     with pytest.raises(ProjectionParkedError, match=r"Page\.plain was changed while objects were stored"):
@@ -125,6 +141,14 @@ class Note:
 
     def __init__(self):
         self.text = ""
+
+    @cached_property
+    def length(self):
+        return len(self.text)
+
+
+class Draft(msgspec.Struct):
+    text: str = ""
 
 
 @pytest.mark.parametrize("new", [Note, lambda: float("nan")], ids=["object", "NaN"])
@@ -171,3 +195,48 @@ async def test_a_change_by_another_task_between_two_queries_of_a_load_is_stored(
         event.remove(connection, "before_cursor_execute", note)
 
     assert (await edited(edit)).plain == {"log": [0, 0, 0]}
+
+
+async def test_a_listener_may_change_a_value_and_then_drop_it():
+    def clean(_mapper, _connection, page):
+        if page.plain:
+            page.plain.pop("log")
+            page.plain = page.plain or None
+
+    assert (await edited(counting(0), clean)).plain is None
+
+
+async def test_a_listener_finds_the_earlier_value_in_the_history():
+    earlier = []
+    await edited(counting(0), lambda _, __, page: earlier.extend(inspect(page).attrs.edits.history.deleted))
+    assert earlier == [0, 1, 2]
+
+
+@pytest.mark.parametrize("kind", [Note, Draft, partial(SimpleNamespace, text="")])
+async def test_changes_within_other_objects_are_stored(kind):
+    async def edit(page, rows):
+        if page.pickled:
+            page.pickled.text += "a"
+        else:
+            page.pickled = kind()
+
+    assert (await edited(edit)).pickled.text == "aa"
+
+
+async def test_a_cached_property_is_no_change():
+    async def edit(page, rows):
+        if not page.pickled:
+            page.pickled = [Note()]
+        else:
+            assert page.pickled[0].length == 0
+
+    updates = []
+    await edited(edit, lambda *_: updates.append(None))
+    assert len(updates) == 1
+
+
+async def test_a_change_of_a_composite_leaves_its_other_column_to_onupdate():
+    async def edit(page, rows):
+        page.point.x += 1
+
+    assert (await edited(edit)).point == Point(3, 3)

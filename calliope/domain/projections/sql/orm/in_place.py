@@ -14,19 +14,16 @@ from typing import Any, NamedTuple
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm.attributes import flag_modified
 
+from calliope.domain.projections.sql.orm.copies import differs, may_change, parts_of
 from calliope.domain.projections.sql.orm.guards import State
-
-_SIGNS_OF_RECORDS = ("__dataclass_fields__", "__pydantic_fields_set__", "__composite_values__")
-
-_BY_IDENTITY: object = object.__eq__
 
 _UNSENT = (
     "{} was changed while objects were stored, and that change was not sent. A listener must change it in"
     " before_insert or before_update of its own object, and call flag_modified. Other tasks must wait"
 )
 _UNWATCHED = (
-    "a view cannot notice changes within a value of %s, because that differs from its own copy. After such a change,"
-    " call flag_modified"
+    "a view cannot notice changes within a value of %s, because it cannot copy and compare that value. After such"
+    " a change, call flag_modified"
 )
 
 _logger = logging.getLogger(__name__)
@@ -39,10 +36,12 @@ class _Seen(NamedTuple):
 
     @property
     def has_changed(self) -> bool:
-        return _differs(self.value if self.copier is deepcopy else self.copier(self.value), self.copy)
+        return differs(self.value if self.copier is deepcopy else self.copier(self.value), self.copy)
 
     def renewed(self) -> "_Seen":
-        return self._replace(copy=self.copier(self.value))
+        with suppress(Exception):  # not every value can be copied
+            return self._replace(copy=self.copier(self.value))
+        return self
 
 
 class InPlace:
@@ -51,7 +50,8 @@ class InPlace:
     def __init__(self) -> None:
         self._seen: dict[tuple[State, str], _Seen] = {}
         self._replaced: list[tuple[str, _Seen]] = []
-        self._sent: dict[int, _Seen] = {}  # by the identity of the value
+        self._places: dict[int, list[tuple[State, str]]] | None = None  # of each value, during a flush
+        self._renewed: set[tuple[State, str]] = set()  # changed during this flush, but before a statement with them
 
     def note(self, state: State, *, by_handler: bool = True) -> None:
         """Remember the new values of an object. Changes within the known ones are still noticed.
@@ -60,7 +60,9 @@ class InPlace:
         task may have changed it meanwhile.
         """
         collections = [each.key for each in state.mapper.relationships if each.uselist]
-        _create_composites(state)
+        for composite in state.mapper.composites:
+            if all(each.key in state.dict for each in composite.props):
+                getattr(state.obj(), composite.key)  # SQLAlchemy creates the value only at its first use
         for key in (*state.mapper.column_attrs.keys(), *state.mapper.composites.keys(), *collections):
             value, old = state.dict.get(key), self._seen.pop((state, key), None)
             if old is not None and old.value is value:
@@ -69,8 +71,8 @@ class InPlace:
             is_assigned = by_handler and key in state.committed_state and key in state.dict and key not in collections
             if old is not None and not is_assigned:
                 self._replaced.append((_name(state, key), old.renewed() if by_handler or key in collections else old))
-            if can_change(value):
-                self._watch(state, key, _members if key in collections else deepcopy)
+            if may_change(value):
+                self._watch(state, key, value, _members if key in collections else deepcopy)
 
     def flag_changes(self) -> None:
         """Tell SQLAlchemy which columns have changed.
@@ -90,40 +92,58 @@ class InPlace:
                     setattr(state.obj(), key, seen.value)  # that sets its columns
                 else:
                     flag_modified(state.obj(), key)
-                self._watch(state, key, deepcopy)
+                self._watch(state, key, seen.value, deepcopy)
 
     def note_sent(self, values: Iterable[object]) -> None:
-        """Remember the values of a statement that stores objects. They include what listeners have changed."""
-        for value in filter(can_change, values):
-            if not (seen := _Seen(value, deepcopy(value), deepcopy)).has_changed:
-                self._sent[id(value)] = seen
+        """Take the values in a statement of a flush as they are now, with the changes of listeners."""
+        if self._places is None:
+            self._places = {}
+            for place, each in self._seen.items():
+                self._places.setdefault(id(each.value), []).append(place)
+        for value in values:
+            for place in self._places.get(id(value), ()):
+                if (seen := self._seen.get(place)) and seen.has_changed:
+                    self._renewed.add(place)
+                    self._watch(*place, seen.value, seen.copier)
 
-    def check_stored(self) -> None:
-        """Raise `InvalidRequestError` if a value has changed while objects were stored, unless it was sent so."""
-        sent, self._sent = self._sent, {}
+    def check_stored(self, is_deleted: Callable[[State], bool]) -> None:
+        """Check at the end of a flush, while objects still have their history, that it has sent all changes.
+
+        Raises:
+            InvalidRequestError: a listener or another task has made a change that the flush has missed.
+        """
+        renewed, self._renewed, self._places = self._renewed, set(), None
         for (state, key), seen in list(self._seen.items()):
-            if is_composite := key in state.mapper.composites:
-                _create_composites(state)
-            now = state.dict.get(key)
-            if is_composite and now is not seen.value and not _differs(now, seen.value):
-                self._seen[state, key] = seen.renewed()  # SQLAlchemy has made an equal one from the stored columns
-            elif seen.copier is deepcopy and not state.was_deleted:
-                if (as_sent := sent.get(id(now))) is not None:
-                    self._seen[state, key] = as_sent if now is seen.value else seen.renewed()
-                if (as_sent or seen).has_changed:
-                    raise InvalidRequestError(_UNSENT.format(_name(state, key)))
+            if seen.copier is not deepcopy or state.was_deleted or is_deleted(state):
+                continue
+            if seen.has_changed:
+                is_stored = _has_followed(state, key, seen)
+                self._watch(state, key, seen.value, deepcopy)
+            else:
+                is_stored = (state, key) not in renewed or _is_written(state, key)
+            if not is_stored:
+                raise InvalidRequestError(_UNSENT.format(_name(state, key)))
 
-    def _watch(self, state: State, key: str, copier: Callable[[Any], Any]) -> None:
-        seen = self._seen[state, key] = _Seen(state.dict[key], copier(state.dict[key]), copier)
-        if seen.has_changed:
-            del self._seen[state, key]
-            _warn_once(_name(state, key))
+    def _watch(self, state: State, key: str, value: object, copier: Callable[[Any], Any]) -> None:
+        with suppress(Exception):  # not every value can be copied
+            if not (seen := _Seen(value, copier(value), copier)).has_changed:
+                self._seen[state, key] = seen
+                return
+        self._seen.pop((state, key), None)
+        _warn_once(_name(state, key))
 
 
-def _create_composites(state: State) -> None:
-    for composite in state.mapper.composites:
-        if all(each.key in state.dict for each in composite.props):
-            getattr(state.obj(), composite.key)  # SQLAlchemy creates the value only at its first use
+def _is_written(state: State, key: str) -> bool:
+    """Return whether a flush has stored a column. If the database has a say in it, it is unloaded by now."""
+    return state.key is None or key not in state.dict or state.attrs[key].history.has_changes()
+
+
+def _has_followed(state: State, key: str, changed: _Seen) -> bool:
+    """Return whether the row has what became of a value: the parts of a composite, or a listener's replacement."""
+    if key not in state.mapper.composites:
+        return state.dict.get(key) is not changed.value and _is_written(state, key)
+    parts = zip(state.mapper.composites[key].props, parts_of(changed.value), parts_of(changed.copy), strict=False)
+    return not any(differs(now, old) and differs(now, state.dict.get(column.key)) for column, now, old in parts)
 
 
 def _name(state: State, key: str) -> str:
@@ -137,25 +157,3 @@ def _warn_once(name: str) -> None:
 
 def _members(collection: Any) -> list[int]:
     return [id(each) for each in (collection.values() if isinstance(collection, dict) else collection)]
-
-
-def _differs(value: Any, copy: Any) -> bool:
-    """Compare as a stored text would: there `true` is not `1`, NaN equals NaN, and objects have no identity."""
-    if value is copy:
-        return False
-    if isinstance(value, dict) and isinstance(copy, dict):
-        return value.keys() != copy.keys() or any(_differs(each, copy[key]) for key, each in value.items())
-    if isinstance(value, list | tuple) and isinstance(copy, list | tuple):
-        return len(value) != len(copy) or any(map(_differs, value, copy))
-    if type(value) is not type(copy):
-        return True
-    if type(value).__eq__ is _BY_IDENTITY:
-        with suppress(RecursionError, TypeError):
-            return (state := value.__getstate__()) is None or _differs(state, copy.__getstate__())
-    return bool(value != copy)
-
-
-def can_change(value: object) -> bool:
-    """Return whether a value of a column can change in place."""
-    is_record = any(hasattr(value, sign) for sign in _SIGNS_OF_RECORDS)
-    return is_record or isinstance(value, (list, dict, set, bytearray))

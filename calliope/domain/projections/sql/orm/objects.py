@@ -23,7 +23,7 @@ from sqlalchemy.util import await_only
 
 from calliope.domain.outbox.connections import STORES_VIEW
 from calliope.domain.projections.sql.batch.task_lock import TaskLock
-from calliope.domain.projections.sql.batch.values import COMMON
+from calliope.domain.projections.sql.orm.copies import may_change
 from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
@@ -102,6 +102,7 @@ class Objects:
         event.listen(self._session, "loaded_as_persistent", lambda _, loaded: self._hold(inspect(loaded)))
         event.listen(self._session, "before_attach", lambda _, new: self._accept(inspect(new)))
         event.listen(self._session, "before_flush", self._check_tables)
+        event.listen(self._session, "after_flush", lambda _, flush: self._in_place.check_stored(flush.is_deleted))
         event.listen(self._session, "do_orm_execute", self._before_query)
 
     def add(self, new: object) -> None:
@@ -134,7 +135,6 @@ class Objects:
             stored = {inspect(each) for each in (*self._session.new, *self._session.dirty, *self._session.deleted)}
             self._sent.clear()
             self._session.flush()
-            self._in_place.check_stored()
             if not self.is_handled:
                 for state, key in outdated(self._held, stored):
                     self._unload(state, [key])
@@ -226,9 +226,9 @@ class Objects:
                 self._expire(changes)
         elif changes := changes_by(sql, self._routines):
             _, context, has_many_rows = rest
-            if context is not self._last_context:  # a large INSERT has several statements
+            if STORES_VIEW in self._connection.info and context is not self._last_context:  # once for all parts
                 self._last_context, rows = context, getattr(context, "compiled_parameters", ())
-                self._in_place.note_sent(value for row in rows for value in row.values() if type(value) not in COMMON)
+                self._in_place.note_sent(value for row in rows for value in row.values())
             # SQLAlchemy stores objects with the cache of their mapper, but not the rows of link tables.
             if "compiled_cache" not in context.execution_options and self._is_from_listener(changes[0]):
                 changes = tuple(each._replace(routine=each.routine or _LISTENER) for each in changes)
@@ -337,8 +337,8 @@ class Objects:
             self._link(changes, state, attribute.key, name, value)
         elif isinstance(attribute, ColumnProperty) and name == "set" and state.persistent:
             is_key = any(column.primary_key for column in attribute.columns)
-            if attribute.key in state.dict and not is_key:  # an equal value counts too: SQL may have changed the row
-                flag_modified(state.obj(), attribute.key)
+            if attribute.key in state.dict and not is_key and _may_look_equal(state, attribute, value):
+                flag_modified(state.obj(), attribute.key)  # it counts too: SQL may have changed the row
 
     def _link(self, changes: Changes, parent: State, key: str, name: str, value: Any) -> None:
         """Note a new child. SQLAlchemy leaves it out if it links itself, as in `Line(order=order)`."""
@@ -381,6 +381,15 @@ class Objects:
             result = query.invoke_statement()
             # Freezing loads the objects now, so their values are noted before the handler can change them.
             return result.freeze()() if query.is_select else result
+
+
+def _may_look_equal(state: State, attribute: ColumnProperty[Any], value: object) -> bool:
+    """Return whether SQLAlchemy may skip an assignment. A needless flag would hide the old value from listeners."""
+    old = state.committed_state.get(attribute.key, state.dict[attribute.key])
+    if may_change(old) or may_change(value):
+        return True
+    column = attribute.columns[0]  # a composite assigns all its columns, which must not switch off their `onupdate`
+    return getattr(column, "onupdate", None) is None and column.type.compare_values(value, old) is not False
 
 
 def _refuse_reading(key: str, state: State, *_: object) -> NoReturn:

@@ -6,8 +6,8 @@ from typing import Any, NoReturn
 
 from sqlalchemy.exc import InvalidRequestError
 
+from calliope.domain.projections.sql.orm.copies import can_change
 from calliope.domain.projections.sql.orm.guards import State
-from calliope.domain.projections.sql.orm.in_place import can_change
 
 
 def _refuse(*_: object, **__: object) -> NoReturn:

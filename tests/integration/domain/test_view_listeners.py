@@ -235,8 +235,8 @@ async def test_a_cached_property_is_no_change():
     assert len(updates) == 1
 
 
-async def test_a_change_of_a_composite_leaves_its_other_column_to_onupdate():
+async def test_an_equal_composite_leaves_a_column_with_onupdate_as_it_is():
     async def edit(page, rows):
-        page.point.x += 1
+        page.point = Point(0, 0)
 
-    assert (await edited(edit)).point == Point(3, 3)
+    assert (await edited(edit)).point == Point(0, 0)

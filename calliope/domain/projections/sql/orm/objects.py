@@ -386,10 +386,7 @@ class Objects:
 def _may_look_equal(state: State, attribute: ColumnProperty[Any], value: object) -> bool:
     """Return whether SQLAlchemy may skip an assignment. A needless flag would hide the old value from listeners."""
     old = state.committed_state.get(attribute.key, state.dict[attribute.key])
-    if may_change(old) or may_change(value):
-        return True
-    column = attribute.columns[0]  # a composite assigns all its columns, which must not switch off their `onupdate`
-    return getattr(column, "onupdate", None) is None and column.type.compare_values(value, old) is not False
+    return may_change(old) or may_change(value) or attribute.columns[0].type.compare_values(value, old) is not False
 
 
 def _refuse_reading(key: str, state: State, *_: object) -> NoReturn:

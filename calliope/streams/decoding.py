@@ -93,7 +93,7 @@ class RecordDecoder(Generic[T]):
             return None
 
     def decoded(self, records: Sequence[StoredRecord]) -> list[T]:
-        """Return the elements before the first undecodable record; if there are none, raise that record's error."""
+        """Decode records until one cannot be decoded. If that is the first one, raise its error."""
         elements = self.all_decoded(RecordRun(records))
         return self._up_to_error(records) if elements is None else elements
 

@@ -227,7 +227,7 @@ class NatsMark:
     async def _warn_of_late_losses(self, noted: dict[str, Place]) -> None:
         events = self._logs[0]
         place, state = noted.get(events.stream, Place()), (info := await events.info()).state
-        is_never_noted = not noted and info.config.deny_purge  # a journal of release 0.1.0
+        is_never_noted = not noted and info.config.deny_purge  # only a format without marks has that setting
         if state.last_seq <= place.sequence or is_never_noted:
             return
         # A kill or an outage keeps some events from being noted, but not at three different times.

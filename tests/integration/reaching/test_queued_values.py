@@ -116,6 +116,18 @@ async def test_a_change_of_a_value_that_is_not_copied_is_logged(journal, tmp_pat
     assert caplog.text.count(WARNING) == is_shared
 
 
+async def test_a_change_late_in_a_batch_is_logged(journal, tmp_path, caplog):
+    def note(record, rows):
+        rows.write(INSERT, n=record.data.number, v=(value := Plain([])))
+        if record.data.number == 99:
+            value.items.append(1)
+
+    await order(journal, range(100))
+    async with SqlView(tmp_path / "view.db", NOTE) as view:
+        await sales(journal, view, note).catch_up()
+    assert caplog.text.count(WARNING) == 1
+
+
 @pytest.mark.parametrize("flushes", [True, False])
 async def test_a_change_after_a_flush_is_harmless(journal, tmp_path, flushes, caplog):
     numbers = array("i", [0])
@@ -156,7 +168,7 @@ def test_the_watch_of_large_values_is_limited(monkeypatch):
     for _ in range(1_000):
         queued.copied(graph)
     queued.check()
-    assert 0 < len(visited) <= 2 * values.WATCHED_VALUES * values.WATCHED_PARTS
+    assert 0 < len(visited) <= 2 * values.WATCHED_PARTS
 
 
 async def test_a_queued_write_copies_subclasses_without_calling_them(journal, tmp_path):

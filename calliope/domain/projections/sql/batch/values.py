@@ -1,7 +1,7 @@
 """`QueuedValues`: a handler may change a value after `rows.write` has queued it, and before it is sent.
 
 Containers are copied. Other objects may count by their identity, and statements by that of their parts, so the caller
-must not change these. Some of them are watched, so that a handler that does is usually found.
+must not change these. They are watched, so that a handler that does gets a warning.
 """
 
 import logging
@@ -18,9 +18,6 @@ from sqlalchemy.sql.visitors import iterate
 
 COMMON = frozenset([int, str, float, bool, bytes, type(None)])
 """The usual classes of values, which cannot change."""
-
-WATCHED_VALUES = 32
-"""How many values of a batch are watched. A handler that changes its values usually does so for each event."""
 
 WATCHED_PARTS = 256
 """How many items and attributes of one value are watched, the nearest first. It may lead to the whole application."""
@@ -42,14 +39,13 @@ class QueuedValues:
     """The values in the queue of one transaction."""
 
     def __init__(self) -> None:
-        self._watched: list[tuple[object, dict[Any, Any]]] = []
-        self._room = WATCHED_VALUES
+        self._watched: dict[int, tuple[object, dict[Any, Any]]] = {}
         self._statements: dict[int, Executable] = {}
         self._has_warned = False
 
     def watched(self, statement: Executable) -> Executable:
         """Watch the values within a statement, and return it."""
-        if self._room and id(statement) not in self._statements:
+        if id(statement) not in self._statements:
             self._statements[id(statement)] = statement
             for part in iterate(statement) if isinstance(statement, ClauseElement) else ():
                 if isinstance(part, BindParameter):
@@ -77,7 +73,7 @@ class QueuedValues:
 
     def check(self) -> None:
         """Log once if a watched value has changed, and forget them all. Call this before the queue is sent."""
-        for value, parts in self._watched:
+        for value, parts in self._watched.values():
             if not self._has_warned and _has_changed(value, parts):
                 self._has_warned = True
                 _logger.warning(_CHANGED, type(value).__name__)
@@ -85,17 +81,14 @@ class QueuedValues:
         self._statements.clear()
 
     def _watch(self, value: object) -> object:
-        if not self._room or _is_constant(value):
+        if _is_constant(value):
             return value
-        waiting, seen, room = deque([value]), {id(value)}, WATCHED_PARTS
+        waiting, room = deque([value]), WATCHED_PARTS
         while waiting and room > 0:
-            if parts := _parts_of(outer := waiting.popleft()):
-                self._watched.append((outer, parts))
-            room -= len(parts)
-            inner = {id(part): part for part in parts.values() if id(part) not in seen and not _is_constant(part)}
-            seen.update(inner)
-            waiting.extend(inner.values())
-        self._room -= room < WATCHED_PARTS
+            if id(outer := waiting.popleft()) not in self._watched and (parts := _parts_of(outer)):
+                self._watched[id(outer)] = outer, parts
+                room -= len(parts)
+                waiting.extend(part for part in parts.values() if not _is_constant(part))
         return value
 
     def _copied_subclass(self, value: Any) -> Any:

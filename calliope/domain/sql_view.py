@@ -52,6 +52,7 @@ from calliope.domain.projections.sql.offsets import (
 )
 from calliope.domain.projections.sql.one_connection import connection_in_turn
 from calliope.domain.projections.sql.orm import mapped
+from calliope.domain.projections.sql.orm.creation import warn_of_listeners
 from calliope.domain.projections.sql.orm.guards import reading_session
 from calliope.domain.projections.sql.orm.routines import Routines
 from calliope.domain.projections.sql.places import has_file, place_of
@@ -137,6 +138,8 @@ class SqlView:
         check_asyncio("SqlView")
         self.path = self._connections.open(self._mapped_tables)
         try:
+            if not self._is_beside:
+                warn_of_listeners(self._definitions, self._connections.writing().dialect.name)
             if enums := enums_in(self._definitions, self._connections.writing().dialect):
                 async with transaction(self._connections.writing()) as connection:
                     await define_enums(connection, enums)

@@ -5,7 +5,21 @@ from copy import deepcopy
 from dataclasses import dataclass
 
 import pytest
-from sqlalchemy import JSON, Column, ForeignKey, Integer, MetaData, PickleType, Table, select, text, update
+from sqlalchemy import (
+    DDL,
+    JSON,
+    Column,
+    Enum,
+    ForeignKey,
+    Integer,
+    MetaData,
+    PickleType,
+    Table,
+    event,
+    select,
+    text,
+    update,
+)
 from sqlalchemy.exc import IntegrityError, InvalidRequestError
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 
@@ -236,3 +250,27 @@ async def test_writes_of_one_statement_may_have_different_values(club):
     async with club.view(table) as view:
         await run(club, view, *steps)
         assert [tuple(row) for row in await view.fetch("SELECT n, x FROM pair ORDER BY n")] == [(1, None), (2, 5)]
+
+
+INDEX = "CREATE INDEX IF NOT EXISTS by_n ON %(table)s (n)"
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    ("is_for_all", "listener", "given", "warns"),
+    [
+        (False, DDL(INDEX), [], True),
+        (False, DDL(INDEX), [NUMBERS], True),
+        (False, DDL(INDEX), [INDEX % {"table": "score"}], False),
+        (False, DDL(INDEX).execute_if(dialect="postgresql"), [], False),
+        (False, lambda *_, **__: None, [], True),
+        (True, DDL(INDEX % {"table": "score"}), [], True),
+        (True, DDL(INDEX % {"table": "other"}), [], False),
+    ],
+)
+async def test_a_listener_that_would_create_something_is_logged(club, is_for_all, listener, given, warns, caplog):
+    table = Table("score", MetaData(), Column("n", Integer), Column("size", Enum("S", name="size")))
+    event.listen(table.metadata if is_for_all else table, "after_create", listener)
+    async with club.view(table, *given) as view:
+        await (await stepping(club, view, lambda _: None)).rebuild()
+    assert caplog.text.count("does not run the listener") == warns

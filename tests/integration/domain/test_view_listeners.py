@@ -160,13 +160,16 @@ async def test_changes_beside_a_value_that_equals_no_copy_are_stored(new, caplog
     assert not caplog.text
 
 
-async def test_a_value_that_cannot_be_compared_is_logged(caplog):
+async def test_changes_within_a_value_that_contains_itself_are_stored(caplog):
     async def edit(page, rows):
-        page.pickled = [note := Note()]
-        note.text = note
+        if not page.pickled:
+            page.pickled = [note := Note()]
+            note.itself = note
+        else:
+            page.pickled[0].itself.text += "a"
 
-    await edited(edit)
-    assert caplog.text.count("cannot notice changes within a value of Page.pickled") == 1
+    assert (await edited(edit)).pickled[0].text == "aa"
+    assert not caplog.text
 
 
 async def test_an_assigned_value_may_share_parts_with_the_one_before():

@@ -1,67 +1,143 @@
-"""Which values of columns can change in place, and whether one differs from its earlier copy."""
+"""`Copy`: tells whether a column would now store something else than it would have stored for an earlier value.
 
+`==` cannot tell: it ignores the order of keys and what a class leaves out, and it finds `True` equal to `1`. So a
+pickle of the value shows whether anything within it has changed. Only then is the column's type asked, because the
+change may be that of a cache. The type gets copies, since it may use up or change what it gets.
+"""
+
+import json
 from contextlib import suppress
 from dataclasses import fields
-from datetime import date, time, timedelta
+from datetime import date, time, timedelta, tzinfo
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property
+from io import BytesIO
+from pathlib import PurePath
+from pickle import Pickler, Unpickler
+from threading import Lock, RLock
+from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 from uuid import UUID
+from weakref import ref
 
-from sqlalchemy import ClauseElement
+from sqlalchemy import JSON, ClauseElement, Dialect, TypeDecorator
+from sqlalchemy.types import TypeEngine
 
-_SIGNS_OF_RECORDS = ("__dataclass_fields__", "__pydantic_fields_set__", "__composite_values__")
-_CONSTANT = (str, int, float, bytes, memoryview, date, time, timedelta, Decimal, UUID, Enum, ClauseElement)
+from calliope.domain.projections.sql.batch.values import COMMON
+
+_SCALARS = (str, int, float, bytes, memoryview, date, time, timedelta, Decimal, UUID, Enum)
+_CONSTANT = (*_SCALARS, tzinfo, PurePath, ClauseElement)
+_CONSTANT_MODULES = ("fractions", "ipaddress", "re")
+_SHARED = (type, FunctionType, ModuleType, Enum, ref, type(Lock()), type(RLock()))
+"""What a copy shares with its original. Pickle would refuse it, or look for it by its name."""
+
 _BY_IDENTITY: object = object.__eq__
+_PROTOCOL = 4  # 5 wraps buffers in a new object each time
 
 
-def can_change(value: object) -> bool:
-    """Return whether a value is a container or a record of the kinds that SQLAlchemy's users store."""
-    is_record = any(hasattr(value, sign) for sign in _SIGNS_OF_RECORDS)
-    return is_record or isinstance(value, (list, dict, set, bytearray))
-
-
-def may_change(value: object) -> bool:
-    """Return whether a value is of any other class than those that are known to be constant."""
-    return value is not None and not isinstance(value, _CONSTANT)
-
-
-def differs(value: Any, copy: Any) -> bool:
-    """Compare as a stored text would: there `true` is not `1`, NaN equals NaN, and objects have no identity.
-
-    Values that cannot be compared differ, such as objects that contain themselves.
-    """
-    with suppress(Exception):
-        return _differs(value, copy)
-    return True
-
-
-def parts_of(composite: Any) -> list[Any]:
-    """Return the values that a composite has for its columns."""
-    if hasattr(composite, "__composite_values__"):
-        return list(composite.__composite_values__())
-    return [getattr(composite, each.name) for each in fields(composite)]
-
-
-def _differs(value: Any, copy: Any) -> bool:
-    if value is copy:
+def may_change(value: Any) -> bool:
+    """Return whether a value has any part that is not known to be constant."""
+    if value is None or isinstance(value, _CONSTANT) or type(value).__module__ in _CONSTANT_MODULES:
         return False
-    if isinstance(value, dict) and isinstance(copy, dict):
-        return value.keys() != copy.keys() or any(_differs(each, copy[key]) for key, each in value.items())
-    if isinstance(value, list | tuple) and isinstance(copy, list | tuple):
-        return len(value) != len(copy) or any(map(_differs, value, copy))
-    if type(value) is not type(copy):
+    if isinstance(value, tuple | frozenset):
+        return any(map(may_change, value))
+    is_frozen = getattr(getattr(type(value), "__dataclass_params__", None), "frozen", False)
+    return not is_frozen or any(may_change(getattr(value, each.name, None)) for each in fields(value))
+
+
+class Copy:
+    """The value of a column at one moment. Creating it raises whatever pickle raises for the value."""
+
+    def __init__(self, value: object, kind: TypeEngine[Any], dialect: Dialect) -> None:
+        self._pickle, self._kind, self._dialect = _Pickle(value), kind, dialect
+
+    def differs_from(self, value: object) -> bool:
+        """Return whether the column would store something else for a value. In doubt it would."""
+        with suppress(Exception):  # from the code of the value or of the type
+            old, new = self._pickle, _Pickle(value)
+            if old.individuals.keys() == new.individuals.keys():
+                return old.data != new.data and not _is_same(self._stored(old.load()), self._stored(new.load()))
         return True
-    if hasattr(value, "__array_interface__"):
-        return bool(value.tobytes() != copy.tobytes())
-    if type(value).__eq__ is _BY_IDENTITY:
-        return (state := _state_of(value)) is None or _differs(state, _state_of(copy))
-    return bool(value != copy)
+
+    def _stored(self, value: object) -> object:
+        kind = self._kind.dialect_impl(self._dialect)
+        _CacheDropper(BytesIO()).dump(value)
+        if process := kind.bind_processor(self._dialect):
+            value = process(value)
+        while isinstance(kind, TypeDecorator):
+            kind = kind.impl_instance
+        is_wrapped = type(value).__module__.startswith("psycopg")
+        stored: Any = getattr(value, "obj", value) if is_wrapped else value
+        if not isinstance(kind, JSON) or value is None:
+            return stored
+        text = (getattr(self._dialect, "_json_serializer", None) or json.dumps)(stored) if is_wrapped else stored
+        return json.dumps(json.loads(text), sort_keys=True) if kind.__visit_name__ == "JSONB" else text
 
 
-def _state_of(value: Any) -> Any:
-    state, kind = value.__getstate__(), type(value)
-    if not isinstance(state, dict):
-        return state
-    return {name: part for name, part in state.items() if not isinstance(getattr(kind, name, None), cached_property)}
+class _Pickle:
+    """All that is within a value.
+
+    Attributes:
+        individuals: the objects in it that equal only themselves, by their ids. Copies cannot stand for them.
+    """
+
+    def __init__(self, value: object) -> None:
+        pickler = _Pickler(file := BytesIO())
+        pickler.dump(value)
+        self.data, self.individuals, self._shared = file.getvalue(), pickler.individuals, pickler.shared
+
+    def load(self) -> object:
+        unpickler = _Unpickler(BytesIO(self.data))
+        unpickler.shared = self._shared
+        return unpickler.load()
+
+
+class _Pickler(Pickler):
+    def __init__(self, file: BytesIO) -> None:
+        super().__init__(file, _PROTOCOL)
+        self.shared: dict[int, object] = {}
+        self.individuals: dict[int, object] = {}
+
+    def persistent_id(self, part: object) -> int | None:
+        if type(part) in COMMON:
+            return None
+        if isinstance(part, _SHARED):
+            self.shared[id(part)] = part
+            return id(part)
+        if type(part).__eq__ is _BY_IDENTITY:
+            self.individuals[id(part)] = part
+        return None
+
+    def reducer_override(self, part: Any) -> Any:
+        if isinstance(part, MappingProxyType):
+            return MappingProxyType, (dict(part),)
+        return (bytes, (part.tobytes(),)) if isinstance(part, memoryview) else NotImplemented
+
+
+class _CacheDropper(_Pickler):
+    """Empties each `cached_property` that would get the same value again. `PickleType` would store it."""
+
+    def reducer_override(self, part: Any) -> Any:
+        own = getattr(part, "__dict__", {})
+        found = [(name, getattr(type(part), name, None)) for name in own]
+        caches = [name for name, it in found if isinstance(it, cached_property) and _is_same(it.func(part), own[name])]
+        for name in caches:
+            del own[name]
+        return super().reducer_override(part)
+
+
+class _Unpickler(Unpickler):
+    shared: dict[int, object]
+
+    def persistent_load(self, key: int) -> object:
+        return self.shared[key]
+
+
+def _is_same(old: object, new: object) -> bool:
+    """Compare scalars and their containers. The `==` of other classes is not trusted, so their values differ."""
+    if isinstance(old, list | tuple) and isinstance(new, list | tuple):
+        return len(old) == len(new) and all(map(_is_same, old, new))
+    if isinstance(old, dict) and isinstance(new, dict):
+        return old.keys() == new.keys() and all(_is_same(each, new[key]) for key, each in old.items())
+    return (old is None or isinstance(old, _SCALARS)) and old == new

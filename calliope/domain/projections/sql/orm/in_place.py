@@ -1,20 +1,24 @@
 """`InPlace`: notices changes within the values of mapped objects, such as a list in a JSON column.
 
-SQLAlchemy sees only assignments. It also replaces lists when it loads an object again, while a handler may still hold
-the old ones. And while it stores objects, a listener or another task may change a value that is then not sent.
+SQLAlchemy sees only assignments, and skips those of equal values. It also replaces lists when it loads an object again,
+while a handler may still hold the old ones. And while it stores objects, a listener or another task may change a value
+that is then not sent.
 """
 
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from copy import deepcopy
+from dataclasses import fields
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any
 
+from sqlalchemy import Dialect
 from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm import ColumnProperty, CompositeProperty, MapperProperty, RelationshipProperty
 from sqlalchemy.orm.attributes import flag_modified
+from sqlalchemy.types import NullType, TypeEngine
 
-from calliope.domain.projections.sql.orm.copies import differs, may_change, parts_of
+from calliope.domain.projections.sql.orm.copies import Copy, may_change
 from calliope.domain.projections.sql.orm.guards import State
 
 _UNSENT = (
@@ -29,25 +33,38 @@ _UNWATCHED = (
 _logger = logging.getLogger(__name__)
 
 
-class _Seen(NamedTuple):
-    value: Any
-    copy: Any
-    copier: Callable[[Any], Any]
+class _Seen:
+    """The value of a column, a composite or a collection, with a copy of each of its parts."""
+
+    def __init__(self, attribute: MapperProperty[Any], value: Any, dialect: Dialect) -> None:
+        self.attribute, self.value, self._dialect = attribute, value, dialect
+        self.is_collection = isinstance(attribute, RelationshipProperty)
+        self.copies = [Copy(part, kind, dialect) for part, kind in self.parts()]
+
+    def parts(self) -> list[tuple[object, TypeEngine[Any]]]:
+        """Return what the value has now for each column, with the column's type."""
+        attribute, value = self.attribute, self.value
+        if isinstance(attribute, ColumnProperty):
+            return [(value, attribute.columns[0].type)]
+        if isinstance(attribute, CompositeProperty):
+            return list(zip(_parts_of(value), (each.columns[0].type for each in attribute.props), strict=False))
+        return [([id(each) for each in (value.values() if isinstance(value, dict) else value)], NullType())]
 
     @property
     def has_changed(self) -> bool:
-        return differs(self.value if self.copier is deepcopy else self.copier(self.value), self.copy)
+        return any(copy.differs_from(part) for copy, (part, _) in zip(self.copies, self.parts(), strict=True))
 
     def renewed(self) -> "_Seen":
         with suppress(Exception):  # not every value can be copied
-            return self._replace(copy=self.copier(self.value))
+            return _Seen(self.attribute, self.value, self._dialect)
         return self
 
 
 class InPlace:
     """Copies of the changeable values of some objects."""
 
-    def __init__(self) -> None:
+    def __init__(self, dialect: Dialect) -> None:
+        self._dialect = dialect
         self._seen: dict[tuple[State, str], _Seen] = {}
         self._replaced: list[tuple[str, _Seen]] = []
         self._places: dict[int, list[tuple[State, str]]] | None = None  # of each value, during a flush
@@ -72,10 +89,10 @@ class InPlace:
             if old is not None and not is_assigned:
                 self._replaced.append((_name(state, key), old.renewed() if by_handler or key in collections else old))
             if may_change(value):
-                self._watch(state, key, value, _members if key in collections else deepcopy)
+                self._watch(state, key, value)
 
-    def flag_changes(self) -> None:
-        """Tell SQLAlchemy which columns have changed.
+    def flag_changes(self, states: Iterable[State]) -> None:
+        """Tell SQLAlchemy which columns of these objects have changed, unless it knows.
 
         Raises:
             InvalidRequestError: a value has changed that its object no longer has.
@@ -87,12 +104,16 @@ class InPlace:
                     " read the attribute again after each query"
                 )
         for (state, key), seen in list(self._seen.items()):
-            if seen.copier is deepcopy and state.dict.get(key) is seen.value and seen.has_changed:
+            if not seen.is_collection and state.dict.get(key) is seen.value and seen.has_changed:
                 if key in state.mapper.composites:
                     setattr(state.obj(), key, seen.value)  # that sets its columns
                 else:
                     flag_modified(state.obj(), key)
-                self._watch(state, key, seen.value, deepcopy)
+                self._watch(state, key, seen.value)
+        for state in states:
+            for key in list(state.committed_state) if state.persistent else ():
+                if self._only_looks_equal(state, key):
+                    flag_modified(state.obj(), key)
 
     def note_sent(self, values: Iterable[object]) -> None:
         """Take the values in a statement of a flush as they are now, with the changes of listeners."""
@@ -104,7 +125,7 @@ class InPlace:
             for place in self._places.get(id(value), ()):
                 if (seen := self._seen.get(place)) and seen.has_changed:
                     self._renewed.add(place)
-                    self._watch(*place, seen.value, seen.copier)
+                    self._watch(*place, seen.value)
 
     def check_stored(self, is_deleted: Callable[[State], bool]) -> None:
         """Check at the end of a flush, while objects still have their history, that it has sent all changes.
@@ -114,19 +135,39 @@ class InPlace:
         """
         renewed, self._renewed, self._places = self._renewed, set(), None
         for (state, key), seen in list(self._seen.items()):
-            if seen.copier is not deepcopy or state.was_deleted or is_deleted(state):
+            if seen.is_collection or state.was_deleted or is_deleted(state):
                 continue
             if seen.has_changed:
-                is_stored = _has_followed(state, key, seen)
-                self._watch(state, key, seen.value, deepcopy)
+                is_stored = self._has_followed(state, key, seen)
+                self._watch(state, key, seen.value)
             else:
                 is_stored = (state, key) not in renewed or _is_written(state, key)
             if not is_stored:
                 raise InvalidRequestError(_UNSENT.format(_name(state, key)))
 
-    def _watch(self, state: State, key: str, value: object, copier: Callable[[Any], Any]) -> None:
+    def _only_looks_equal(self, state: State, key: str) -> bool:
+        """Return whether SQLAlchemy would skip an assignment, although the column would store something else."""
+        attribute = state.mapper.column_attrs.get(key)
+        if attribute is None or any(each.primary_key for each in attribute.columns) or _is_written(state, key):
+            return False
         with suppress(Exception):  # not every value can be copied
-            if not (seen := _Seen(value, copier(value), copier)).has_changed:
+            old = self._seen.get((state, key)) or _Seen(attribute, state.committed_state[key], self._dialect)
+            return old.copies[0].differs_from(state.dict[key])
+        return True
+
+    def _has_followed(self, state: State, key: str, changed: _Seen) -> bool:
+        """Return whether the row has what became of a value: the parts of a composite, or a listener's replacement."""
+        if key not in state.mapper.composites:
+            return state.dict.get(key) is not changed.value and _is_written(state, key)
+        columns = (state.dict.get(each.key) for each in state.mapper.composites[key].props)
+        return not any(
+            old.differs_from(part) and part is not column and Copy(part, kind, self._dialect).differs_from(column)
+            for old, (part, kind), column in zip(changed.copies, changed.parts(), columns, strict=False)
+        )
+
+    def _watch(self, state: State, key: str, value: object) -> None:
+        with suppress(Exception):  # not every value can be copied
+            if not (seen := _Seen(state.mapper.attrs[key], value, self._dialect)).has_changed:
                 self._seen[state, key] = seen
                 return
         self._seen.pop((state, key), None)
@@ -138,14 +179,6 @@ def _is_written(state: State, key: str) -> bool:
     return state.key is None or key not in state.dict or state.attrs[key].history.has_changes()
 
 
-def _has_followed(state: State, key: str, changed: _Seen) -> bool:
-    """Return whether the row has what became of a value: the parts of a composite, or a listener's replacement."""
-    if key not in state.mapper.composites:
-        return state.dict.get(key) is not changed.value and _is_written(state, key)
-    parts = zip(state.mapper.composites[key].props, parts_of(changed.value), parts_of(changed.copy), strict=False)
-    return not any(differs(now, old) and differs(now, state.dict.get(column.key)) for column, now, old in parts)
-
-
 def _name(state: State, key: str) -> str:
     return f"{state.class_.__name__}.{key}"
 
@@ -155,5 +188,7 @@ def _warn_once(name: str) -> None:
     _logger.warning(_UNWATCHED, name)
 
 
-def _members(collection: Any) -> list[int]:
-    return [id(each) for each in (collection.values() if isinstance(collection, dict) else collection)]
+def _parts_of(composite: Any) -> list[Any]:
+    if hasattr(composite, "__composite_values__"):
+        return list(composite.__composite_values__())
+    return [getattr(composite, each.name) for each in fields(composite)]

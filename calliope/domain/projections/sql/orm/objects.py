@@ -17,13 +17,11 @@ from typing import Any, NoReturn, TypeVar
 from sqlalchemy import Column, Result, Table, event, inspect
 from sqlalchemy.exc import InvalidRequestError, MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncConnection
-from sqlalchemy.orm import ColumnProperty, Mapper, MapperProperty, ORMExecuteState, RelationshipProperty, Session
-from sqlalchemy.orm.attributes import flag_modified
+from sqlalchemy.orm import Mapper, MapperProperty, ORMExecuteState, RelationshipProperty, Session
 from sqlalchemy.util import await_only
 
 from calliope.domain.outbox.connections import STORES_VIEW
 from calliope.domain.projections.sql.batch.task_lock import TaskLock
-from calliope.domain.projections.sql.orm.copies import may_change
 from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
 from calliope.domain.projections.sql.orm.in_place import InPlace
@@ -91,7 +89,7 @@ class Objects:
         self._held: dict[State, object] = {}  # SQLAlchemy would let go of an object that was changed only in place
         self._withheld: dict[tuple[State, str], tuple[object, object]] = {}
         self._started: set[Change] = set()  # what routines have done because of SQLAlchemy's own statements
-        self._in_place = InPlace()
+        self._in_place = InPlace(connection.dialect)
         self._last_context: object = None
         self._known: list[State] = []  # the objects that the handler had when SQLAlchemy began its work
         self._workers: list[object] = []  # the tasks in which SQLAlchemy runs now, and not the handler
@@ -166,7 +164,7 @@ class Objects:
 
     def notice_changes_in_place(self) -> None:
         """Queue the changes within lists and dicts, as in a JSON column. SQLAlchemy does not see them."""
-        self._in_place.flag_changes()
+        self._in_place.flag_changes(self._held)
 
     def refuse_second_task(self) -> None:
         """Raise while another task loads or stores: the session would forget a change that is made meanwhile.
@@ -335,10 +333,6 @@ class Objects:
         changes = self._changes()
         if isinstance(attribute, RelationshipProperty) and attribute.cascade.save_update:
             self._link(changes, state, attribute.key, name, value)
-        elif isinstance(attribute, ColumnProperty) and name == "set" and state.persistent:
-            is_key = any(column.primary_key for column in attribute.columns)
-            if attribute.key in state.dict and not is_key and _may_look_equal(state, attribute, value):
-                flag_modified(state.obj(), attribute.key)  # it counts too: SQL may have changed the row
 
     def _link(self, changes: Changes, parent: State, key: str, name: str, value: Any) -> None:
         """Note a new child. SQLAlchemy leaves it out if it links itself, as in `Line(order=order)`."""
@@ -381,12 +375,6 @@ class Objects:
             result = query.invoke_statement()
             # Freezing loads the objects now, so their values are noted before the handler can change them.
             return result.freeze()() if query.is_select else result
-
-
-def _may_look_equal(state: State, attribute: ColumnProperty[Any], value: object) -> bool:
-    """Return whether SQLAlchemy may skip an assignment. A needless flag would hide the old value from listeners."""
-    old = state.committed_state.get(attribute.key, state.dict[attribute.key])
-    return may_change(old) or may_change(value) or attribute.columns[0].type.compare_values(value, old) is not False
 
 
 def _refuse_reading(key: str, state: State, *_: object) -> NoReturn:

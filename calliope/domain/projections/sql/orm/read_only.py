@@ -1,12 +1,11 @@
 """Keeps the values of an object from changing in place after its handler has returned. Nothing would store that."""
 
-from dataclasses import fields
 from functools import partial
 from typing import Any, NoReturn
 
 from sqlalchemy.exc import InvalidRequestError
 
-from calliope.domain.projections.sql.orm.copies import can_change
+from calliope.domain.projections.sql.orm.copies import may_change
 from calliope.domain.projections.sql.orm.guards import State
 
 
@@ -39,7 +38,7 @@ class _UnguardedError(Exception):
 def seal(state: State) -> None:
     """Replace the lists and dicts in an object's columns with read-only copies. Withhold other changeable values."""
     for attribute in (*state.mapper.column_attrs, *state.mapper.composites):
-        if can_change(value := state.dict.get(attribute.key)):
+        if may_change(value := state.dict.get(attribute.key)):
             try:
                 state.dict[attribute.key] = _read_only(value)
             except _UnguardedError:
@@ -53,14 +52,9 @@ def _read_only(value: object) -> object:
         return _List(map(_read_only, value))
     if isinstance(value, dict):
         return _Dict({key: _read_only(each) for key, each in value.items()})
-    if can_change(value) and not _is_frozen(value):
+    if may_change(value):
         raise _UnguardedError
     return value
-
-
-def _is_frozen(value: Any) -> bool:
-    is_frozen = getattr(getattr(value, "__dataclass_params__", None), "frozen", False)
-    return is_frozen and not any(can_change(getattr(value, each.name)) for each in fields(value))
 
 
 def _withhold(key: str, state: State, *_: object) -> NoReturn:

@@ -1,0 +1,174 @@
+"""A value of an object counts as changed if its column would store something else."""
+
+import json
+from dataclasses import dataclass, field
+from decimal import Decimal
+from io import StringIO
+from itertools import count
+from pathlib import Path
+
+import msgspec
+import pytest
+from sqlalchemy import JSON, Numeric, PickleType, Text, TypeDecorator, inspect, text
+from sqlalchemy.dialects.postgresql import JSONB
+from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column
+
+from calliope.domain import ProjectionParkedError
+from tests.integration.domain import test_view_objects
+from tests.integration.domain.test_view_changes import listen
+from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
+
+PLAIN, GOLD = object(), object()
+
+
+@dataclass
+class Member:
+    """`==` ignores all that changes."""
+
+    points: int = field(compare=False)
+    rank: object = field(compare=False, default=PLAIN)
+    shown: str | None = field(compare=False, default=None)
+
+    def __str__(self):
+        self.shown = self.shown or f"{self.points} points"
+        return self.shown
+
+
+@dataclass
+class Point:
+    x: int
+    y: int
+
+
+class Draft(msgspec.Struct):
+    text: str
+
+
+def stored_as(kind, write, read):
+    class Converted(TypeDecorator):
+        impl, cache_ok = kind, False
+
+        def process_bind_param(self, value, dialect):
+            return None if value is None else write(value)
+
+        def process_result_value(self, value, dialect):
+            return None if value is None else read(value)
+
+    return Converted
+
+
+MEMBER = stored_as(JSON, lambda it: [it.points, it.rank is GOLD], lambda it: Member(it[0], GOLD if it[1] else PLAIN))
+SALTED = stored_as(Text, lambda it, salts=count(): json.dumps([next(salts), it]), lambda it: json.loads(it)[1])  # noqa: B008
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Card(Base):
+    __tablename__ = "card"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    updates: Mapped[int] = mapped_column(default=0, onupdate=text("updates + 1"))
+    price = mapped_column(Numeric(9, 2))
+    facts = mapped_column(JSON)
+    unordered = mapped_column(JSON().with_variant(JSONB, "postgresql"))
+    pickled = mapped_column(PickleType)
+    member = mapped_column(MEMBER)
+    salted = mapped_column(SALTED)
+    path = mapped_column(stored_as(Text, str, Path))
+    file = mapped_column(stored_as(Text, lambda it: it.read(), StringIO))
+    words = mapped_column(stored_as(JSON, list, list))
+    point: Mapped[Point] = composite(mapped_column("x"), mapped_column("y"))
+
+
+def first_values():
+    facts = {"facts": {"a": 1, "b": "x", "c": "x"}, "unordered": {"b": 1, "a": 2}, "salted": [1], "pickled": Draft("a")}
+    return {**facts, "price": Decimal("1.5"), "member": Member(0), "path": Path("a"), "point": Point(1, 2)}
+
+
+async def edited(club, edit, *later):
+    async def change(rows):
+        edit(await rows.get(Card, 1))
+        await rows.get(Card, 2)
+
+    async with club.view(Card) as view:
+        await run(club, view, lambda rows: rows.add(Card(id=1, file=StringIO("a"), **first_values())), change, *later)
+        return await view.get(Card, 1)
+
+
+CHANGES = {
+    "ignored field": (lambda it: setattr(it.member, "points", 1), lambda it: it.member.points == 1),
+    "sentinel": (lambda it: setattr(it.member, "rank", GOLD), lambda it: it.member.rank is GOLD),
+    "equal object": (lambda it: setattr(it, "member", Member(1)), lambda it: it.member.points == 1),
+    "order": (lambda it: it.facts.update(a=it.facts.pop("a")), lambda it: list(it.facts) == ["b", "c", "a"]),
+    "true for 1": (lambda it: setattr(it, "facts", {**it.facts, "a": True}), lambda it: it.facts["a"] is True),
+    "salted": (lambda it: it.salted.append(2), lambda it: it.salted == [1, 2]),
+    "used up": (lambda it: setattr(it, "file", StringIO("b")), lambda it: it.file.read() == "b"),
+    "both": (lambda it: (it.salted.append(2), setattr(it, "salted", [1, 2])), lambda it: it.salted == [1, 2]),
+}
+
+
+@pytest.mark.parametrize(("edit", "is_stored"), CHANGES.values(), ids=CHANGES)
+async def test_a_change_is_stored_once_whatever_equality_says(club, edit, is_stored, caplog):
+    card = await edited(club, edit)
+    assert is_stored(card)
+    assert (card.updates, caplog.text) == (1, "")
+
+
+async def test_a_filled_cache_is_no_change(club, caplog):
+    assert (await edited(club, lambda card: str(card.member))).updates == 0
+    assert not caplog.text
+
+
+async def test_a_listener_may_fill_a_cache(club, request):
+    listen(request, Card, "after_update", lambda _, __, card: str(card.member))
+    assert (await edited(club, lambda card: setattr(card, "price", 2))).updates == 1
+
+
+async def test_assigning_the_same_values_is_no_change(club):
+    def assign(card):
+        for key, value in first_values().items():
+            setattr(card, key, value)
+
+    assert (await edited(club, assign)).updates == 0
+
+
+@on_postgres
+async def test_the_order_of_keys_is_no_change_in_jsonb(club):
+    assert (await edited(club, lambda card: card.unordered.update(a=card.unordered.pop("a")))).updates == 0
+
+
+@on_sqlite
+async def test_a_listener_finds_the_earlier_value_of_any_class(club, request):
+    def assign(card):
+        card.salted, card.path = [2], Path("b")
+
+    def note(_mapper, _connection, card):
+        earlier.extend(old for key in ("salted", "path") for old in inspect(card).attrs[key].history.deleted)
+
+    earlier = []
+    listen(request, Card, "after_update", note)
+    await edited(club, assign)
+    assert earlier == [[1], Path("a")]
+
+
+@on_sqlite
+async def test_a_value_that_cannot_be_copied_is_logged_and_stored(club, caplog):
+    card = await edited(club, lambda card: setattr(card, "words", (each for each in "ab")))
+    assert card.words == ["a", "b"]
+    assert caplog.text.count("cannot notice changes within a value of Card.words") == 1
+
+
+@on_sqlite
+async def test_an_object_of_an_earlier_event_gives_only_constant_values(club):
+    def change(_rows):
+        assert kept[0].path == Path("a")
+        kept[0].pickled.text = "lost"
+
+    kept = []
+    with pytest.raises(ProjectionParkedError, match=r"Card\.pickled is not available"):
+        await edited(club, kept.append, change)

@@ -88,6 +88,9 @@ async def journal():
 WRITES = {
     "values": lambda rows, n, items: rows.write(INSERT.values(n=n, v=items)),
     "two rows": lambda rows, n, items: rows.write(INSERT.values([{"n": n, "v": items}, {"n": -n, "v": func.abs(1)}])),
+    "many rows": lambda rows, n, items: rows.write(
+        INSERT.values([{"n": 1_000 * n + row, "v": items if row == 299 else [row]} for row in range(300)])
+    ),
     "upsert": lambda rows, n, items: rows.write(insert(NOTE).on_conflict_do_update(["n"], set_={"v": items}), n=1),
     "text": lambda rows, n, items: rows.write(text("SELECT :v").bindparams(bindparam("v", items, Shown))),
     "plain object": lambda rows, n, items: rows.write(INSERT, n=n, v=Plain(items)),
@@ -114,6 +117,18 @@ async def test_a_change_of_a_value_that_is_not_copied_is_logged(journal, tmp_pat
     async with SqlView(tmp_path / "view.db", NOTE) as view:
         await sales(journal, view, note).catch_up()
     assert caplog.text.count(WARNING) == is_shared
+
+
+async def test_a_change_that_is_taken_back_is_logged(journal, tmp_path, caplog):
+    def note(record, rows):
+        value.items = record.data.number % 2
+        rows.write(INSERT, n=record.data.number, v=value)
+
+    value = Plain(0)
+    await order(journal, range(3))
+    async with SqlView(tmp_path / "view.db", NOTE) as view:
+        await sales(journal, view, note).catch_up()
+    assert caplog.text.count(WARNING) == 1
 
 
 async def test_a_change_late_in_a_batch_is_logged(journal, tmp_path, caplog):
@@ -163,10 +178,9 @@ async def test_usual_values_cause_no_warning(journal, tmp_path, caplog):
 
 def test_the_watch_of_large_values_is_limited(monkeypatch):
     visited, parts_of, queued = [], values._parts_of, values.QueuedValues()
-    monkeypatch.setattr(values, "_parts_of", lambda value: visited.append(None) or parts_of(value))
+    monkeypatch.setattr(values, "_parts_of", lambda *given: visited.append(None) or parts_of(*given))
     graph = Plain([Plain([]) for _ in range(10_000)])
-    for _ in range(1_000):
-        queued.copied(graph)
+    queued.copied(graph)
     queued.check()
     assert 0 < len(visited) <= 2 * values.WATCHED_PARTS
 

@@ -20,7 +20,7 @@ COMMON = frozenset([int, str, float, bool, bytes, type(None)])
 """The usual classes of values, which cannot change."""
 
 WATCHED_PARTS = 256
-"""How many items and attributes of one value are watched, the nearest first. It may lead to the whole application."""
+"""How many items and attributes of one object are watched, the nearest first. It may lead to the whole application."""
 
 _CONSTANT_MODULES = frozenset(["datetime", "decimal", "fractions", "ipaddress", "uuid"])
 _WRAPPED = {"psycopg.types.json": "obj", "psycopg2._json": "adapted"}
@@ -39,7 +39,7 @@ class QueuedValues:
     """The values in the queue of one transaction."""
 
     def __init__(self) -> None:
-        self._watched: dict[int, tuple[object, dict[Any, Any]]] = {}
+        self._watched: list[tuple[object, dict[Any, Any]]] = []
         self._statements: dict[int, Executable] = {}
         self._has_warned = False
 
@@ -49,9 +49,10 @@ class QueuedValues:
             self._statements[id(statement)] = statement
             for part in iterate(statement) if isinstance(statement, ClauseElement) else ():
                 if isinstance(part, BindParameter):
-                    self._watch(part.value)
+                    self._watch_whole(part.value)
                 for name in _UNBOUND:
-                    self._watch(getattr(part, "__dict__", {}).get(name))
+                    if (unbound := getattr(part, "__dict__", {}).get(name)) is not None:
+                        self._watch_whole(unbound)
         return statement
 
     def copied(self, value: Any) -> Any:
@@ -73,7 +74,7 @@ class QueuedValues:
 
     def check(self) -> None:
         """Log once if a watched value has changed, and forget them all. Call this before the queue is sent."""
-        for value, parts in self._watched.values():
+        for value, parts in self._watched:
             if not self._has_warned and _has_changed(value, parts):
                 self._has_warned = True
                 _logger.warning(_CHANGED, type(value).__name__)
@@ -83,13 +84,26 @@ class QueuedValues:
     def _watch(self, value: object) -> object:
         if _is_constant(value):
             return value
-        waiting, room = deque([value]), WATCHED_PARTS
+        waiting, seen, room = deque([value]), {id(value)}, WATCHED_PARTS
         while waiting and room > 0:
-            if id(outer := waiting.popleft()) not in self._watched and (parts := _parts_of(outer)):
-                self._watched[id(outer)] = outer, parts
-                room -= len(parts)
-                waiting.extend(part for part in parts.values() if not _is_constant(part))
+            if parts := _parts_of(outer := waiting.popleft(), WATCHED_PARTS):
+                self._watched.append((outer, parts))
+            room -= len(parts)
+            inner = {id(part): part for part in parts.values() if id(part) not in seen and not _is_constant(part)}
+            seen.update(inner)
+            waiting.extend(inner.values())
         return value
+
+    def _watch_whole(self, value: object) -> None:
+        """Watch all of the plain containers in a statement. They are sent whole, so that costs little."""
+        waiting, seen = [value], set()
+        for each in waiting:
+            if id(each) not in seen and type(each) in (list, tuple, dict):
+                self._watched.append((each, parts := _parts_of(each, None)))
+                waiting += [part for part in parts.values() if type(part) not in COMMON]
+            elif id(each) not in seen:
+                self._watch(each)
+            seen.add(id(each))
 
     def _copied_subclass(self, value: Any) -> Any:
         """Copy without any method of the subclass: it may have its own constructor, refuse changes, or hide items."""
@@ -115,7 +129,7 @@ def _is_constant(value: object) -> bool:
     return kind in COMMON or kind.__module__ in _CONSTANT_MODULES or issubclass(kind, Enum)
 
 
-def _parts_of(value: Any) -> dict[Any, Any]:
+def _parts_of(value: Any, limit: int | None) -> dict[Any, Any]:
     """Return the first items of a container and its length, or the attributes of an object. Code has none."""
     kind = type(value)
     if issubclass(kind, BindParameter):
@@ -123,10 +137,10 @@ def _parts_of(value: Any) -> dict[Any, Any]:
     if issubclass(kind, (type, ModuleType, ClauseElement)):
         return {}
     if issubclass(kind, dict):
-        return {**dict(islice(dict.items(value), WATCHED_PARTS)), len: dict.__len__(value)}
+        return {**dict(islice(dict.items(value), limit)), len: dict.__len__(value)}
     base: Any = next((each for each in (list, tuple, set, deque) if issubclass(kind, each)), None)
     if base is not None:
-        return {**dict(enumerate(islice(base.__iter__(value), WATCHED_PARTS))), len: base.__len__(value)}
+        return {**dict(enumerate(islice(base.__iter__(value), limit))), len: base.__len__(value)}
     with suppress(TypeError, ValueError, BufferError):
         return {bytes: memoryview(value).tobytes()}
     try:
@@ -140,7 +154,7 @@ def _parts_of(value: Any) -> dict[Any, Any]:
 
 def _has_changed(value: object, before: dict[Any, Any]) -> bool:
     """New attributes do not count, because they are usually caches."""
-    now = _parts_of(value)
+    now = _parts_of(value, len(before))
     for key, old in before.items():
         new = now.get(key, now)
         if new is not old and not (type(new) is type(old) and _is_constant(old) and repr(new) == repr(old)):

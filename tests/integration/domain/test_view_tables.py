@@ -3,6 +3,7 @@
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 from sqlalchemy import (
@@ -264,13 +265,15 @@ INDEX = "CREATE INDEX IF NOT EXISTS by_n ON %(table)s (n)"
         (False, DDL(INDEX), [INDEX % {"table": "score"}], False),
         (False, DDL(INDEX).execute_if(dialect="postgresql"), [], False),
         (False, lambda *_, **__: None, [], True),
+        (False, partial(lambda *_, **__: None), [], True),
         (True, DDL(INDEX % {"table": "score"}), [], True),
         (True, DDL(INDEX % {"table": "other"}), [], False),
     ],
 )
 async def test_a_listener_that_would_create_something_is_logged(club, is_for_all, listener, given, warns, caplog):
-    table = Table("score", MetaData(), Column("n", Integer), Column("size", Enum("S", name="size")))
-    event.listen(table.metadata if is_for_all else table, "after_create", listener)
+    size = Enum("S", name="size", metadata=(metadata := MetaData()))
+    table = Table("score", metadata, Column("n", Integer), Column("size", size))
+    event.listen(metadata if is_for_all else table, "after_create", listener)
     async with club.view(table, *given) as view:
         await (await stepping(club, view, lambda _: None)).rebuild()
     assert caplog.text.count("does not run the listener") == warns

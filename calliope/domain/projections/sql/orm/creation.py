@@ -5,7 +5,6 @@ A view cannot run them. It must know the SQL of its definitions, because a rebui
 
 import logging
 from collections.abc import Collection, Sequence
-from types import FunctionType, MethodType
 from typing import Any
 
 from sqlalchemy import DDL, Table
@@ -18,8 +17,11 @@ _PLACEHOLDERS = words("%(table)s %(schema)s %(fullname)s")
 
 _NOT_RUN = (
     "a view does not run the listener %r when it creates its tables, so they may lack a trigger or an index. Pass its"
-    " SQL to SqlView instead, and rebuild the view. If it is for another table, let it listen to that table"
+    " SQL to SqlView, remove the listener, and rebuild the view. If it is for another table, let it listen to that one"
 )
+
+_LIBRARIES = ("sqlalchemy", "geoalchemy2")
+"""These have listeners of their own, for the types of columns."""
 
 _logger = logging.getLogger(__name__)
 
@@ -30,7 +32,7 @@ def warn_of_listeners(definitions: Sequence[Definition], dialect: str) -> None:
     given = words(" ".join(each for each in definitions if isinstance(each, str)))
     for owner in (*tables, *{each.metadata for each in tables}):
         names = [] if isinstance(owner, Table) else [words(each.name) for each in tables]
-        for listener in (*owner.dispatch.before_create.listeners, *owner.dispatch.after_create.listeners):
+        for listener in (*owner.dispatch.before_create, *owner.dispatch.after_create):
             if _is_for(listener, dialect) and _is_missing(listener, given, names):
                 _logger.warning(_NOT_RUN, getattr(listener, "statement", getattr(listener, "__name__", listener)))
 
@@ -45,4 +47,5 @@ def _is_missing(listener: Any, given: Words, names: Collection[Words]) -> bool:
     if isinstance(listener, DDL):
         needed = words(listener.statement) - _PLACEHOLDERS
         return not needed <= given and (not names or any(each <= needed for each in names))
-    return isinstance(listener, FunctionType | MethodType | ExecutableDDLElement)
+    library = str(getattr(getattr(listener, "func", listener), "__module__", "")).partition(".")[0]
+    return isinstance(listener, ExecutableDDLElement) or library not in _LIBRARIES

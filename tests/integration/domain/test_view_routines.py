@@ -1,7 +1,7 @@
 """A handler's objects show no old value after what the database does by itself, whoever has set that up."""
 
 import pytest
-from sqlalchemy import Column, ForeignKey, Integer, Table, event, func, select
+from sqlalchemy import Column, ForeignKey, Integer, Table, event, func, select, update
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import DeclarativeBase, column_property, relationship
 
@@ -135,6 +135,29 @@ async def test_an_object_does_not_overwrite_the_trigger_of_another(club, server,
 
     with pytest.raises(ProjectionParkedError, match=r"box\.n could undo the trigger"):
         await run_with(club, view, after(server, "UPDATE OF tags ON box", RAISE), both)
+
+
+@pytest.mark.parametrize("number", [0, 1], ids=["equal", "other"])
+async def test_an_assignment_after_the_trigger_of_another_object_is_not_lost(club, server, view, number):
+    async def both(rows):
+        stamp = await rows.get(Stamp, 1)
+        rows.add(Box(id=4))
+        stamp.box_id = 3 - number
+
+    with pytest.raises(ProjectionParkedError, match=r"stamp\.box_id could undo the trigger"):
+        await run_with(club, view, after(server, "INSERT ON box", "UPDATE stamp SET box_id = 1"), both)
+
+
+@on_postgres
+async def test_a_change_within_a_query_counts(club, view):
+    async def count(rows):
+        box = await rows.get(Box, 1)
+        await rows.fetch(select(update(Box).values(n=10).returning(Box.id).cte()))
+        assert_refused(box, "n")
+        (await rows.get(Box, 1)).n += 1
+
+    await run(club, view, pack, count)
+    assert (await view.get(Box, 1)).n == 11
 
 
 @on_postgres

@@ -1,15 +1,18 @@
 """A value of an object counts as changed if its column would store something else."""
 
 import json
+from copy import copy, deepcopy
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from decimal import Decimal
 from io import StringIO
 from itertools import count
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
-from sqlalchemy import JSON, Numeric, PickleType, Text, TypeDecorator, inspect, text
+from sqlalchemy import JSON, DateTime, Numeric, PickleType, Text, TypeDecorator, inspect, text
 from sqlalchemy.dialects.postgresql import JSONB
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column
 
@@ -31,11 +34,12 @@ class Member:
 
     points: int = field(compare=False)
     rank: object = field(compare=False, default=PLAIN)
-    shown: str | None = field(compare=False, default=None)
+    prize: object = field(compare=False, default=None)
+    shown: object = field(compare=False, default=None)
 
     def __str__(self):
-        self.shown = self.shown or f"{self.points} points"
-        return self.shown
+        self.shown = self.shown or StringIO(f"{self.points} points")
+        return self.shown.getvalue()
 
 
 @dataclass
@@ -61,7 +65,14 @@ def stored_as(kind, write, read):
     return Converted
 
 
-MEMBER = stored_as(JSON, lambda it: [it.points, it.rank is GOLD], lambda it: Member(it[0], GOLD if it[1] else PLAIN))
+MEMBER = stored_as(
+    JSON,
+    lambda it: [it.points, it.rank is GOLD, it.prize is GOLD],
+    lambda it: Member(it[0], GOLD if it[1] else PLAIN, GOLD if it[2] else None),
+)
+BERLIN = ZoneInfo("Europe/Berlin")
+TWICE = datetime(2024, 10, 27, 2, 30, tzinfo=BERLIN)
+LOCAL = stored_as(DateTime(timezone=True), lambda it: it, lambda it: it.astimezone(BERLIN))
 SALTED = stored_as(Text, lambda it, salts=count(): json.dumps([next(salts), it]), lambda it: json.loads(it)[1])  # noqa: B008
 
 
@@ -75,6 +86,7 @@ class Card(Base):
     updates: Mapped[int] = mapped_column(default=0, onupdate=text("updates + 1"))
     price = mapped_column(Numeric(9, 2))
     facts = mapped_column(JSON)
+    time = mapped_column(LOCAL)
     unordered = mapped_column(JSON().with_variant(JSONB, "postgresql"))
     pickled = mapped_column(PickleType)
     member = mapped_column(MEMBER)
@@ -95,14 +107,32 @@ async def edited(club, edit, *later):
         edit(await rows.get(Card, 1))
         await rows.get(Card, 2)
 
+    only_first = {"file": StringIO("a"), "time": TWICE}
     async with club.view(Card) as view:
-        await run(club, view, lambda rows: rows.add(Card(id=1, file=StringIO("a"), **first_values())), change, *later)
+        await run(club, view, lambda rows: rows.add(Card(id=1, **only_first, **first_values())), change, *later)
         return await view.get(Card, 1)
 
 
 CHANGES = {
     "ignored field": (lambda it: setattr(it.member, "points", 1), lambda it: it.member.points == 1),
     "sentinel": (lambda it: setattr(it.member, "rank", GOLD), lambda it: it.member.rank is GOLD),
+    "new sentinel": (lambda it: setattr(it.member, "prize", GOLD), lambda it: it.member.prize is GOLD),
+    "composite, then column": (
+        lambda it: (setattr(it.point, "x", 5), setattr(it, "y", 6)),
+        lambda it: it.point == Point(5, 6),
+    ),
+    "column, then composite": (
+        lambda it: (setattr(it, "y", 6), setattr(it, "x", 4), setattr(it.point, "x", 5)),
+        lambda it: it.point == Point(5, 6),
+    ),
+    "part, then its column": (
+        lambda it: (setattr(it.point, "x", 4), setattr(it, "x", 5)),
+        lambda it: it.point == Point(5, 2),
+    ),
+    "assigned composite": (
+        lambda it: (setattr(it, "point", Point(3, 4)), setattr(it.point, "x", 5)),
+        lambda it: it.point == Point(5, 4),
+    ),
     "equal object": (lambda it: setattr(it, "member", Member(1)), lambda it: it.member.points == 1),
     "order": (lambda it: it.facts.update(a=it.facts.pop("a")), lambda it: list(it.facts) == ["b", "c", "a"]),
     "true for 1": (lambda it: setattr(it, "facts", {**it.facts, "a": True}), lambda it: it.facts["a"] is True),
@@ -172,3 +202,44 @@ async def test_an_object_of_an_earlier_event_gives_only_constant_values(club):
     kept = []
     with pytest.raises(ProjectionParkedError, match=r"Card\.pickled is not available"):
         await edited(club, kept.append, change)
+
+
+@on_postgres
+@pytest.mark.parametrize(("time", "updates"), [(TWICE, 0), (TWICE.replace(fold=1), 1)])
+async def test_a_time_counts_by_its_instant(club, time, updates):
+    card = await edited(club, lambda card: setattr(card, "time", time))
+    assert (card.time.timestamp(), card.updates) == (time.timestamp(), updates)
+
+
+@on_postgres
+async def test_the_same_instant_in_another_zone_is_no_change(club):
+    async def assign(rows):
+        (await rows.get(Card, 1)).time = noon.astimezone(UTC)
+
+    noon = TWICE.replace(hour=12)
+    assert (await edited(club, lambda card: setattr(card, "time", noon), assign)).updates == 1
+
+
+@on_sqlite
+async def test_a_composite_that_was_changed_before_its_object_was_added_is_logged(club, caplog):
+    def add(rows):
+        card = Card(id=2, point=Point(1, 1))
+        card.point.x = 2
+        rows.add(card)
+
+    await edited(club, lambda _: None, add)
+    assert caplog.text.count("Card.point of a new object differs from its columns") == 1
+
+
+@on_sqlite
+@pytest.mark.parametrize(("copier", "warnings"), [(deepcopy, 0), (copy, 1)])
+async def test_a_change_of_a_value_that_two_objects_share_is_logged(club, copier, warnings, caplog):
+    async def keep_history(rows):
+        card = await rows.get(Card, 1)
+        rows.add(old := Card(id=2, point=Point(0, 0), facts=copier(card.facts)))
+        await rows.flush()
+        card.facts["log"].append(1)
+        old.facts["is_old"] = True
+
+    await edited(club, lambda card: card.facts.update(log=[]), keep_history)
+    assert caplog.text.count("share a value") == warnings

@@ -6,9 +6,11 @@ change may be that of a cache. The type gets copies, since it may use up or chan
 """
 
 import json
+from collections import Counter
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import fields
-from datetime import date, time, timedelta, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property
@@ -21,7 +23,7 @@ from typing import Any
 from uuid import UUID
 from weakref import ref
 
-from sqlalchemy import JSON, ClauseElement, Dialect, TypeDecorator
+from sqlalchemy import JSON, ClauseElement, Dialect, PickleType, TypeDecorator
 from sqlalchemy.types import TypeEngine
 
 from calliope.domain.projections.sql.batch.values import COMMON
@@ -29,7 +31,7 @@ from calliope.domain.projections.sql.batch.values import COMMON
 _SCALARS = (str, int, float, bytes, memoryview, date, time, timedelta, Decimal, UUID, Enum)
 _CONSTANT = (*_SCALARS, tzinfo, PurePath, ClauseElement)
 _CONSTANT_MODULES = ("fractions", "ipaddress", "re")
-_SHARED = (type, FunctionType, ModuleType, Enum, ref, type(Lock()), type(RLock()))
+_SHARED = (type, FunctionType, ModuleType, Enum, tzinfo, ref, type(Lock()), type(RLock()))
 """What a copy shares with its original. Pickle would refuse it, or look for it by its name."""
 
 _BY_IDENTITY: object = object.__eq__
@@ -55,18 +57,28 @@ class Copy:
     def differs_from(self, value: object) -> bool:
         """Return whether the column would store something else for a value. In doubt it would."""
         with suppress(Exception):  # from the code of the value or of the type
-            old, new = self._pickle, _Pickle(value)
-            if old.individuals.keys() == new.individuals.keys():
-                return old.data != new.data and not _is_same(self._stored(old.load()), self._stored(new.load()))
+            return self._differs_from(value)
         return True
+
+    def _differs_from(self, value: object) -> bool:
+        old, new = self._pickle, _Pickle(value)
+        old_ids, new_ids = list(map(id, old.individuals)), list(map(id, new.individuals))
+        if (old.data, old_ids) == (new.data, new_ids):
+            return False
+        later, before = iter(new_ids), self._stored(old.load())
+        if not all(each in later for each in old_ids) or not _is_same(before, self._stored(new.load())):
+            return True
+        added = Counter(new_ids) - Counter(old_ids)  # the type may ask whether one of them `is` a certain object
+        return bool(added) and not _is_same(before, self._stored(_Pickle(value, added).load()))
 
     def _stored(self, value: object) -> object:
         kind = self._kind.dialect_impl(self._dialect)
-        _CacheDropper(BytesIO()).dump(value)
-        if process := kind.bind_processor(self._dialect):
-            value = process(value)
+        process, is_pickled = kind.bind_processor(self._dialect), False
         while isinstance(kind, TypeDecorator):
-            kind = kind.impl_instance
+            kind, is_pickled = kind.impl_instance, is_pickled or isinstance(kind, PickleType)
+        if is_pickled:
+            _CacheDropper(BytesIO()).dump(value)
+        value = process(value) if process else value
         is_wrapped = type(value).__module__.startswith("psycopg")
         stored: Any = getattr(value, "obj", value) if is_wrapped else value
         if not isinstance(kind, JSON) or value is None:
@@ -78,12 +90,16 @@ class Copy:
 class _Pickle:
     """All that is within a value.
 
+    Args:
+        value: the value.
+        uncopied: the ids of further objects that its copies share with it.
+
     Attributes:
-        individuals: the objects in it that equal only themselves, by their ids. Copies cannot stand for them.
+        individuals: the objects in it that equal only themselves, in their order. Copies cannot stand for them.
     """
 
-    def __init__(self, value: object) -> None:
-        pickler = _Pickler(file := BytesIO())
+    def __init__(self, value: object, uncopied: Collection[int] = ()) -> None:
+        pickler = _Pickler(file := BytesIO(), uncopied)
         pickler.dump(value)
         self.data, self.individuals, self._shared = file.getvalue(), pickler.individuals, pickler.shared
 
@@ -94,19 +110,20 @@ class _Pickle:
 
 
 class _Pickler(Pickler):
-    def __init__(self, file: BytesIO) -> None:
+    def __init__(self, file: BytesIO, uncopied: Collection[int] = ()) -> None:
         super().__init__(file, _PROTOCOL)
+        self._uncopied = uncopied
         self.shared: dict[int, object] = {}
-        self.individuals: dict[int, object] = {}
+        self.individuals: list[object] = []
 
     def persistent_id(self, part: object) -> int | None:
         if type(part) in COMMON:
             return None
-        if isinstance(part, _SHARED):
+        if isinstance(part, _SHARED) or id(part) in self._uncopied:
             self.shared[id(part)] = part
             return id(part)
         if type(part).__eq__ is _BY_IDENTITY:
-            self.individuals[id(part)] = part
+            self.individuals.append(part)
         return None
 
     def reducer_override(self, part: Any) -> Any:
@@ -140,4 +157,8 @@ def _is_same(old: object, new: object) -> bool:
         return len(old) == len(new) and all(map(_is_same, old, new))
     if isinstance(old, dict) and isinstance(new, dict):
         return old.keys() == new.keys() and all(_is_same(each, new[key]) for key, each in old.items())
+    if isinstance(old, datetime) and isinstance(new, datetime) and old.tzinfo and new.tzinfo:
+        return old.astimezone(UTC) == new.astimezone(UTC)  # within one zone, `==` ignores that clocks go back
+    if isinstance(old, time) and isinstance(new, time):
+        return old.isoformat() == new.isoformat()
     return (old is None or isinstance(old, _SCALARS)) and old == new

@@ -29,6 +29,11 @@ _UNWATCHED = (
     "a view cannot notice changes within a value of %s, because it cannot copy and compare that value. After such"
     " a change, call flag_modified"
 )
+_SHARED = (
+    "%s and %s of another object share a value, so a change within it is stored in both rows. If one row must keep"
+    " its value, give its object a copy.deepcopy"
+)
+_APART = "%s of a new object differs from its columns, and these are stored. Assign it again after a change within it"
 
 _logger = logging.getLogger(__name__)
 
@@ -53,6 +58,10 @@ class _Seen:
     @property
     def has_changed(self) -> bool:
         return any(copy.differs_from(part) for copy, (part, _) in zip(self.copies, self.parts(), strict=True))
+
+    def renew_part(self, index: int) -> None:
+        with suppress(Exception):  # not every value can be copied
+            self.copies[index] = Copy(*self.parts()[index], self._dialect)
 
     def renewed(self) -> "_Seen":
         with suppress(Exception):  # not every value can be copied
@@ -91,6 +100,25 @@ class InPlace:
             if may_change(value):
                 self._watch(state, key, value)
 
+    def note_new(self, state: State) -> None:
+        """Remember the values of a new object. It is unknown whether a composite or its column was changed last."""
+        for composite in state.mapper.composites:
+            if (value := state.dict.get(composite.key)) is not None:
+                columns = [state.dict.get(each.key) for each in composite.props]
+                with suppress(Exception):  # not every value can be compared
+                    if _parts_of(value) != columns:
+                        _warn_once(_APART, _name(state, composite.key))
+        self.note(state)
+
+    def note_assignment(self, state: State, column: MapperProperty[Any]) -> None:
+        """Let an assignment to a column override what was changed before in that part of a composite."""
+        for composite in (each for each in state.mapper.composites if column in each.props):
+            value, seen = state.dict.get(composite.key), self._seen.get((state, composite.key))
+            if seen is not None and seen.value is value:
+                seen.renew_part(list(composite.props).index(column))
+            elif may_change(value):
+                self._watch(state, composite.key, value)
+
     def flag_changes(self, states: Iterable[State]) -> None:
         """Tell SQLAlchemy which columns of these objects have changed, unless it knows.
 
@@ -103,17 +131,24 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        for (state, key), seen in list(self._seen.items()):
-            if not seen.is_collection and state.dict.get(key) is seen.value and seen.has_changed:
-                if key in state.mapper.composites:
-                    setattr(state.obj(), key, seen.value)  # that sets its columns
-                else:
-                    flag_modified(state.obj(), key)
-                self._watch(state, key, seen.value)
-        for state in states:
-            for key in list(state.committed_state) if state.persistent else ():
-                if self._only_looks_equal(state, key):
-                    flag_modified(state.obj(), key)
+        changed = {
+            (state, key): seen
+            for (state, key), seen in self._seen.items()
+            if not seen.is_collection and state.dict.get(key) is seen.value and seen.has_changed
+        }
+        if len(changed) > 1:
+            _warn_of_shared(changed)
+        for (state, key), seen in changed.items():
+            if isinstance(seen.attribute, CompositeProperty):
+                for column, copy, (part, _) in zip(seen.attribute.props, seen.copies, seen.parts(), strict=False):
+                    if copy.differs_from(part):
+                        setattr(state.obj(), column.key, part)
+            else:
+                flag_modified(state.obj(), key)
+            self._watch(state, key, seen.value)
+        for state, attribute in skipped_assignments(states):
+            if self._only_looks_equal(state, attribute):
+                flag_modified(state.obj(), attribute.key)
 
     def note_sent(self, values: Iterable[object]) -> None:
         """Take the values in a statement of a flush as they are now, with the changes of listeners."""
@@ -145,11 +180,8 @@ class InPlace:
             if not is_stored:
                 raise InvalidRequestError(_UNSENT.format(_name(state, key)))
 
-    def _only_looks_equal(self, state: State, key: str) -> bool:
-        """Return whether SQLAlchemy would skip an assignment, although the column would store something else."""
-        attribute = state.mapper.column_attrs.get(key)
-        if attribute is None or any(each.primary_key for each in attribute.columns) or _is_written(state, key):
-            return False
+    def _only_looks_equal(self, state: State, attribute: ColumnProperty[Any]) -> bool:
+        key = attribute.key
         with suppress(Exception):  # not every value can be copied
             old = self._seen.get((state, key)) or _Seen(attribute, state.committed_state[key], self._dialect)
             return old.copies[0].differs_from(state.dict[key])
@@ -171,7 +203,18 @@ class InPlace:
                 self._seen[state, key] = seen
                 return
         self._seen.pop((state, key), None)
-        _warn_once(_name(state, key))
+        _warn_once(_UNWATCHED, _name(state, key))
+
+
+def skipped_assignments(states: Iterable[State]) -> list[tuple[State, ColumnProperty[Any]]]:
+    """Return the assigned columns that SQLAlchemy would not send, because their values equal the earlier ones."""
+    return [
+        (state, attribute)
+        for state in states
+        for key in (state.committed_state if state.persistent else ())
+        if (attribute := state.mapper.column_attrs.get(key)) is not None
+        if not any(each.primary_key for each in attribute.columns) and not _is_written(state, key)
+    ]
 
 
 def _is_written(state: State, key: str) -> bool:
@@ -183,9 +226,22 @@ def _name(state: State, key: str) -> str:
     return f"{state.class_.__name__}.{key}"
 
 
+def _warn_of_shared(changed: dict[tuple[State, str], _Seen]) -> None:
+    owners: dict[int, tuple[State, str]] = {}
+    for (state, key), seen in changed.items():
+        waiting = [seen.value]
+        for part in waiting:
+            if (owner := owners.get(id(part))) is None:
+                owners[id(part)] = state, key
+                inner = part.values() if isinstance(part, dict) else part if isinstance(part, list) else ()
+                waiting += [each for each in inner if isinstance(each, dict | list)]
+            elif owner[0] is not state:
+                _warn_once(_SHARED, _name(*owner), _name(state, key))
+
+
 @lru_cache(1_024)
-def _warn_once(name: str) -> None:
-    _logger.warning(_UNWATCHED, name)
+def _warn_once(message: str, *names: str) -> None:
+    _logger.warning(message, *names)
 
 
 def _parts_of(composite: Any) -> list[Any]:

@@ -17,14 +17,15 @@ from typing import Any, NoReturn, TypeVar
 from sqlalchemy import Column, Result, Table, event, inspect
 from sqlalchemy.exc import InvalidRequestError, MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncConnection
-from sqlalchemy.orm import Mapper, MapperProperty, ORMExecuteState, RelationshipProperty, Session
+from sqlalchemy.orm import ColumnProperty, Mapper, MapperProperty, ORMExecuteState, RelationshipProperty, Session
+from sqlalchemy.orm.attributes import flag_modified
 from sqlalchemy.util import await_only
 
 from calliope.domain.outbox.connections import STORES_VIEW
 from calliope.domain.projections.sql.batch.task_lock import TaskLock
 from calliope.domain.projections.sql.orm.effects import Change, Effects, changes_by, words
 from calliope.domain.projections.sql.orm.guards import State, freeze, watch
-from calliope.domain.projections.sql.orm.in_place import InPlace
+from calliope.domain.projections.sql.orm.in_place import InPlace, skipped_assignments
 from calliope.domain.projections.sql.orm.read_only import seal
 from calliope.domain.projections.sql.orm.relationships import awaited_parents, doubt_parents, outdated
 from calliope.domain.projections.sql.orm.routines import Routine, Routines
@@ -112,7 +113,6 @@ class Objects:
             changes = self._changes()
             for each in fresh:
                 self._accept(each)
-                self._in_place.note(each)
             changes.added.update({each: each.obj() for each in (state, *fresh)})
 
     async def load(self, query: Callable[[Session, bool], T]) -> T:
@@ -232,6 +232,10 @@ class Objects:
                 changes = tuple(each._replace(routine=each.routine or _LISTENER) for each in changes)
             started = {each for each in changes if each.routine is not None}
             self._check_overwriting(changes, self._started | started if has_many_rows else self._started)
+            if STORES_VIEW not in self._connection.info and not sql.startswith("SELECT"):
+                started = set(changes)  # a query can change rows in its WITH
+            elif started - self._started:
+                self._send_equal_assignments(_of_other_rows(started))
             self._started |= started
             self._sent |= set(changes) - started
         elif STORES_VIEW not in self._connection.info:  # another task may change what an earlier query has loaded
@@ -245,7 +249,7 @@ class Objects:
 
     def _check_overwriting(self, changes: Collection[Change], started: Collection[Change]) -> None:
         """Refuse to store a value that the handler has computed before a trigger has changed it."""
-        earlier = Effects(tuple(each for each in started if (by := each.routine) and not (by.is_in_row or by.through)))
+        earlier = _of_other_rows(started)
         for change in changes if earlier else ():
             for column in (each for table in self._tables if change.concerns(table.name) for each in table.columns):
                 is_assigned = change.routine is None and words(column.name) <= change.assigned
@@ -254,6 +258,12 @@ class Objects:
                         f"a change of {column} could undo the trigger of another object's change; call"
                         " `await rows.flush()` between the two changes"
                     )
+
+    def _send_equal_assignments(self, effects: Effects) -> None:
+        """Treat them like other assignments if a trigger is about to change their columns."""
+        for state, attribute in skipped_assignments(self._held) if effects else ():
+            if any(map(effects.may_change, attribute.columns)):
+                flag_modified(state.obj(), attribute.key)
 
     def _is_automatic(self, column: Column[Any]) -> bool:
         """Return whether a column gets its value from `onupdate`, and not from the handler."""
@@ -308,7 +318,9 @@ class Objects:
                 f"this {state.class_.__name__} is not new, and this call of the handler has not loaded it, so it may"
                 " not be in the view; create a new object, or use `rows.get`"
             )
-        self._hold(state)
+        if state not in self._held:
+            self._hold(state)
+            self._in_place.note_new(state)
 
     def _changes(self) -> Changes:
         self.refuse_second_task()
@@ -333,6 +345,8 @@ class Objects:
         changes = self._changes()
         if isinstance(attribute, RelationshipProperty) and attribute.cascade.save_update:
             self._link(changes, state, attribute.key, name, value)
+        elif isinstance(attribute, ColumnProperty) and name == "set":
+            self._in_place.note_assignment(state, attribute)
 
     def _link(self, changes: Changes, parent: State, key: str, name: str, value: Any) -> None:
         """Note a new child. SQLAlchemy leaves it out if it links itself, as in `Line(order=order)`."""
@@ -375,6 +389,10 @@ class Objects:
             result = query.invoke_statement()
             # Freezing loads the objects now, so their values are noted before the handler can change them.
             return result.freeze()() if query.is_select else result
+
+
+def _of_other_rows(started: Collection[Change]) -> Effects:
+    return Effects(tuple(each for each in started if (by := each.routine) and not (by.is_in_row or by.through)))
 
 
 def _refuse_reading(key: str, state: State, *_: object) -> NoReturn:

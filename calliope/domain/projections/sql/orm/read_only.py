@@ -4,6 +4,7 @@ from functools import partial
 from typing import Any, NoReturn
 
 from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.ext.mutable import Mutable
 
 from calliope.domain.projections.sql.orm.copies import may_change
 from calliope.domain.projections.sql.orm.guards import State
@@ -48,9 +49,10 @@ def seal(state: State) -> None:
 
 
 def _read_only(value: object) -> object:
-    if isinstance(value, list):
+    is_plain = type(value) in (list, dict, _List, _Dict) or isinstance(value, Mutable)
+    if is_plain and isinstance(value, list):
         return _List(map(_read_only, value))
-    if isinstance(value, dict):
+    if is_plain and isinstance(value, dict):
         return _Dict({key: _read_only(each) for key, each in value.items()})
     if may_change(value):
         raise _UnguardedError

@@ -33,7 +33,7 @@ from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
-from calliope.domain.projections.sql.definitions import Definition, define, shape_of, table_names, table_places
+from calliope.domain.projections.sql.definitions import Defined, Definition, define, shape_of, table_names, table_places
 from calliope.domain.projections.sql.engine import (
     SILENT_SECONDS,
     transaction,
@@ -132,7 +132,7 @@ class SqlView:
         self._unlogged: Sequence[str] = ()
         self.can_rebuild = sqlite is not None or on_postgres
         self._tables, self._shape = table_names(self._definitions, keeps_case=on_postgres), shape_of(self._definitions)
-        self._is_defined = self._is_beside = False
+        self._defined, self._is_beside = Defined(is_complete=False), False
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
@@ -144,7 +144,7 @@ class SqlView:
                 async with transaction(self._connections.writing()) as connection:
                     await define_enums(connection, enums)
             async with transaction(self._connections.writing()) as connection:
-                self._is_defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
+                self._defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
                 if connection.dialect.name == "sqlite" and not self._is_beside:
                     await warn_of_ignored_actions(connection, self._tables)
             if self.path is not None:
@@ -271,12 +271,14 @@ class SqlView:
             ProjectionError: the projection is new, and another one owns one of the tables.
         """
         claim = self._claim(name)
-        if not self._is_defined or not claim.is_recorded_in(await self._entry(name)):
+        if not self._defined.is_complete or not claim.is_recorded_in(await self._entry(name)):
             async with self._locked(name) as connection:
-                if not self._is_defined:  # the tables were those of another version when the view was opened
-                    await define(connection, self._definitions, may_differ=False)
-                await claim.record(connection)
-            self._is_defined = True
+                created = set(self._defined.created)
+                if not self._defined.is_complete:  # the tables were those of another version when the view was opened
+                    created.update((await define(connection, self._definitions, may_differ=False)).created)
+                places = table_places(connection, self._definitions)
+                await claim.record(connection, [places[each] for each in places.keys() - created])
+        self._defined = Defined(is_complete=True)
 
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:

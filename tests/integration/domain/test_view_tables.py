@@ -24,9 +24,10 @@ from sqlalchemy import (
 from sqlalchemy.exc import IntegrityError, InvalidRequestError
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 
-from calliope.domain import ProjectionError, ProjectionParkedError
+from calliope.domain import Projection, ProjectionError, ProjectionParkedError
+from calliope.domain.projections.sql.engine import transaction
 from tests.integration.domain import test_view_objects
-from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run, stepping
+from tests.integration.domain.test_view_objects import Step, on_postgres, on_sqlite, run, stepping
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -277,3 +278,31 @@ async def test_a_listener_that_would_create_something_is_logged(club, is_for_all
     async with club.view(table, *given) as view:
         await (await stepping(club, view, lambda _: None)).rebuild()
     assert caplog.text.count("does not run the listener") == warns
+
+
+@pytest.mark.parametrize("is_filled", [True, False])
+@pytest.mark.parametrize("name", ["orders", "renamed"])
+async def test_rows_without_an_offset_are_logged_and_a_rebuild_repairs_them(club, name, is_filled, caplog):
+    async def count(rows):
+        rows.write("INSERT INTO number SELECT count(*) FROM number")
+
+    async with club.view(NUMBERS) as view:
+        await run(club, view, count)
+        async with transaction(view._connections.writing()) as connection:
+            await connection.execute(text(f"DELETE FROM number WHERE NOT {is_filled}"))
+            await connection.execute(text("DELETE FROM calliope_projection"))
+    async with club.view(NUMBERS) as view:
+        projection = Projection(name, club.journal, view)
+        projection.on(Step)(lambda _, rows: count(rows))
+        await projection.catch_up()
+        await projection.rebuild()
+        assert await view.fetch("SELECT n FROM number") == [(0,)]
+    assert caplog.text.count("has no offset, but its tables ['number'] have rows") == is_filled
+
+
+async def test_rows_that_the_definitions_have_just_inserted_are_not_logged(club, caplog):
+    async with club.view(NUMBERS, "INSERT INTO number VALUES (7) ON CONFLICT DO NOTHING") as view:
+        projection = await stepping(club, view, lambda _: None)
+        await projection.catch_up()
+        await projection.rebuild()
+    assert not caplog.text

@@ -7,10 +7,13 @@ Workers of one version can have different definitions during a deployment. When 
 definitions that came before its own are replaced, and their workers stand back.
 """
 
-from collections.abc import Awaitable, Callable
+import logging
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 
 from sqlalchemy import literal, select, table
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.errors import ProjectionError
@@ -20,6 +23,13 @@ from calliope.domain.projections.sql.postgres import is_postgres, lock_definitio
 
 SHAPES_MAX = 32
 """How many fingerprints of definitions an entry keeps."""
+
+_HAS_ROWS = (
+    "projection %r has no offset, but its tables %s have rows already. If a projection has filled them, as before a"
+    " restore or under another name, events now count twice, and forgotten people can stay: call rebuild()"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -61,8 +71,12 @@ class Claim:
         """Return whether recording the claim would change nothing."""
         return self.is_replaced_in(entry) or (self.shape in entry.shapes and entry.owned == self.tables)
 
-    async def record(self, connection: AsyncConnection) -> None:
-        """Record the claim.
+    async def record(self, connection: AsyncConnection, older_tables: Collection[str]) -> None:
+        """Record the claim. Warn if the projection is new, and one of `older_tables` has rows.
+
+        Args:
+            connection: a connection with an open transaction.
+            older_tables: the names in the database of those tables that this process has not just created.
 
         Raises:
             ProjectionError: the projection is new, and another one owns one of the tables.
@@ -72,6 +86,8 @@ class Claim:
         entry = await entry_of(connection, self.name, locked=True)
         if entry.position == 0:
             await self.check_sole(connection, "cannot use its view")
+            if entry.owned is None and (filled := [each for each in older_tables if await _has_rows(connection, each)]):
+                _logger.warning(_HAS_ROWS, self.name, sorted(filled))
         if not self.is_recorded_in(entry):
             entry = entry if entry.position or entry.build else entry.with_new_build()
             shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
@@ -117,4 +133,13 @@ class Claim:
         return Exchange(dropped, after.erasures > before.erasures)
 
 
-_RETIRE = f"If that projection no longer exists, delete its row from the table {OFFSETS.name}"
+async def _has_rows(connection: AsyncConnection, place: str) -> bool:
+    schema, _, name = place.rpartition(".")
+    query = select(literal(1)).select_from(table(name, schema=schema or None)).limit(1)
+    with suppress(DBAPIError):  # the role may only have the right to insert
+        async with connection.begin_nested() if is_postgres(connection) else nullcontext():
+            return (await connection.execute(query)).first() is not None
+    return False
+
+
+_RETIRE = f"If that projection no longer exists, empty its tables, and delete its row from the table {OFFSETS.name}"

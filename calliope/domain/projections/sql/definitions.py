@@ -1,9 +1,10 @@
 """The definitions of a view: creates what they define, and tells which tables they name."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import nullcontext
 from hashlib import blake2s
+from typing import NamedTuple
 
 from sqlalchemy import Connection, Executable, Table, text
 from sqlalchemy import Sequence as SqlSequence
@@ -55,8 +56,20 @@ _OF_ANOTHER_VERSION = ("42703", "42883", "42P01", "42P16")
 """PostgreSQL's codes for a missing column, function or table, and for a SQL view whose columns would change."""
 
 
-async def define(connection: AsyncConnection, definitions: Sequence[Definition], *, may_differ: bool) -> bool:
-    """Create what does not exist yet. Return False if some of it was left out because of `may_differ`.
+class Defined(NamedTuple):
+    """What `define` has done.
+
+    Attributes:
+        is_complete: whether nothing was left out because of `may_differ`.
+        created: the names of tables that did not exist. It may lack those that a projection has claimed.
+    """
+
+    is_complete: bool
+    created: Collection[str] = ()
+
+
+async def define(connection: AsyncConnection, definitions: Sequence[Definition], *, may_differ: bool) -> Defined:
+    """Create what does not exist yet.
 
     Args:
         connection: a connection with an open transaction.
@@ -75,7 +88,7 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     entries = known if may_differ else []
     shape, tables = shape_of(definitions), table_names(definitions, keeps_case=is_postgres(connection))
     if any(f"-{shape}" in entry.shapes for entry in entries):
-        return False
+        return Defined(is_complete=False)
     may_differ, fitting = bool(entries), definitions
     if any(tables & (entry.owned or frozenset()) and shape not in entry.shapes for entry in entries):
         fitting = [each for each in definitions if not (isinstance(each, str) and _CHANGES_BEHAVIOUR.match(each))]
@@ -83,7 +96,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     filled = {table for entry in known if entry.position for table in entry.owned or ()}
     late = late_actions(connection, [each for each in fitting if isinstance(each, Table)])
     places = table_places(connection, definitions)
-    missing = await missing_tables(connection, (tables & filled) | {table for table, _ in late}, places)
+    unclaimed = tables.difference(*(entry.owned or () for entry in known))
+    missing = await missing_tables(connection, unclaimed | (tables & filled) | {table for table, _ in late}, places)
     await connection.run_sync(_create_sequences, definitions)
     for statement in [statement for definition in fitting for statement in _statements(definition, present)]:
         try:
@@ -96,11 +110,11 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     for table, addition in late:
         if table in missing:
             await run_sql(connection, addition)
-    if missing:
-        await disown_views_of(connection, missing - await missing_tables(connection, missing, places))
+    if lost := missing - unclaimed:
+        await disown_views_of(connection, lost - await missing_tables(connection, lost, places))
     if is_postgres(connection):
         await warn_of_missing_identities(connection, places.values())
-    return is_complete
+    return Defined(is_complete, missing)
 
 
 def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> frozenset[str]:

@@ -11,7 +11,7 @@ import it like any other value:
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -58,6 +58,19 @@ def has_marks(event_class: type) -> bool:
         return bool(marks_of(event_class))
     except TypeError:
         return True
+
+
+def may_have_marks(classes: Iterable[type]) -> bool:
+    """Return whether one of these classes has personal fields, or one of their subclasses."""
+    waiting, known = list(classes), set[type]()
+    while waiting:
+        event_class = waiting.pop()
+        if has_marks(event_class):
+            return True
+        if event_class not in known:
+            known.add(event_class)
+            waiting += type.__subclasses__(event_class)
+    return False
 
 
 def is_sealed(payload: bytes) -> bool:

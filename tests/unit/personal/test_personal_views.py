@@ -5,10 +5,20 @@ from contextlib import asynccontextmanager
 import pytest
 
 from calliope import Journal
-from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection, ProjectionOutdatedError, Transaction
+from calliope.domain import (
+    AtLeastOnce,
+    Decider,
+    InMemory,
+    JournalOffsets,
+    Projection,
+    ProjectionOutdatedError,
+    Repository,
+    Transaction,
+)
 from calliope.domain.projections.erasures.reports import ErasureReport, erasure_reports
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
+from calliope.inspection import remains_of
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened
 
 pytestmark = pytest.mark.anyio
@@ -191,3 +201,47 @@ async def test_a_program_can_say_that_its_target_has_no_forgotten_data(tmp_path,
         await projection.catch_up()
         report = (await erasure_reports(journal))["addresses"]
         assert (report.reflects(1), report.reflects(2), report.error) == (True, not is_confirmed, "")
+
+
+async def parcels(journal, way="stream", **settings):
+    """Return a projection whose handler looks up the address of a customer who has moved."""
+    customers = Repository(journal, Decider("", lambda event, _: event, lambda _, event: event.email), Registered)
+    await customers.execute("ada", Registered("ada", ADA))
+    await journal.event_stream("moves", Moved).persist([Moved("ada", "GB"), Moved("ada", "IT")])
+    projection = Projection("parcels", journal, InMemory[list[str]](list), **settings)
+
+    @projection.on(Moved)
+    async def moved(record, view):
+        if way == "stream":
+            view.append((await journal.event_stream("ada", Registered).query().run_first()).email)
+        elif way == "aggregate":
+            view.append((await customers.load("ada")).state)
+
+    return projection
+
+
+@pytest.mark.parametrize(
+    ("way", "keeps", "warnings"), [("stream", None, 1), ("aggregate", None, 1), ("no", None, 0), ("stream", False, 0)]
+)
+async def test_a_handler_that_looks_up_personal_data_is_logged(tmp_path, way, keeps, warnings, caplog):
+    async with opened(tmp_path) as journal:
+        await (await parcels(journal, way, keeps_personal_data=keeps)).catch_up()
+        await journal.event_stream("ada", Registered).query().run_first()
+    assert caplog.text.count("reads personal data that its events do not have") == warnings
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_handler", [True, False])
+async def test_a_view_that_looks_up_personal_data_counts_if_the_program_says_so(tmp_path, has_handler, caplog):
+    async with opened(tmp_path) as journal:
+        projection = await parcels(journal, keeps_personal_data=None if has_handler else True)
+        if has_handler:
+            projection.on_forgotten(lambda _, view: view.clear())
+        await projection.catch_up()
+        assert projection.target.view == [ADA, ADA]
+        await journal.forget("ada")
+        assert (await remains_of(journal, "ada")).views
+        await projection.catch_up()
+        assert ADA not in projection.target.view
+        assert not await remains_of(journal, "ada")
+    assert not caplog.text

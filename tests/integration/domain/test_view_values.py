@@ -17,6 +17,7 @@ from sqlalchemy.dialects.postgresql import JSONB
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column
 
 from calliope.domain import ProjectionParkedError
+from calliope.domain.projections.sql.orm import in_place
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_changes import listen
 from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
@@ -26,6 +27,11 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
 
 PLAIN, GOLD = object(), object()
+
+
+@pytest.fixture(autouse=True)
+def _warn_again():
+    in_place._warn_once.cache_clear()
 
 
 @dataclass
@@ -122,12 +128,8 @@ CHANGES = {
         lambda it: it.point == Point(5, 6),
     ),
     "column, then composite": (
-        lambda it: (setattr(it, "y", 6), setattr(it, "x", 4), setattr(it.point, "x", 5)),
+        lambda it: (setattr(it, "y", 6), setattr(it.point, "x", 5)),
         lambda it: it.point == Point(5, 6),
-    ),
-    "part, then its column": (
-        lambda it: (setattr(it.point, "x", 4), setattr(it, "x", 5)),
-        lambda it: it.point == Point(5, 2),
     ),
     "assigned composite": (
         lambda it: (setattr(it, "point", Point(3, 4)), setattr(it.point, "x", 5)),
@@ -233,13 +235,48 @@ async def test_a_composite_that_was_changed_before_its_object_was_added_is_logge
 
 @on_sqlite
 @pytest.mark.parametrize(("copier", "warnings"), [(deepcopy, 0), (copy, 1)])
-async def test_a_change_of_a_value_that_two_objects_share_is_logged(club, copier, warnings, caplog):
+@pytest.mark.parametrize("is_assigned", [True, False])
+async def test_a_change_of_a_value_that_two_objects_share_is_logged(club, copier, warnings, is_assigned, caplog):
     async def keep_history(rows):
         card = await rows.get(Card, 1)
         rows.add(old := Card(id=2, point=Point(0, 0), facts=copier(card.facts)))
         await rows.flush()
         card.facts["log"].append(1)
+        card.facts = dict(card.facts) if is_assigned else card.facts
         old.facts["is_old"] = True
 
     await edited(club, lambda card: card.facts.update(log=[]), keep_history)
     assert caplog.text.count("share a value") == warnings
+
+
+@on_sqlite
+async def test_a_composite_that_two_objects_share_is_logged(club, caplog):
+    async def reuse(rows):
+        (await rows.get(Card, 1)).point = point = Point(7, 7)
+        point.x = -7
+        rows.add(Card(id=2, point=point))
+
+    await edited(club, lambda _: None, reuse)
+    assert caplog.text.count("Card.point and Card.point of another object share a value") == 1
+
+
+@on_sqlite
+@pytest.mark.parametrize("is_part_last", [True, False])
+async def test_of_a_part_and_its_column_the_later_change_is_stored_and_logged(club, is_part_last, caplog):
+    def edit(card):
+        first, last = (card, card.point) if is_part_last else (card.point, card)
+        first.x, last.x = 4, 5
+
+    assert (await edited(club, edit)).point == Point(5, 2)
+    assert caplog.text.count("Card.point and the same column") == 1
+
+
+@on_sqlite
+async def test_a_change_of_a_composite_whose_columns_were_incomplete_is_logged(club, caplog):
+    def add(rows):
+        rows.add(card := Card(id=2, x=1))
+        card.point.y = 2
+
+    with pytest.raises(ProjectionParkedError, match="NOT NULL"):
+        await edited(club, lambda _: None, add)
+    assert "Card.point of a new object differs" in caplog.text

@@ -5,6 +5,7 @@ must not change these. They are watched, so that a handler that does gets a warn
 """
 
 import logging
+import marshal
 from collections import OrderedDict, defaultdict, deque
 from contextlib import suppress
 from copy import copy
@@ -98,12 +99,16 @@ class QueuedValues:
         """Watch all of the plain containers in a statement. They are sent whole, so that costs little."""
         waiting, seen = [value], set()
         for each in waiting:
-            if id(each) not in seen and type(each) in (list, tuple, dict):
+            if id(each) in seen:
+                continue
+            seen.add(id(each))
+            if type(each) not in (list, tuple, dict):
+                self._watch(each)
+            elif whole := _as_bytes(each):
+                self._watched.append((each, {marshal: whole}))
+            else:
                 self._watched.append((each, parts := _parts_of(each, None)))
                 waiting += [part for part in parts.values() if type(part) not in COMMON]
-            elif id(each) not in seen:
-                self._watch(each)
-            seen.add(id(each))
 
     def _copied_subclass(self, value: Any) -> Any:
         """Copy without any method of the subclass: it may have its own constructor, refuse changes, or hide items."""
@@ -127,6 +132,14 @@ class QueuedValues:
 def _is_constant(value: object) -> bool:
     kind = type(value)
     return kind in COMMON or kind.__module__ in _CONSTANT_MODULES or issubclass(kind, Enum)
+
+
+def _as_bytes(value: Any) -> bytes:
+    """Return all that is in a value of built-in classes, which is many times faster than a walk; else nothing."""
+    try:
+        return marshal.dumps(value, 2)  # later versions depend on which parts are shared
+    except ValueError:
+        return b""
 
 
 def _parts_of(value: Any, limit: int | None) -> dict[Any, Any]:
@@ -154,6 +167,8 @@ def _parts_of(value: Any, limit: int | None) -> dict[Any, Any]:
 
 def _has_changed(value: object, before: dict[Any, Any]) -> bool:
     """New attributes do not count, because they are usually caches."""
+    if marshal in before:
+        return bool(_as_bytes(value) != before[marshal])
     now = _parts_of(value, len(before))
     for key, old in before.items():
         new = now.get(key, now)

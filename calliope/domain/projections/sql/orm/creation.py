@@ -20,7 +20,7 @@ _NOT_RUN = (
     " SQL to SqlView, remove the listener, and rebuild the view. If it is for another table, let it listen to that one"
 )
 
-_LIBRARIES = ("sqlalchemy", "geoalchemy2")
+_LIBRARIES = ("sqlalchemy", "sqlalchemy_utils", "geoalchemy2")
 """These have listeners of their own, for the types of columns."""
 
 _logger = logging.getLogger(__name__)

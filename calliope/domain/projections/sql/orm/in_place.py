@@ -6,7 +6,7 @@ that is then not sent.
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import fields
 from functools import lru_cache
@@ -34,6 +34,7 @@ _SHARED = (
     " its value, give its object a copy.deepcopy"
 )
 _APART = "%s of a new object differs from its columns, and these are stored. Assign it again after a change within it"
+_BOTH = "a handler has changed %s and the same column by itself, so one of these changes may be lost. Change only one"
 
 _logger = logging.getLogger(__name__)
 
@@ -103,23 +104,29 @@ class InPlace:
     def note_new(self, state: State) -> None:
         """Remember the values of a new object. It is unknown whether a composite or its column was changed last."""
         for composite in state.mapper.composites:
-            if (value := state.dict.get(composite.key)) is not None:
-                columns = [state.dict.get(each.key) for each in composite.props]
+            value, seen = state.dict.get(composite.key), self._seen.get((state, composite.key))
+            if may_change(value) and (seen is None or seen.value is not value):
                 with suppress(Exception):  # not every value can be compared
-                    if _parts_of(value) != columns:
+                    parts = zip(composite.props, _parts_of(value), strict=False)
+                    apart = {each.key for each, part in parts if part != state.dict.get(each.key)}
+                    if apart.difference(state.mapper.validators):
                         _warn_once(_APART, _name(state, composite.key))
         self.note(state)
 
-    def note_assignment(self, state: State, column: MapperProperty[Any]) -> None:
+    def note_assignment(self, state: State, column: MapperProperty[Any], assigned: object) -> None:
         """Let an assignment to a column override what was changed before in that part of a composite."""
         for composite in (each for each in state.mapper.composites if column in each.props):
             value, seen = state.dict.get(composite.key), self._seen.get((state, composite.key))
             if seen is not None and seen.value is value:
-                seen.renew_part(list(composite.props).index(column))
+                part, _ = seen.parts()[index := list(composite.props).index(column)]
+                has_changed = seen.copies[index].differs_from(part)
+                seen.renew_part(index)
+                if has_changed and seen.copies[index].differs_from(assigned):
+                    _warn_once(_BOTH, _name(state, composite.key))
             elif may_change(value):
                 self._watch(state, composite.key, value)
 
-    def flag_changes(self, states: Iterable[State]) -> None:
+    def flag_changes(self, states: Collection[State]) -> None:
         """Tell SQLAlchemy which columns of these objects have changed, unless it knows.
 
         Raises:
@@ -131,21 +138,16 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        changed = {
-            (state, key): seen
-            for (state, key), seen in self._seen.items()
-            if not seen.is_collection and state.dict.get(key) is seen.value and seen.has_changed
-        }
-        if len(changed) > 1:
-            _warn_of_shared(changed)
+        changed = {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
+        if changed:
+            _warn_of_shared(changed, self._seen)
         for (state, key), seen in changed.items():
-            if isinstance(seen.attribute, CompositeProperty):
-                for column, copy, (part, _) in zip(seen.attribute.props, seen.copies, seen.parts(), strict=False):
-                    if copy.differs_from(part):
-                        setattr(state.obj(), column.key, part)
-            else:
-                flag_modified(state.obj(), key)
-            self._watch(state, key, seen.value)
+            if state.dict.get(key) is seen.value:
+                _flag(state, key, seen)
+                self._watch(state, key, seen.value)
+        for state in states:
+            if not state.has_identity and state.mapper.composites:  # the handler's first use may have created one
+                self.note_new(state)
         for state, attribute in skipped_assignments(states):
             if self._only_looks_equal(state, attribute):
                 flag_modified(state.obj(), attribute.key)
@@ -217,6 +219,18 @@ def skipped_assignments(states: Iterable[State]) -> list[tuple[State, ColumnProp
     ]
 
 
+def _flag(state: State, key: str, changed: _Seen) -> None:
+    if not isinstance(changed.attribute, CompositeProperty):
+        flag_modified(state.obj(), key)
+        return
+    for column, copy, (part, _) in zip(changed.attribute.props, changed.copies, changed.parts(), strict=False):
+        if copy.differs_from(part):
+            now = state.dict.get(column.key, part)
+            if column.key in state.committed_state and now is not part and copy.differs_from(now):
+                _warn_once(_BOTH, _name(state, key))
+            setattr(state.obj(), column.key, part)
+
+
 def _is_written(state: State, key: str) -> bool:
     """Return whether a flush has stored a column. If the database has a say in it, it is unloaded by now."""
     return state.key is None or key not in state.dict or state.attrs[key].history.has_changes()
@@ -226,17 +240,22 @@ def _name(state: State, key: str) -> str:
     return f"{state.class_.__name__}.{key}"
 
 
-def _warn_of_shared(changed: dict[tuple[State, str], _Seen]) -> None:
-    owners: dict[int, tuple[State, str]] = {}
+def _warn_of_shared(changed: dict[tuple[State, str], _Seen], watched: dict[tuple[State, str], _Seen]) -> None:
+    """Look for a changed value in all other objects, and for its lists and dicts in the other changed values."""
+    owners = {id(seen.value): place for place, seen in watched.items() if place not in changed}
     for (state, key), seen in changed.items():
-        waiting = [seen.value]
+        waiting = [seen.value, *_containers_in(getattr(seen.value, "__dict__", None))]
         for part in waiting:
             if (owner := owners.get(id(part))) is None:
                 owners[id(part)] = state, key
-                inner = part.values() if isinstance(part, dict) else part if isinstance(part, list) else ()
-                waiting += [each for each in inner if isinstance(each, dict | list)]
+                waiting += _containers_in(part)
             elif owner[0] is not state:
                 _warn_once(_SHARED, _name(*owner), _name(state, key))
+
+
+def _containers_in(value: object) -> list[object]:
+    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    return [each for each in inner if isinstance(each, dict | list)]
 
 
 @lru_cache(1_024)

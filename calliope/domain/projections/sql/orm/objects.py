@@ -346,7 +346,7 @@ class Objects:
         if isinstance(attribute, RelationshipProperty) and attribute.cascade.save_update:
             self._link(changes, state, attribute.key, name, value)
         elif isinstance(attribute, ColumnProperty) and name == "set":
-            self._in_place.note_assignment(state, attribute)
+            self._in_place.note_assignment(state, attribute, value)
 
     def _link(self, changes: Changes, parent: State, key: str, name: str, value: Any) -> None:
         """Note a new child. SQLAlchemy leaves it out if it links itself, as in `Line(order=order)`."""

@@ -24,7 +24,7 @@ from sqlalchemy import (
 from sqlalchemy.exc import IntegrityError, InvalidRequestError
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 
-from calliope.domain import Projection, ProjectionError, ProjectionParkedError
+from calliope.domain import Projection, ProjectionError, ProjectionParkedError, SqlView
 from calliope.domain.projections.sql.engine import transaction
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_objects import Step, on_postgres, on_sqlite, run, stepping
@@ -306,3 +306,17 @@ async def test_rows_that_the_definitions_have_just_inserted_are_not_logged(club,
         await projection.catch_up()
         await projection.rebuild()
     assert not caplog.text
+
+
+@on_postgres
+@pytest.mark.parametrize("definitions", [[], [NOTES.replace(" REFERENCES number ON DELETE CASCADE", "")]])
+async def test_a_table_that_the_view_fills_but_does_not_define_is_logged(club, definitions, caplog):
+    async with club.database.begin() as connection:
+        await connection.execute(text("CREATE TABLE number (n INTEGER)"))
+    async with club.view(*definitions) if definitions else SqlView(club.database) as view:
+        projection = await stepping(club, view, lambda rows: rows.write(ADD, n=1), batch=1)
+        await projection.catch_up()
+        assert ("lacks the definitions" in caplog.text) == (not definitions)
+        assert "not among the definitions" not in caplog.text
+        await projection.rebuild()
+    assert caplog.text.count("not among the definitions") == 1

@@ -24,9 +24,10 @@ from calliope.domain.projections.sql.postgres import is_postgres, lock_definitio
 SHAPES_MAX = 32
 """How many fingerprints of definitions an entry keeps."""
 
-_HAS_ROWS = (
-    "projection %r has no offset, but its tables %s have rows already. If a projection has filled them, as before a"
-    " restore or under another name, events now count twice, and forgotten people can stay: call rebuild()"
+_MAY_HAVE_ROWS = (
+    "projection %r has no offset, but %s. If a projection has filled them, as before a restore or under another name,"
+    " events now count twice, and forgotten people can stay. Then call rebuild(), or stop its workers, empty the tables"
+    f" and delete its row from {OFFSETS.name}"
 )
 
 _logger = logging.getLogger(__name__)
@@ -86,8 +87,8 @@ class Claim:
         entry = await entry_of(connection, self.name, locked=True)
         if entry.position == 0:
             await self.check_sole(connection, "cannot use its view")
-            if entry.owned is None and (filled := [each for each in older_tables if await _has_rows(connection, each)]):
-                _logger.warning(_HAS_ROWS, self.name, sorted(filled))
+            if entry.owned is None:
+                await self._warn_of_rows(connection, older_tables)
         if not self.is_recorded_in(entry):
             entry = entry if entry.position or entry.build else entry.with_new_build()
             shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
@@ -132,14 +133,23 @@ class Claim:
             dropped = frozenset() if entry.owned is None else dropped - entry.owned
         return Exchange(dropped, after.erasures > before.erasures)
 
+    async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
+        if not self.tables:
+            _logger.warning(_MAY_HAVE_ROWS, self.name, "its SqlView lacks the definitions to check its tables")
+        elif filled := [each for each in sorted(tables) if not await _is_empty(connection, each)]:
+            _logger.warning(_MAY_HAVE_ROWS, self.name, f"its tables {filled} have rows, or cannot be read")
 
-async def _has_rows(connection: AsyncConnection, place: str) -> bool:
+
+async def _is_empty(connection: AsyncConnection, place: str) -> bool:
     schema, _, name = place.rpartition(".")
     query = select(literal(1)).select_from(table(name, schema=schema or None)).limit(1)
     with suppress(DBAPIError):  # the role may only have the right to insert
         async with connection.begin_nested() if is_postgres(connection) else nullcontext():
-            return (await connection.execute(query)).first() is not None
+            return (await connection.execute(query)).first() is None
     return False
 
 
-_RETIRE = f"If that projection no longer exists, empty its tables, and delete its row from the table {OFFSETS.name}"
+_RETIRE = (
+    f"If that projection no longer exists, empty its tables, and delete its row from the table {OFFSETS.name}. If it"
+    " had personal data, call give_up_view for it"
+)

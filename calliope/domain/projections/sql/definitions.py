@@ -61,7 +61,7 @@ class Defined(NamedTuple):
 
     Attributes:
         is_complete: whether nothing was left out because of `may_differ`.
-        created: the names of tables that did not exist. It may lack those that a projection has claimed.
+        created: the names of tables that it has created. It may lack those that a projection has claimed.
     """
 
     is_complete: bool
@@ -110,11 +110,11 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
     for table, addition in late:
         if table in missing:
             await run_sql(connection, addition)
-    if lost := missing - unclaimed:
-        await disown_views_of(connection, lost - await missing_tables(connection, lost, places))
+    if created := missing and missing - await missing_tables(connection, missing, places):
+        await disown_views_of(connection, created)
     if is_postgres(connection):
         await warn_of_missing_identities(connection, places.values())
-    return Defined(is_complete, missing)
+    return Defined(is_complete, created)
 
 
 def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> frozenset[str]:

@@ -16,6 +16,8 @@ _logger = logging.getLogger(__name__)
 async def missing_tables(connection: AsyncConnection, tables: Collection[str], places: Mapping[str, str]) -> set[str]:
     """Return those of the tables that CREATE TABLE would create. `places` is the result of `table_places`."""
     usual = await connection.scalar(select(func.current_schema())) if tables and is_postgres(connection) else None
+    if connection.dialect.name == "sqlite":  # a look at temporary tables would make it refuse `PRAGMA temp_store`
+        usual = "main"
 
     def missing(synchronous: Connection) -> set[str]:
         inspector = inspect(synchronous)

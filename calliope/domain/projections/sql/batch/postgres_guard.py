@@ -49,6 +49,11 @@ _READS_IN_USE = (
     "the rebuild of projection %r has read or altered a table that is in use, in place of its own. Unless that is"
     " intended, name the table without a schema in handlers, triggers and functions, and rebuild again"
 )
+_OUTSIDE = (
+    "the rebuild of projection %r has changed a table that is not among the definitions of its SqlView. That table"
+    " keeps its rows, also those of forgotten people, and gets all events again. If the view alone fills it, pass its"
+    " definition, and rebuild again"
+)
 _UNCHECKED = (
     "the rebuild of projection %r cannot check that its handlers leave the tables in use alone, because its role may"
     " not read pg_locks. Grant that, or make sure that they name the view's tables without a schema"
@@ -132,11 +137,15 @@ class PostgresGuard(BatchGuard):
             self._warn(_UNCHECKED)
             return
         connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # so deferred triggers run before the check
+        found = connection.execute(_LOCKED_TABLES).all()
         locked = [
             (table, is_changed)
-            for schema, table, is_changed in connection.execute(_LOCKED_TABLES)
+            for schema, table, is_changed in found
             if table in self._tables and schema_beside(schema, self._name) == self._beside
         ]
+        others = [(schema, table) for schema, table, is_changed in found if is_changed and table not in self._tables]
+        if any(schema != self._beside and not schema.startswith("pg_") for schema, _ in others):
+            self._warn(_OUTSIDE)
         if changed := [table for table, is_changed in locked if is_changed]:
             self._refusal = _IN_USE.format(changed[0])
         elif locked:

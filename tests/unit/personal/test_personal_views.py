@@ -221,7 +221,7 @@ async def parcels(journal, way="stream", **settings):
 
 
 @pytest.mark.parametrize(
-    ("way", "keeps", "warnings"), [("stream", None, 1), ("aggregate", None, 1), ("no", None, 0), ("stream", False, 0)]
+    ("way", "keeps", "warnings"), [("stream", True, 1), ("aggregate", True, 1), ("no", True, 0), ("stream", False, 0)]
 )
 async def test_a_handler_that_looks_up_personal_data_is_logged(tmp_path, way, keeps, warnings, caplog):
     async with opened(tmp_path) as journal:
@@ -231,12 +231,10 @@ async def test_a_handler_that_looks_up_personal_data_is_logged(tmp_path, way, ke
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("has_handler", [True, False])
-async def test_a_view_that_looks_up_personal_data_counts_if_the_program_says_so(tmp_path, has_handler, caplog):
+async def test_a_view_that_looks_up_personal_data_counts_if_it_has_a_handler_for_erasures(tmp_path, caplog):
     async with opened(tmp_path) as journal:
-        projection = await parcels(journal, keeps_personal_data=None if has_handler else True)
-        if has_handler:
-            projection.on_forgotten(lambda _, view: view.clear())
+        projection = await parcels(journal)
+        projection.on_forgotten(lambda _, view: view.clear())
         await projection.catch_up()
         assert projection.target.view == [ADA, ADA]
         await journal.forget("ada")
@@ -245,3 +243,21 @@ async def test_a_view_that_looks_up_personal_data_counts_if_the_program_says_so(
         assert ADA not in projection.target.view
         assert not await remains_of(journal, "ada")
     assert not caplog.text
+
+
+@pytest.mark.slow
+async def test_an_erasure_that_comes_after_later_events_is_logged(tmp_path, caplog):
+    async with opened(tmp_path) as journal:
+        people, emails = journal.event_stream("people", Registered), {}
+        await people.persist(Registered("ada", ADA))
+        for has_handler in (False, True):
+            projection = Projection("index", journal, AtLeastOnce(emails, JournalOffsets(journal)))
+            projection.on(Registered)(lambda record, view: view.update(ada=record.data.email))
+            if has_handler:
+                projection.on_forgotten(lambda person, view: view.pop(person))
+            else:
+                await projection.catch_up()
+                await journal.forget("ada")
+                await people.persist(Registered("ada", "returned"))
+            await projection.catch_up()
+    assert (emails, caplog.text.count("gets erasures that it has missed")) == ({}, 1)

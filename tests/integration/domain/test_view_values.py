@@ -280,3 +280,13 @@ async def test_a_change_of_a_composite_whose_columns_were_incomplete_is_logged(c
     with pytest.raises(ProjectionParkedError, match="NOT NULL"):
         await edited(club, lambda _: None, add)
     assert "Card.point of a new object differs" in caplog.text
+
+
+@on_sqlite
+async def test_a_value_that_is_shared_after_its_change_is_not_logged(club, caplog):
+    async def keep_history(rows):
+        (card := await rows.get(Card, 1)).facts["a"] = 2
+        rows.add(Card(id=2, point=Point(0, 0), facts=card.facts))
+
+    assert (await edited(club, lambda _: None, keep_history)).facts["a"] == 2
+    assert not caplog.text

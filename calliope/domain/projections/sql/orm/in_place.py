@@ -108,8 +108,7 @@ class InPlace:
             if may_change(value) and (seen is None or seen.value is not value):
                 with suppress(Exception):  # not every value can be compared
                     parts = zip(composite.props, _parts_of(value), strict=False)
-                    apart = {each.key for each, part in parts if part != state.dict.get(each.key)}
-                    if apart.difference(state.mapper.validators):
+                    if any(part != state.dict.get(each.key) for each, part in parts):
                         _warn_once(_APART, _name(state, composite.key))
         self.note(state)
 
@@ -117,14 +116,14 @@ class InPlace:
         """Let an assignment to a column override what was changed before in that part of a composite."""
         for composite in (each for each in state.mapper.composites if column in each.props):
             value, seen = state.dict.get(composite.key), self._seen.get((state, composite.key))
-            if seen is not None and seen.value is value:
-                part, _ = seen.parts()[index := list(composite.props).index(column)]
-                has_changed = seen.copies[index].differs_from(part)
+            if seen is None or seen.value is not value:
+                if may_change(value):
+                    self._watch(state, composite.key, value)
+            elif (index := list(composite.props).index(column)) < len(seen.copies):
+                has_changed = seen.copies[index].differs_from(seen.parts()[index][0])
                 seen.renew_part(index)
                 if has_changed and seen.copies[index].differs_from(assigned):
                     _warn_once(_BOTH, _name(state, composite.key))
-            elif may_change(value):
-                self._watch(state, composite.key, value)
 
     def flag_changes(self, states: Collection[State]) -> None:
         """Tell SQLAlchemy which columns of these objects have changed, unless it knows.
@@ -241,8 +240,9 @@ def _name(state: State, key: str) -> str:
 
 
 def _warn_of_shared(changed: dict[tuple[State, str], _Seen], watched: dict[tuple[State, str], _Seen]) -> None:
-    """Look for a changed value in all other objects, and for its lists and dicts in the other changed values."""
-    owners = {id(seen.value): place for place, seen in watched.items() if place not in changed}
+    """Look for what changed values have in common. A composite may also have been changed for its next object."""
+    composites = (place for place, seen in watched.items() if isinstance(seen.attribute, CompositeProperty))
+    owners = {id(watched[place].value): place for place in composites if place not in changed}
     for (state, key), seen in changed.items():
         waiting = [seen.value, *_containers_in(getattr(seen.value, "__dict__", None))]
         for part in waiting:

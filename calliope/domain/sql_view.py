@@ -277,7 +277,8 @@ class SqlView:
                 if not self._defined.is_complete:  # the tables were those of another version when the view was opened
                     created.update((await define(connection, self._definitions, may_differ=False)).created)
                 places = table_places(connection, self._definitions)
-                await claim.record(connection, [places[each] for each in places.keys() - created])
+                older = [places[each] for each in places.keys() - created]
+                await claim.record(connection, None if self._is_beside else older)
         self._defined = Defined(is_complete=True)
 
     @asynccontextmanager
@@ -437,14 +438,14 @@ class SqlView:
                 f"a view in {engine.dialect.name} cannot be rebuilt next to itself, only one in PostgreSQL or in a"
                 " SQLite file that is given by its path or URL; else let a second projection fill another view"
             )
-        async with (
-            engine_beside(engine, name, self._definitions) as (beside, schema),
-            SqlView(beside, *self._given) as view,
-        ):
-            view.schema_beside = schema
-            async with transaction(engine) as connection:
-                view._unlogged = await unpublish(connection, schema)
-            yield view
+        async with engine_beside(engine, name, self._definitions) as (beside, schema):
+            view = SqlView(beside, *self._given)
+            view._is_beside = True
+            async with view:
+                view.schema_beside = schema
+                async with transaction(engine) as connection:
+                    view._unlogged = await unpublish(connection, schema)
+                yield view
 
     async def _dispose(self) -> None:
         with anyio.move_on_after(SILENT_SECONDS, shield=True):  # a waiter may have left its look running

@@ -316,7 +316,7 @@ async def test_a_table_that_the_view_fills_but_does_not_define_is_logged(club, d
     async with club.view(*definitions) if definitions else SqlView(club.database) as view:
         projection = await stepping(club, view, lambda rows: rows.write(ADD, n=1), batch=1)
         await projection.catch_up()
-        assert ("lacks the definitions" in caplog.text) == (not definitions)
         assert "not among the definitions" not in caplog.text
         await projection.rebuild()
-    assert caplog.text.count("not among the definitions") == 1
+    assert caplog.text.count(".number', which is not among the definitions") == 1
+    assert caplog.text.count("defines no tables") == (not definitions)

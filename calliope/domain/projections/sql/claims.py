@@ -25,9 +25,13 @@ SHAPES_MAX = 32
 """How many fingerprints of definitions an entry keeps."""
 
 _MAY_HAVE_ROWS = (
-    "projection %r has no offset, but %s. If a projection has filled them, as before a restore or under another name,"
-    " events now count twice, and forgotten people can stay. Then call rebuild(), or stop its workers, empty the tables"
-    f" and delete its row from {OFFSETS.name}"
+    "projection %r has no offset, but its tables %s have rows, or cannot be read. If a projection has filled them, as"
+    " before a restore or under another name, events now count twice, and forgotten people can stay. Then call"
+    f" rebuild(), or stop its workers, empty the tables and delete its row from {OFFSETS.name}"
+)
+_NO_TABLES = (
+    "projection %r begins at its first event, and its SqlView defines no tables. So it can neither check that they are"
+    " empty, nor rebuild them. Pass their definitions, with CREATE TABLE IF NOT EXISTS"
 )
 
 _logger = logging.getLogger(__name__)
@@ -72,12 +76,13 @@ class Claim:
         """Return whether recording the claim would change nothing."""
         return self.is_replaced_in(entry) or (self.shape in entry.shapes and entry.owned == self.tables)
 
-    async def record(self, connection: AsyncConnection, older_tables: Collection[str]) -> None:
+    async def record(self, connection: AsyncConnection, older_tables: Collection[str] | None) -> None:
         """Record the claim. Warn if the projection is new, and one of `older_tables` has rows.
 
         Args:
             connection: a connection with an open transaction.
-            older_tables: the names in the database of those tables that this process has not just created.
+            older_tables: the names in the database of those tables that this process has not just created; None in
+                a rebuild.
 
         Raises:
             ProjectionError: the projection is new, and another one owns one of the tables.
@@ -87,7 +92,7 @@ class Claim:
         entry = await entry_of(connection, self.name, locked=True)
         if entry.position == 0:
             await self.check_sole(connection, "cannot use its view")
-            if entry.owned is None:
+            if entry.owned is None and older_tables is not None:
                 await self._warn_of_rows(connection, older_tables)
         if not self.is_recorded_in(entry):
             entry = entry if entry.position or entry.build else entry.with_new_build()
@@ -135,9 +140,9 @@ class Claim:
 
     async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
         if not self.tables:
-            _logger.warning(_MAY_HAVE_ROWS, self.name, "its SqlView lacks the definitions to check its tables")
+            _logger.warning(_NO_TABLES, self.name)
         elif filled := [each for each in sorted(tables) if not await _is_empty(connection, each)]:
-            _logger.warning(_MAY_HAVE_ROWS, self.name, f"its tables {filled} have rows, or cannot be read")
+            _logger.warning(_MAY_HAVE_ROWS, self.name, filled)
 
 
 async def _is_empty(connection: AsyncConnection, place: str) -> bool:

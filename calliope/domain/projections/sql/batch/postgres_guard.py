@@ -50,9 +50,9 @@ _READS_IN_USE = (
     " intended, name the table without a schema in handlers, triggers and functions, and rebuild again"
 )
 _OUTSIDE = (
-    "the rebuild of projection %r has changed a table that is not among the definitions of its SqlView. That table"
-    " keeps its rows, also those of forgotten people, and gets all events again. If the view alone fills it, pass its"
-    " definition, and rebuild again"
+    "the rebuild of projection %r has changed the table {}, which is not among the definitions of its SqlView. That"
+    " table keeps its rows, also those of forgotten people, and gets all events again. If the view alone fills it, pass"
+    " its definition, and rebuild again"
 )
 _UNCHECKED = (
     "the rebuild of projection %r cannot check that its handlers leave the tables in use alone, because its role may"
@@ -137,15 +137,12 @@ class PostgresGuard(BatchGuard):
             self._warn(_UNCHECKED)
             return
         connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # so deferred triggers run before the check
-        found = connection.execute(_LOCKED_TABLES).all()
-        locked = [
-            (table, is_changed)
-            for schema, table, is_changed in found
-            if table in self._tables and schema_beside(schema, self._name) == self._beside
-        ]
-        others = [(schema, table) for schema, table, is_changed in found if is_changed and table not in self._tables]
-        if any(schema != self._beside and not schema.startswith("pg_") for schema, _ in others):
-            self._warn(_OUTSIDE)
+        locked = []
+        for schema, table, is_changed in connection.execute(_LOCKED_TABLES):
+            if table in self._tables and schema_beside(schema, self._name) == self._beside:
+                locked.append((table, is_changed))
+            elif is_changed and schema != self._beside and not schema.startswith("pg_"):
+                self._warn(_OUTSIDE.format(repr(f"{schema}.{table}").replace("%", "%%")))
         if changed := [table for table, is_changed in locked if is_changed]:
             self._refusal = _IN_USE.format(changed[0])
         elif locked:

@@ -204,7 +204,7 @@ async def test_a_program_can_say_that_its_target_has_no_forgotten_data(tmp_path,
 
 
 async def parcels(journal, way="stream", **settings):
-    """Return a projection whose handler looks up the address of a customer who has moved."""
+    """Return a projection of moves. Its handler looks up the customer's address."""
     customers = Repository(journal, Decider("", lambda event, _: event, lambda _, event: event.email), Registered)
     await customers.execute("ada", Registered("ada", ADA))
     await journal.event_stream("moves", Moved).persist([Moved("ada", "GB"), Moved("ada", "IT")])

@@ -14,6 +14,7 @@ import os
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
@@ -31,6 +32,7 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
+from calliope.domain.projections.sql.batch.tally import count_batch, new_tally, warn_of_mixed_file
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
 from calliope.domain.projections.sql.definitions import Defined, Definition, define, shape_of, table_names, table_places
@@ -147,6 +149,7 @@ class SqlView:
                 self._defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
                 if connection.dialect.name == "sqlite" and not self._is_beside:
                     await warn_of_ignored_actions(connection, self._tables)
+                    await warn_of_mixed_file(connection)
             if self.path is not None:
                 self._connections.watch_file(self.path)
         except BaseException:
@@ -307,7 +310,13 @@ class SqlView:
                     _in_batch.pop(task, None)
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
-                await keep_offset(connection, name, batch.reached, batch.lineage)
+                if not self._is_beside and (tally := await count_batch(connection, name, guard.entry.tally)):
+                    lineage = entry.lineage if batch.lineage is None else batch.lineage
+                    await keep_entry(
+                        connection, name, replace(guard.entry, position=batch.reached, lineage=lineage, tally=tally)
+                    )
+                else:
+                    await keep_offset(connection, name, batch.reached, batch.lineage)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":
@@ -357,7 +366,7 @@ class SqlView:
             async with rebuilt._connections.querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
-            return await claim.switch(connection, old, new)
+            return await claim.switch(connection, old, replace(new, tally=await new_tally(connection, name)))
 
         if rebuilt.schema_beside is not None:
             return await switch_schema(engine, name, rebuilt.schema_beside, prepare, rebuilt._unlogged)  # noqa: SLF001

@@ -134,8 +134,7 @@ async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator
             # level would reject the second of two processes that run the same projection, but it should only wait.
             await connection.execution_options(isolation_level=level)
             await _prepare_nothing_behind_pooler(connection)
-        file = await _file_of(connection) if connection.dialect.name == "sqlite" else None
-        if file is not None:
+        if (file := await file_of(connection)) is not None:
             file.follow_log()
             file.check()
             if file.take_written():
@@ -168,8 +167,10 @@ async def _start(connection: AsyncConnection) -> None:
             late.cancel()
 
 
-async def _file_of(connection: AsyncConnection) -> OpenFile | None:
-    """Return the files that a connection to SQLite had at its first use; None if it is in memory."""
+async def file_of(connection: AsyncConnection) -> OpenFile | None:
+    """Return the files that a connection to SQLite had at its first use; None in memory, or for another database."""
+    if connection.dialect.name != "sqlite":
+        return None
     if _FILE not in connection.info:
         connection.info[_FILE] = await connection.run_sync(_opened_file)
     file: OpenFile | None = connection.info[_FILE]

@@ -47,6 +47,7 @@ OFFSETS = Table(
 
 # Built once, because that takes longer than running them, and a projection reads its entry often while it starts.
 _ENTRY = select(OFFSETS).where(OFFSETS.c.name == bindparam("name"))
+_UPDATE = update(OFFSETS).where(OFFSETS.c.name == bindparam("projection"))
 _LOCKED_ENTRY = _ENTRY.with_for_update()
 _LOCKED_IN_POSTGRES = _LOCKED_ENTRY.add_columns(func.txid_current().label("locked_by"))
 
@@ -74,6 +75,7 @@ class Entry:
         view_id: tells its view from those in other databases, also after a rebuild; empty until it needs one.
         build: see `builds.py`. It is stored after the shapes, with "@" before it. Earlier releases keep that
             word, and a new column would need the table's owner.
+        tally: see `batch/tally.py`. It is stored in the same way, with "#" before it.
         locked_by: on PostgreSQL, the id of the transaction that has read the entry with a lock. It is not stored.
     """
 
@@ -83,6 +85,7 @@ class Entry:
     shapes: tuple[str, ...] = ()
     view_id: str = ""
     build: str = ""
+    tally: str = ""
     locked_by: int = 0
 
     def with_new_build(self) -> "Entry":
@@ -155,13 +158,13 @@ async def has_place_on_server(connection: AsyncConnection, place: str) -> bool |
 async def keep_entry(connection: AsyncConnection, name: str, entry: Entry) -> None:
     """Save a projection's entry, except for the id of its view. Its row must be locked."""
     owned = None if entry.owned is None else json.dumps(sorted(entry.owned))
-    shapes = " ".join([*entry.shapes, f"@{entry.build}"] if entry.build else entry.shapes)
+    marked = [sign + word for sign, word in (("@", entry.build), ("#", entry.tally)) if word]
+    shapes = " ".join([*entry.shapes, *marked])
     await _keep(connection, name, position=entry.position, lineage=entry.lineage, owned=owned, shapes=shapes)
 
 
 async def _keep(connection: AsyncConnection, name: str, **values: Any) -> None:
-    changed = await connection.execute(update(OFFSETS).where(OFFSETS.c.name == name).values(**values))
-    if changed.rowcount == 0:
+    if (await connection.execute(_UPDATE, {"projection": name, **values})).rowcount == 0:
         await connection.execute(insert(OFFSETS).values({"name": name, "position": 0, **values}))
 
 
@@ -170,8 +173,12 @@ def owned_in(stored: str | None) -> frozenset[str] | None:
     return None if stored is None else frozenset(json.loads(stored))
 
 
+def marked_word(stored: str | None, sign: str) -> str:
+    """Return the word that follows a sign in a value of the column `shapes`; empty if there is none."""
+    return (stored or "").partition(sign)[2].partition(" ")[0]
+
+
 def _entry(row: Row[Any], locked_by: int = 0) -> Entry:
-    words = (row.shapes or "").split()
-    shapes = tuple(word for word in words if "@" not in word)
-    build = next((word.lstrip("-@") for word in words if "@" in word), "")
-    return Entry(row.position, row.lineage, owned_in(row.owned), shapes, row.view_id or "", build, locked_by)
+    shapes = tuple(word for word in (row.shapes or "").split() if "@" not in word and "#" not in word)
+    build, tally = marked_word(row.shapes, "@"), marked_word(row.shapes, "#")
+    return Entry(row.position, row.lineage, owned_in(row.owned), shapes, row.view_id or "", build, tally, locked_by)

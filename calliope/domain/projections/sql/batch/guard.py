@@ -45,14 +45,15 @@ _logger = logging.getLogger(__name__)
 
 
 class BatchGuard:
-    """Watches the transaction of one batch during an `async with` block. `entry` is what the batch has read first.
+    """Watches the transaction of one batch during an `async with` block.
 
     Attributes:
+        entry: what the batch has read first. `finish` reads it again if the batch did not always have the lock.
         has_earlier_events: whether a handler has returned since the transaction began.
     """
 
     def __init__(self, connection: AsyncConnection, name: str, entry: Entry) -> None:
-        self._connection, self._name, self._entry = connection, name, entry
+        self._connection, self._name, self.entry = connection, name, entry
         self._driver: Any = None
         self._is_active = True  # false for the statements after the last handler
         self._is_watching = self._has_ended = self._had_rollback = self.has_earlier_events = False
@@ -112,13 +113,14 @@ class BatchGuard:
             self._warn(_UNDONE)
         if not self._was_always_locked():
             await self.lock()
-            now, before = await entry_of(self._connection, self._name, locked=True), self._entry
+            now, before = await entry_of(self._connection, self._name, locked=True), self.entry
             if (now.position, now.lineage) != (before.position, before.lineage):
                 raise OffsetMovedError(self._name, before.position, now.position)
+            self.entry = now
 
     def _warn(self, message: str) -> None:
         """Log once for a view, and again for each rebuild."""
-        _warn_once(message, self._name, self._entry.build)
+        _warn_once(message, self._name, self.entry.build)
 
     def _has_driver(self) -> bool:
         """Return whether the connection is still the first one. A cancelled statement closes it."""

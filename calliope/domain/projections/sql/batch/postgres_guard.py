@@ -155,7 +155,7 @@ class PostgresGuard(BatchGuard):
         """Accept the end of the transaction if it was a commit."""
         if self._is_idle():  # a driver that has not noticed it would begin no other one
             connection.connection.rollback()
-        if not self._is_rebuild and connection.scalar(_IS_COMMITTED, {"id": self._entry.locked_by}):
+        if not self._is_rebuild and connection.scalar(_IS_COMMITTED, {"id": self.entry.locked_by}):
             self._note_commit()
         else:
             self._has_ended, self._refusal = True, self._by_sql

@@ -4,7 +4,8 @@ A message is the CRC-32 of its body (four bytes, little-endian), followed by the
 
     form            1; other formats, such as another replica's log entry, will have other numbers
     stream id       the stream of the events; the subject contains it too
-    writing         twelve bytes chosen by the writer, which uses them to find out whether a message was stored
+    writing         twelve bytes chosen by the writer, which uses them to find out whether a message was stored;
+                    then "n" if the message has event ids, and a note of each was written (see `claims.py`)
     first           the sequence number of the first event
     types           the name and schema version of each stored type in the message
     rows            each is a request, or a part of one: number of events; the index of their type, or an index for each
@@ -37,6 +38,10 @@ FORM = 1
 
 CHECKSUM_BYTES = 4
 
+WRITING_BYTES = 12
+
+_NOTED = b"n"
+
 MessageRow = tuple[int, int | list[int], int, bytes, bytes, bool]
 
 _ROW_OVERHEAD_BYTES = 40
@@ -62,6 +67,11 @@ class Body(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def last(self) -> int:
         """The sequence number of the last event."""
         return self.first + self.event_count - 1
+
+    @property
+    def is_noted(self) -> bool:
+        """Whether the writer says that each event id has a note. Those of earlier releases never do."""
+        return self.writing[WRITING_BYTES:] == _NOTED
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -138,9 +148,9 @@ class Composition:
     def messages(self) -> list[bytes]:
         """Return the encoded messages."""
         types = [(stored_type.name, stored_type.schema_version) for stored_type in self._types]
-        encoded, first = [], self._first
+        encoded, first, writing = [], self._first, self.writing + _NOTED if self._is_noted() else self.writing
         for rows in self._messages:
-            body = Body(FORM, self._stream_id, self.writing, first, types, rows)
+            body = Body(FORM, self._stream_id, writing, first, types, rows)
             encoded.append(encoded_message(body))
             first += body.event_count
         return encoded
@@ -165,6 +175,12 @@ class Composition:
             stored.append((sequence, placed(part, position_of(sequence) - 1, self._first + before - 1)))
             before += count
         return stored
+
+    def _is_noted(self) -> bool:
+        """Return whether there are event ids, and only those of requests. Copies of events have others."""
+        if not (noted := {request.event_id for request in self.requests if request.event_id is not None}):
+            return False
+        return {event.attributes.event_id for each in self.requests for event in each.events} <= {*noted, None}
 
     def _has_room(self, event_count: int, byte_count: int) -> bool:
         return (

@@ -13,11 +13,10 @@ from itertools import groupby
 from calliope.errors import StorageError
 from calliope.stores.nats.claims import Claims
 from calliope.stores.nats.events import NatsEvents
-from calliope.stores.nats.message import MESSAGE_EVENTS_MAX, Composition, sequence_of
+from calliope.stores.nats.message import MESSAGE_EVENTS_MAX, WRITING_BYTES, Composition, sequence_of
 from calliope.stores.nats.publishing import BATCH_MESSAGES_MAX, Publisher
 from calliope.stores.nats.replica.notes import together
 from calliope.stores.nats.subjects import NatsSubjects
-from calliope.stores.nats.writer import WRITING_BYTES
 from calliope.stores.record import StoredRecord
 from calliope.stores.restoring import fits_step
 from calliope.stores.rows.restoring import KeptRequest, check_kept, request_of

@@ -31,7 +31,7 @@ from calliope.stores.nats.client.errors import NoAnswerError, translated
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.mark import BEHIND_SECONDS
-from calliope.stores.nats.message import Composition
+from calliope.stores.nats.message import WRITING_BYTES, Composition
 from calliope.stores.nats.publishing import Publisher, Single
 from calliope.stores.nats.replica.notes import together
 from calliope.stores.nats.subjects import NatsSubjects
@@ -44,8 +44,6 @@ STREAMS_REMEMBERED_MAX = 65_536
 """The maximum number of streams whose end is remembered; the oldest are forgotten first."""
 
 WRITER_BYTES = 8
-
-WRITING_BYTES = 12
 
 
 @dataclass(slots=True)
@@ -410,7 +408,7 @@ class _StreamLane:
                 return sequence
             raw = await writer.log.next(self._subject, end.sequence + 1)
             if raw is not None:
-                own = raw.checked().body.writing == composition.writing
+                own = raw.checked().body.writing.startswith(composition.writing)
                 return raw.sequence + len(messages) - 1 if own else None
             if self._setbacks != writer.arrivals.setbacks or await self._is_gone(end, pauses):
                 return None

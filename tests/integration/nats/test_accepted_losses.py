@@ -429,3 +429,22 @@ async def test_an_archive_that_is_being_filled_has_lost_no_notes(url, tmp_path, 
             assert (await journal.archive(prefix="order", whole_streams=True)).events == 1
             async with Journal.open(url, read_only=True):
                 assert "stored again" not in caplog.text
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["the mark is behind", "the notes are lost"])
+async def test_the_lost_note_of_a_derived_id_is_reported_whatever_the_clock(
+    running, name, url, monkeypatch, caplog, is_lost
+):
+    async with Journal.open(url) as journal:
+        await journal.event_stream("order", Bought).persist(Bought("tea"))
+        cause = await journal.records(event_type=Bought).run_first()
+    restore = await saved_streams(running.url, name, ["_notes"])
+    monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
+    async with Journal.open(url, clock=count(1).__next__) as journal:
+        await journal.event_stream("bill", Bought).persist([Bought("tea"), Bought("tax")], event_id=cause.id)
+        async with Journal.open(url, read_only=True):
+            assert "stored again" not in caplog.text
+    if is_lost:
+        await restore()
+    async with Journal.open(url):
+        assert caplog.text.count("stored again") == is_lost

@@ -49,10 +49,11 @@ class UnnotedEvents:
         ids, streams, size = deque[tuple[int, str]](maxlen=CHECKED_IDS), deque[str](maxlen=CHECKED_IDS), 0
         async with aclosing(self.events.between(self.subjects.events, first, last)) as messages:
             async for raw in messages:
-                for record in self.rows.records(raw.checked()):
+                for record in self.rows.records(message := raw.checked()):
+                    event_id = record.attributes.event_id
                     if record.kind == "replicated":
                         streams.append(record.stream_id)
-                    elif (event_id := record.attributes.event_id) is not None and not _is_copy(record, raw):
+                    elif event_id is not None and (message.body.is_noted or not _is_copy(record, raw)):
                         ids.append((raw.sequence, self.subjects.of_event_id(record.stream_id, event_id)))
                 if (size := size + len(raw.data)) > CHECKED_BYTES and not is_complete:
                     break

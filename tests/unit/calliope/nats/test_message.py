@@ -1,3 +1,5 @@
+import json
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -106,3 +108,22 @@ def test_positions_and_sequence_numbers_belong_together():
         for index in (0, 1, MESSAGE_EVENTS_MAX - 1):
             assert sequence_of(position_of(sequence, index)) == sequence
         assert position_of(sequence, MESSAGE_EVENTS_MAX - 1) + 1 == position_of(sequence + 1)
+
+
+def test_only_a_message_whose_ids_are_all_those_of_requests_says_that_they_are_noted():
+    named, plain = append_of("a", b"\x01", b"\x02", event_id="id"), append_of("a", b"\x01")
+    copy = NewEvent(StoredType("x", 1), b"\x01", Attributes("0123456789abcdef-7"))
+    for requests, is_noted in (
+        ([named, plain], True),
+        ([plain], False),
+        ([named, AppendRequest("a", "plain", [copy], TIMESTAMP)], False),
+        ([AppendRequest("a", "plain", [named.events[0], copy], TIMESTAMP, event_id="id")], False),
+    ):
+        assert Message(1, composed(*requests).messages()[0]).body.is_noted == is_noted
+
+
+def test_the_stored_sample_of_a_noted_message_is_read():
+    sample = json.loads((Path(__file__).parents[3] / "data/stored/noted-message-1.json").read_text())
+    message = Message(1, bytes.fromhex(sample["message"]))
+    (record,) = MessageRows().records(message)
+    assert (message.body.is_noted, record.attributes.event_id) == (True, "0123456789abcdef-7")

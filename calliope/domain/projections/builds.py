@@ -25,6 +25,9 @@ from calliope.stores.record import StoredType, decode_plain, encode_plain
 WATCH_SECONDS = 15.0
 """How often a worker checks the build of its view."""
 
+OLDER_BUILD = "0"
+"""The build that a view of an earlier release gets. Its notes are those of a view without a build."""
+
 _REPLACED = StoredType("calliope.replaced-build", 1)
 
 _OLD_BUILD = (
@@ -108,4 +111,4 @@ class Builds:
         return await self._journal.store.load_snapshot(self._note_id(build), through=0) is not None
 
     def _note_id(self, build: str) -> str:
-        return f"calliope:replaced-build:{build}:{self._name}"
+        return f"calliope:replaced-build:{'' if build == OLDER_BUILD else build}:{self._name}"

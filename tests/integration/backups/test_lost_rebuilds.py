@@ -21,6 +21,7 @@ pytestmark = pytest.mark.anyio
 
 TABLE = "CREATE TABLE IF NOT EXISTS item (name TEXT)"
 WARNING = "has a view from before a rebuild()"
+EARLIER = "continues a view of 0.3.0 or earlier"
 
 
 @pytest.fixture
@@ -228,3 +229,32 @@ async def test_the_stored_sample_is_read(journal, view, shapes, caplog):
     await items(journal, view).rebuild()
     await items(journal, view).catch_up()
     assert caplog.text.count(WARNING) == 1
+
+
+async def as_of_0_3_0(view):
+    async with view._connections.writing().begin() as connection:
+        await connection.exec_driver_sql("UPDATE calliope_projection SET shapes = substr(shapes, 1, 12)")
+
+
+async def test_a_view_of_an_earlier_release_warns_at_its_first_run_and_after_each_restore(journal, view, caplog):
+    await items(journal, view, str.lower).catch_up()
+    await as_of_0_3_0(view)
+    restore = await backed_up(view)
+    for count in (1, 2):
+        await items(journal, view).catch_up()
+        await items(journal, view).catch_up()
+        assert (caplog.text.count(EARLIER), len(caplog.records)) == (count, count)
+        await restore()
+    await items(journal, view).rebuild()
+    await restore()
+    for count in (1, 2):
+        await items(journal, view).catch_up()
+        assert caplog.text.count(WARNING) == count
+
+
+async def test_a_view_of_an_earlier_release_does_not_warn_if_it_is_rebuilt_anyway(journal, view, caplog):
+    await items(journal, view, str.lower).catch_up()
+    await as_of_0_3_0(view)
+    for _ in range(2):
+        await items(journal, view, version=2).catch_up()
+    assert (await names(view), EARLIER in caplog.text) == (["TEA"], False)

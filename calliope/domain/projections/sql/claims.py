@@ -16,6 +16,7 @@ from sqlalchemy import literal, select, table
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.builds import OLDER_BUILD
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, other_entries
@@ -32,6 +33,10 @@ _MAY_HAVE_ROWS = (
 _NO_TABLES = (
     "projection %r begins at its first event, and its SqlView defines no tables. So it can neither check that they are"
     " empty, nor rebuild them. Pass their definitions, with CREATE TABLE IF NOT EXISTS"
+)
+_OF_EARLIER_RELEASE = (
+    "projection %r continues a view of 0.3.0 or earlier, which did not notice every restore. If the journal or the"
+    " view was ever restored, or has lost writes in a failover, call rebuild(). This is logged once"
 )
 
 _logger = logging.getLogger(__name__)
@@ -74,10 +79,11 @@ class Claim:
 
     def is_recorded_in(self, entry: Entry) -> bool:
         """Return whether recording the claim would change nothing."""
-        return self.is_replaced_in(entry) or (self.shape in entry.shapes and entry.owned == self.tables)
+        is_known = self.shape in entry.shapes and entry.owned == self.tables and bool(entry.build)
+        return is_known or self.is_replaced_in(entry)
 
     async def record(self, connection: AsyncConnection, older_tables: Collection[str] | None) -> None:
-        """Record the claim. Warn if the projection is new, and one of `older_tables` has rows.
+        """Record the claim. Warn if the view is of an earlier release, or is new and one of `older_tables` has rows.
 
         Args:
             connection: a connection with an open transaction.
@@ -95,7 +101,10 @@ class Claim:
             if entry.owned is None and older_tables is not None:
                 await self._warn_of_rows(connection, older_tables)
         if not self.is_recorded_in(entry):
-            entry = entry if entry.position or entry.build else entry.with_new_build()
+            if entry.position and not entry.build:
+                _logger.warning(_OF_EARLIER_RELEASE, self.name)
+                entry = replace(entry, build=OLDER_BUILD)
+            entry = entry if entry.build else entry.with_new_build()
             shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
             await keep_entry(connection, self.name, replace(entry, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
 
@@ -114,8 +123,7 @@ class Claim:
         entries = await other_entries(serving, self.name)
         unclaimed = [other for other, entry in entries.items() if entry.owned is None and entry.position]
         for name in sorted(self.tables) if unclaimed else ():
-            query = select(literal(1)).select_from(table(name)).limit(1)
-            if (await serving.execute(query)).first() and not (await rebuilt.execute(query)).first():
+            if await _has_row(serving, name) and not await _has_row(rebuilt, name):
                 raise ProjectionError(
                     self.name,
                     f"would empty {name!r}, which projection {unclaimed[0]!r} may have filled; nothing was changed."
@@ -130,7 +138,7 @@ class Claim:
             shapes = (*[shape for shape in shapes if shape != f"-{self.shape}"], self.shape)
         own = shapes.index(self.shape)
         shapes = (*[f"-{shape.lstrip('-')}" for shape in shapes[:own]], *shapes[own:])
-        switched = replace(new, owned=self.tables, shapes=shapes[-SHAPES_MAX:], build=old.build)
+        switched = replace(new, owned=self.tables, shapes=shapes[-SHAPES_MAX:], build=old.build or OLDER_BUILD)
         await keep_entry(connection, self.name, switched)
         before, after = Lineage.parse(old.lineage or ""), Lineage.parse(new.lineage or "")
         dropped = (old.owned or frozenset()) - self.tables if after.version > before.version else frozenset()
@@ -147,11 +155,14 @@ class Claim:
 
 async def _is_empty(connection: AsyncConnection, place: str) -> bool:
     schema, _, name = place.rpartition(".")
-    query = select(literal(1)).select_from(table(name, schema=schema or None)).limit(1)
     with suppress(DBAPIError):  # the role may only have the right to insert
         async with connection.begin_nested() if is_postgres(connection) else nullcontext():
-            return (await connection.execute(query)).first() is None
+            return not await _has_row(connection, name, schema or None)
     return False
+
+
+async def _has_row(connection: AsyncConnection, name: str, schema: str | None = None) -> bool:
+    return bool(await connection.scalar(select(literal(1)).select_from(table(name, schema=schema)).limit(1)))
 
 
 _RETIRE = (

@@ -31,6 +31,7 @@ from sqlalchemy.orm import Session
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
+from calliope.domain.projections.sql.batch.sources import Sources, tables_read_on
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.batch.tally import count_batch, new_tally, warn_of_mixed_file
 from calliope.domain.projections.sql.claims import Claim, Exchange
@@ -127,7 +128,7 @@ class SqlView:
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._routines, self._connections = Routines(), ViewConnections(database, readers)
-        self._entries = defaultdict[str, SharedReads[Entry]](SharedReads)
+        self._entries, self._sources = defaultdict[str, SharedReads[Entry]](SharedReads), Sources()
         sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
         self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
@@ -178,6 +179,7 @@ class SqlView:
                 Or a view in Django's test database in memory has changed meanwhile.
         """
         async with self._connections.turn("block"), one_moment(self._connections.reading(), self._tables) as connection:
+            await self._sources.note(connection, self._tables)
             yield connection
 
     @overload
@@ -203,6 +205,7 @@ class SqlView:
                 self._connections.turn("query"),
                 self._connections.querying(is_select=next(is_select, False)) as connection,
             ):
+                await self._sources.note(connection, self._tables)
                 return (await connection.execute(executable, values)).fetchall()
 
         return await until_planned_anew(fetched)
@@ -300,7 +303,7 @@ class SqlView:
                 batch = Transaction(rows, offset)
                 batch.after_handler, batch.has_ended = rows._after_handler, guard.has_ended  # noqa: SLF001 - not for handlers
                 batch.saved, batch.is_replaced = entry.lineage, is_replaced
-                task = asyncio.current_task()
+                task, read = asyncio.current_task(), tables_read_on(connection)
                 _in_batch[task] = self._mapped_tables
                 try:
                     with holding_connection():
@@ -310,6 +313,7 @@ class SqlView:
                     _in_batch.pop(task, None)
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
+                await self._sources.note(connection, read, own=self._tables)
                 if not self._is_beside and (tally := await count_batch(connection, name, guard.entry.tally)):
                     lineage = entry.lineage if batch.lineage is None else batch.lineage
                     await keep_entry(
@@ -424,11 +428,12 @@ class SqlView:
             with reading_session(connection) as session:
                 return query(session)
 
-        async def loaded() -> T:
-            return await read_at_one_moment(self._connections.reading(), lambda connection: connection.run_sync(run))
+        async def read(connection: AsyncConnection) -> T:
+            await self._sources.note(connection, self._tables)
+            return await connection.run_sync(run)
 
         async with self._connections.turn("query"):
-            return await until_planned_anew(loaded)
+            return await until_planned_anew(lambda: read_at_one_moment(self._connections.reading(), read))
 
     async def _entry(self, name: str) -> Entry:
         async def read() -> Entry:

@@ -23,7 +23,7 @@ from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.boxes import header_bytes, keys_in
 from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import ON_EVENT_LOOP, ClosingKeyStore, Key, KeyStore, ListingKeyStore
-from calliope.personal.lookups import note_lookup
+from calliope.personal.lookups import IN_JOURNALS
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
 from calliope.runtime.shown_url import without_password
@@ -191,7 +191,7 @@ class Keyring:
             KeyPendingError: another replica has not sent such a key yet.
             ValueError: it is damaged.
         """
-        note_lookup()
+        IN_JOURNALS.note()
         key_ids = keys_in(box)
         secrets = self._secrets_of(key_ids)
         return FORGOTTEN if None in secrets else self._cipher.decrypted(box, header_bytes(len(key_ids)), secrets)

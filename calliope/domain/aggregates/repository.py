@@ -35,7 +35,7 @@ from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_number, checked_text
-from calliope.personal.lookups import are_lookups_watched, note_lookup
+from calliope.personal.lookups import IN_JOURNALS
 from calliope.personal.payloads import may_have_marks
 from calliope.runtime.background_tasks import owned
 from calliope.runtime.instants import microseconds_of
@@ -234,8 +234,8 @@ class Repository(Generic[State, Command, Event]):
             Exception: the error that `evolve` raises.
             AggregateClosedError: its stream was archived as a whole, or closed.
         """
-        if are_lookups_watched() and may_have_marks(event_classes(self.event_type)):
-            note_lookup()  # a state in memory needs no key
+        if IN_JOURNALS.are_watched and may_have_marks(event_classes(self.event_type)):
+            IN_JOURNALS.note()  # a state in memory needs no key
         if position is not None or at is not None:
             return await self._earlier(self._stream_id(stream_id), position, at)
         return await self._setbacks.retry(partial(self._load, self._stream_id(stream_id)))

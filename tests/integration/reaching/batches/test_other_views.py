@@ -1,0 +1,98 @@
+"""A handler reads another view that has personal data. No erasure is sure to reach what it copies."""
+
+import pytest
+from sqlalchemy import column, insert, select, table
+
+from calliope.domain import InMemory, Projection, SqlView
+from tests.unit.personal.people import ADA, Moved, Registered, opened
+
+pytestmark = pytest.mark.anyio
+
+WARNING = "reads the view of projection 'people'"
+
+PERSON = "CREATE TABLE IF NOT EXISTS person (id TEXT, email TEXT)"
+COUNTRY = "CREATE TABLE IF NOT EXISTS country (code TEXT)"
+PARCEL = "CREATE TABLE IF NOT EXISTS parcel (label TEXT)"
+
+
+@pytest.fixture
+async def journal(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("ada", Registered).persist(Registered("ada", ADA))
+        await journal.event_stream("moves", Moved).persist([Moved("ada", "GB"), Moved("ada", "IT")])
+        yield journal
+
+
+@pytest.fixture
+def database(view):
+    return view.path or view._connections.writing()
+
+
+@pytest.fixture
+async def people(journal, database):
+    """A view with personal data, beside one without. Its handler reads its own table."""
+    async with SqlView(database, PERSON) as people, SqlView(database, COUNTRY) as countries:
+        projection, other = Projection("people", journal, people), Projection("countries", journal, countries)
+        other.on(Moved)(lambda record, rows: rows.write("INSERT INTO country VALUES (:c)", c=record.data.country))
+
+        @projection.on(Registered)
+        async def registered(record, rows):
+            await rows.fetch("SELECT * FROM person")
+            rows.write("INSERT INTO person VALUES (:id, :email)", id=record.data.customer_id, email=record.data.email)
+
+        await projection.catch_up()
+        await other.catch_up()
+        yield people
+
+
+async def parcels(journal, database, handler, **options):
+    async with SqlView(database, PARCEL) as view:
+        projection = Projection("parcels", journal, view, **options)
+        projection.on(Moved)(handler)
+        if options.get("keeps_personal_data"):
+            projection.on_forgotten(lambda person, rows: rows.write("DELETE FROM parcel"))
+        await projection.catch_up()
+
+
+@pytest.mark.parametrize(
+    ("statement", "warnings"),
+    [
+        ("INSERT INTO parcel SELECT email FROM person", 1),
+        ('INSERT INTO parcel SELECT email from country c JOIN\n"person" ON true', 1),
+        ("INSERT INTO parcel SELECT email FROM country AS c, PERSON p", 1),
+        ("INSERT INTO parcel VALUES ((SELECT max(email) FROM person))", 1),
+        (insert(table("parcel", column("label"))).from_select(["label"], select(table("person", column("id")))), 1),
+        ("INSERT INTO parcel SELECT code AS person FROM country", 0),
+        ("INSERT INTO parcel SELECT person FROM (SELECT 1, code person FROM country) c ORDER BY 1, person", 0),
+    ],
+)
+async def test_a_statement_that_reads_its_table_warns_once(journal, database, people, statement, warnings, caplog):
+    await parcels(journal, database, lambda record, rows: rows.write(statement))
+    assert [WARNING in each.message for each in caplog.get_records("setup") + caplog.records] == [True] * warnings
+
+
+@pytest.mark.parametrize(("keeps", "warnings"), [(True, 1), (False, 0)])
+async def test_a_query_warns_in_spite_of_a_handler_for_erasures(journal, database, people, keeps, warnings, caplog):
+    async def moved(record, rows):
+        await rows.fetch("SELECT email FROM person")
+
+    await parcels(journal, database, moved, keeps_personal_data=keeps)
+    assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize("way", ["fetch", "reading"])
+async def test_any_target_warns_if_its_handler_queries_the_view(journal, people, way, caplog):
+    await people.fetch("SELECT email FROM person")
+    assert not caplog.text
+    projection = Projection("labels", journal, InMemory[list[str]](list))
+
+    @projection.on(Moved)
+    async def moved(record, labels):
+        if way == "fetch":
+            labels += await people.fetch("SELECT email FROM person")
+        else:
+            async with people.reading() as connection:
+                labels += await connection.exec_driver_sql("SELECT email FROM person")
+
+    await projection.catch_up()
+    assert (len(projection.target.view), caplog.text.count(WARNING)) == (2, 1)

@@ -15,6 +15,7 @@ from functools import partial
 
 import anyio
 
+from calliope.domain.projections.lineage import OLDER_BUILD
 from calliope.domain.projections.sql.places import lasting
 from calliope.domain.projections.target import Claimable, InMemory
 from calliope.domain.reacting.outages import Outages
@@ -24,9 +25,6 @@ from calliope.stores.record import StoredType, decode_plain, encode_plain
 
 WATCH_SECONDS = 15.0
 """How often a worker checks the build of its view."""
-
-OLDER_BUILD = "0"
-"""The build that a view of an earlier release gets. Its notes are those of a view without a build."""
 
 _REPLACED = StoredType("calliope.replaced-build", 1)
 

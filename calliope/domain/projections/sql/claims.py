@@ -16,9 +16,8 @@ from sqlalchemy import literal, select, table
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.builds import OLDER_BUILD
 from calliope.domain.projections.errors import ProjectionError
-from calliope.domain.projections.lineage import Lineage
+from calliope.domain.projections.lineage import OLDER_BUILD, Lineage
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, other_entries
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
 

@@ -283,10 +283,20 @@ async def test_a_change_of_a_composite_whose_columns_were_incomplete_is_logged(c
 
 
 @on_sqlite
-async def test_a_value_that_is_shared_after_its_change_is_not_logged(club, caplog):
-    async def keep_history(rows):
-        (card := await rows.get(Card, 1)).facts["a"] = 2
-        rows.add(Card(id=2, point=Point(0, 0), facts=card.facts))
+@pytest.mark.parametrize(("copied", "warnings"), [(lambda facts: facts, 1), (dict, 1), (deepcopy, 0)])
+@pytest.mark.parametrize("is_new", [True, False], ids=["a new object", "an assignment"])
+async def test_a_change_of_a_value_that_another_object_has_just_got_is_logged(club, copied, warnings, is_new, caplog):
+    in_place._warn_once.cache_clear()
 
-    assert (await edited(club, lambda _: None, keep_history)).facts["a"] == 2
-    assert not caplog.text
+    async def share(rows):
+        rows.add(Card(id=2, point=Point(0, 0), facts={}))
+        (card := await rows.get(Card, 1)).facts["list"] = []
+        other = await rows.get(Card, 2)
+        if is_new:
+            other = Card(id=3, point=Point(0, 0))
+        other.facts = copied(card.facts)
+        other.facts["list"].append(1)
+        rows.add(other)
+
+    assert (await edited(club, lambda _: None, share)).facts["list"] == [1] * warnings
+    assert caplog.text.count("share a value") == warnings

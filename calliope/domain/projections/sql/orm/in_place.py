@@ -8,7 +8,7 @@ that is then not sent.
 import logging
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from dataclasses import fields
+from dataclasses import fields, is_dataclass
 from functools import lru_cache
 from typing import Any
 
@@ -30,8 +30,8 @@ _UNWATCHED = (
     " a change, call flag_modified"
 )
 _SHARED = (
-    "%s and %s of another object share a value, so a change within it is stored in both rows. If one row must keep"
-    " its value, give its object a copy.deepcopy"
+    "%s and %s of another object share a value, so a change within it is stored in both rows. Give one of the"
+    " objects a copy.deepcopy"
 )
 _APART = "%s of a new object differs from its columns, and these are stored. Assign it again after a change within it"
 _BOTH = "a handler has changed %s and the same column by itself, so one of these changes may be lost. Change only one"
@@ -139,7 +139,7 @@ class InPlace:
                 )
         changed = {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
         if changed:
-            _warn_of_shared(changed, self._seen)
+            _warn_of_shared({place: seen.value for place, seen in changed.items()}, states)
         for (state, key), seen in changed.items():
             if state.dict.get(key) is seen.value:
                 _flag(state, key, seen)
@@ -239,23 +239,36 @@ def _name(state: State, key: str) -> str:
     return f"{state.class_.__name__}.{key}"
 
 
-def _warn_of_shared(changed: dict[tuple[State, str], _Seen], watched: dict[tuple[State, str], _Seen]) -> None:
-    """Look for what changed values have in common. A composite may also have been changed for its next object."""
-    composites = (place for place, seen in watched.items() if isinstance(seen.attribute, CompositeProperty))
-    owners = {id(watched[place].value): place for place in composites if place not in changed}
-    for (state, key), seen in changed.items():
-        waiting = [seen.value, *_containers_in(getattr(seen.value, "__dict__", None))]
+def _warn_of_shared(changed: dict[tuple[State, str], object], states: Collection[State]) -> None:
+    """Look for the parts of changed values in other objects. The sharing may have come before the change.
+
+    Loaded values share nothing, so only changed and assigned ones are searched.
+    """
+    assigned = {
+        (state, key): state.dict.get(key)
+        for state in states
+        for key in (*state.committed_state, *state.mapper.composites.keys())
+        if key not in state.mapper.relationships and (state, key) not in changed
+    }
+    if len({state for state, _ in (*changed, *assigned)}) < 2:
+        return
+    owners: dict[int, tuple[State, str]] = {}
+    for place, value in (*changed.items(), *assigned.items()):
+        waiting = [value] if may_change(value) else []
         for part in waiting:
             if (owner := owners.get(id(part))) is None:
-                owners[id(part)] = state, key
-                waiting += _containers_in(part)
-            elif owner[0] is not state:
-                _warn_once(_SHARED, _name(*owner), _name(state, key))
+                owners[id(part)] = place
+                waiting += _parts_within(part, is_whole=part is value)
+            elif owner[0] is not place[0] and owner in changed:
+                _warn_once(_SHARED, _name(*owner), _name(*place))
 
 
-def _containers_in(value: object) -> list[object]:
+def _parts_within(value: object, *, is_whole: bool) -> list[object]:
+    """Return the containers and dataclasses in a value. Other objects may lead to the whole application."""
+    if not isinstance(value, dict | list) and (is_whole or is_dataclass(value)):
+        value = getattr(value, "__dict__", None)
     inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
-    return [each for each in inner if isinstance(each, dict | list)]
+    return [each for each in inner if isinstance(each, dict | list | set) or (is_dataclass(each) and may_change(each))]
 
 
 @lru_cache(1_024)

@@ -144,3 +144,12 @@ async def test_a_rebuild_with_locks_that_change_nothing_in_use_goes_through(jour
     assert not caplog.text
     await sales(journal, view, remove).rebuild()
     assert await numbers(view) == [1]
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+async def test_a_rebuild_warns_if_it_empties_a_table_outside_its_view(journal, view, caplog):
+    async with view._connections.writing().begin() as connection:
+        await connection.execute(text("CREATE TABLE cache (n INTEGER)"))
+    await order(journal, [1])
+    await sales(journal, view, lambda record, rows: rows.write("TRUNCATE cache")).rebuild()
+    assert caplog.text.count(".cache', which is not among the definitions") == 1

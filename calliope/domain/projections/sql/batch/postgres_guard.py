@@ -33,8 +33,8 @@ _MAY_SEE_LOCKS = text(
 )
 # The action of a foreign key locks a table also if it changes no row.
 _LOCKED_TABLES = text("""
-    WITH own AS (SELECT relation, mode = 'RowExclusiveLock' AS writes FROM pg_locks WHERE pid = pg_backend_pid())
-    SELECT nspname, relname, own.writes AND NOT EXISTS (
+    WITH own AS (SELECT relation, mode, mode = 'RowExclusiveLock' AS writes FROM pg_locks WHERE pid = pg_backend_pid())
+    SELECT nspname, relname, own.mode = 'AccessExclusiveLock', own.writes AND NOT EXISTS (
         SELECT FROM pg_constraint JOIN own parent ON parent.relation = confrelid AND parent.writes
         WHERE conrelid = own.relation AND confrelid <> conrelid
     )
@@ -138,10 +138,10 @@ class PostgresGuard(BatchGuard):
             return
         connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # so deferred triggers run before the check
         locked = []
-        for schema, table, is_changed in connection.execute(_LOCKED_TABLES):
+        for schema, table, is_altered, is_changed in connection.execute(_LOCKED_TABLES):
             if table in self._tables and schema_beside(schema, self._name) == self._beside:
                 locked.append((table, is_changed))
-            elif is_changed and schema != self._beside and not schema.startswith("pg_"):
+            elif (is_changed or is_altered) and schema != self._beside and not schema.startswith("pg_"):
                 self._warn(_OUTSIDE.format(repr(f"{schema}.{table}").replace("%", "%%")))
         if changed := [table for table, is_changed in locked if is_changed]:
             self._refusal = _IN_USE.format(changed[0])

@@ -31,7 +31,7 @@ from sqlalchemy.orm import Session
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
-from calliope.domain.projections.sql.batch.sources import Sources, tables_read_on
+from calliope.domain.projections.sql.batch.sources import Sources, watch_tables
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.batch.tally import count_batch, new_tally, warn_of_mixed_file
 from calliope.domain.projections.sql.claims import Claim, Exchange
@@ -51,6 +51,7 @@ from calliope.domain.projections.sql.offsets import (
     identify,
     keep_entry,
     keep_offset,
+    other_entries,
     place_on_server,
 )
 from calliope.domain.projections.sql.one_connection import connection_in_turn
@@ -128,7 +129,7 @@ class SqlView:
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._routines, self._connections = Routines(), ViewConnections(database, readers)
-        self._entries, self._sources = defaultdict[str, SharedReads[Entry]](SharedReads), Sources()
+        self._entries, self._sources = defaultdict[str, SharedReads[Entry]](SharedReads), Sources(self._all_entries)
         sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
         self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
@@ -178,9 +179,11 @@ class SqlView:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
                 Or a view in Django's test database in memory has changed meanwhile.
         """
+        read = set(self._tables)
         async with self._connections.turn("block"), one_moment(self._connections.reading(), self._tables) as connection:
-            await self._sources.note(connection, self._tables)
+            watch_tables(connection, read)
             yield connection
+        await self._sources.note(read)
 
     @overload
     async def fetch(self, query: str, /, **values: Any) -> Sequence[Row[Any]]: ...
@@ -205,10 +208,13 @@ class SqlView:
                 self._connections.turn("query"),
                 self._connections.querying(is_select=next(is_select, False)) as connection,
             ):
-                await self._sources.note(connection, self._tables)
+                watch_tables(connection, read)
                 return (await connection.execute(executable, values)).fetchall()
 
-        return await until_planned_anew(fetched)
+        read = set(self._tables)
+        rows = await until_planned_anew(fetched)
+        await self._sources.note(read)
+        return rows
 
     async def get(self, kind: type[T], key: Any, /) -> T | None:
         """Return the object of a mapped class with a primary key, as `fetch` would; None if there is none."""
@@ -303,7 +309,8 @@ class SqlView:
                 batch = Transaction(rows, offset)
                 batch.after_handler, batch.has_ended = rows._after_handler, guard.has_ended  # noqa: SLF001 - not for handlers
                 batch.saved, batch.is_replaced = entry.lineage, is_replaced
-                task, read = asyncio.current_task(), tables_read_on(connection)
+                task = asyncio.current_task()
+                watch_tables(connection, read := set[str]())
                 _in_batch[task] = self._mapped_tables
                 try:
                     with holding_connection():
@@ -313,14 +320,13 @@ class SqlView:
                     _in_batch.pop(task, None)
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
-                await self._sources.note(connection, read, own=self._tables)
                 if not self._is_beside and (tally := await count_batch(connection, name, guard.entry.tally)):
-                    lineage = entry.lineage if batch.lineage is None else batch.lineage
-                    await keep_entry(
-                        connection, name, replace(guard.entry, position=batch.reached, lineage=lineage, tally=tally)
-                    )
+                    saved = entry.lineage if batch.lineage is None else batch.lineage
+                    counted = replace(guard.entry, position=batch.reached, lineage=saved, tally=tally)
+                    await keep_entry(connection, name, counted)
                 else:
                     await keep_offset(connection, name, batch.reached, batch.lineage)
+        await self._sources.note(read, own=self._tables)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":
@@ -428,12 +434,19 @@ class SqlView:
             with reading_session(connection) as session:
                 return query(session)
 
-        async def read(connection: AsyncConnection) -> T:
-            await self._sources.note(connection, self._tables)
-            return await connection.run_sync(run)
+        def load(connection: AsyncConnection) -> Awaitable[T]:
+            watch_tables(connection, read)
+            return connection.run_sync(run)
 
+        read = set(self._tables)
         async with self._connections.turn("query"):
-            return await until_planned_anew(lambda: read_at_one_moment(self._connections.reading(), read))
+            loaded = await until_planned_anew(lambda: read_at_one_moment(self._connections.reading(), load))
+        await self._sources.note(read)
+        return loaded
+
+    async def _all_entries(self) -> dict[str, Entry]:
+        async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
+            return await other_entries(connection, "")
 
     async def _entry(self, name: str) -> Entry:
         async def read() -> Entry:
@@ -454,7 +467,7 @@ class SqlView:
             )
         async with engine_beside(engine, name, self._definitions) as (beside, schema):
             view = SqlView(beside, *self._given)
-            view._is_beside = True
+            view._is_beside, view._sources = True, self._sources
             async with view:
                 view.schema_beside = schema
                 async with transaction(engine) as connection:

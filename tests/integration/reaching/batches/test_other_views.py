@@ -4,6 +4,7 @@ import pytest
 from sqlalchemy import column, insert, select, table
 
 from calliope.domain import InMemory, Projection, SqlView
+from calliope.domain.projections.sql.batch.sources import tables_read_by
 from tests.unit.personal.people import ADA, Moved, Registered, opened
 
 pytestmark = pytest.mark.anyio
@@ -45,25 +46,21 @@ async def people(journal, database):
         yield people
 
 
-async def parcels(journal, database, handler, **options):
+async def parcels(journal, database, handler, step=Projection.catch_up, **options):
     async with SqlView(database, PARCEL) as view:
         projection = Projection("parcels", journal, view, **options)
         projection.on(Moved)(handler)
         if options.get("keeps_personal_data"):
             projection.on_forgotten(lambda person, rows: rows.write("DELETE FROM parcel"))
-        await projection.catch_up()
+        await step(projection)
 
 
 @pytest.mark.parametrize(
     ("statement", "warnings"),
     [
         ("INSERT INTO parcel SELECT email FROM person", 1),
-        ('INSERT INTO parcel SELECT email from country c JOIN\n"person" ON true', 1),
-        ("INSERT INTO parcel SELECT email FROM country AS c, PERSON p", 1),
-        ("INSERT INTO parcel VALUES ((SELECT max(email) FROM person))", 1),
         (insert(table("parcel", column("label"))).from_select(["label"], select(table("person", column("id")))), 1),
         ("INSERT INTO parcel SELECT code AS person FROM country", 0),
-        ("INSERT INTO parcel SELECT person FROM (SELECT 1, code person FROM country) c ORDER BY 1, person", 0),
     ],
 )
 async def test_a_statement_that_reads_its_table_warns_once(journal, database, people, statement, warnings, caplog):
@@ -96,3 +93,40 @@ async def test_any_target_warns_if_its_handler_queries_the_view(journal, people,
 
     await projection.catch_up()
     assert (len(projection.target.view), caplog.text.count(WARNING)) == (2, 1)
+
+
+@pytest.mark.parametrize(
+    ("sql", "tables"),
+    [
+        ('SELECT a, b from x c JOIN\n"y" ON true', 'x "y"'),
+        ("SELECT (SELECT max(a) FROM S.X), b FROM y AS c, z p WHERE f(a, b) ORDER BY 1, d", "s.x y z"),
+        ("SELECT 1 FROM x JOIN y ON f(a, b) = (c), z", "x y z"),
+        ("SELECT 1 FROM (SELECT a, b FROM x) c, (y JOIN z USING (a, b))", "x y z"),
+        ("DELETE FROM ONLY x USING /* from a */ y, -- from b\n z; UPDATE a SET b = 1, c = 2", "x y z"),
+        ("UPDATE a SET b = 'from c', d = e IS DISTINCT FROM f FROM x RETURNING g, h", "x"),
+        ("SELECT 1)) FROM x", "x"),
+    ],
+)
+def test_the_tables_of_a_statement(sql, tables):
+    assert tables_read_by(sql) == set(tables.split())
+
+
+async def test_a_rebuild_warns_too(journal, database, people, caplog):
+    async def moved(record, rows):
+        await (people if people.path else rows).fetch("SELECT email FROM person")  # SQLite rebuilds in another file
+
+    await parcels(journal, database, moved, Projection.rebuild if people.can_rebuild else Projection.catch_up)
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_view_that_starts_after_the_first_read_counts_through_any_other_view(journal, database, caplog):
+    async with SqlView(database, PERSON) as people, SqlView(database) as reader:
+        labels, source = Projection("labels", journal, InMemory(list)), Projection("people", journal, people)
+        labels.on(Moved)(lambda record, view: reader.fetch("SELECT email FROM person"))
+        source.on(Registered)(lambda record, rows: None)
+        await labels.catch_up()
+        await source.catch_up()
+        assert not caplog.text
+        await journal.event_stream("moves", Moved).persist(Moved("ada", "FR"))
+        await labels.catch_up()
+    assert caplog.text.count(WARNING) == 1

@@ -1,64 +1,83 @@
 """`Sources`: notices that a handler reads the tables of a view with personal data.
 
 Each view is erased at its own time, so a copy from another view can outlast an erasure. A statement counts by the names
-after its `FROM`, `JOIN` and `USING`.
+in its `FROM` clauses.
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from functools import lru_cache
 from time import monotonic
 
 from sqlalchemy import event
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.definitions import NAME
-from calliope.domain.projections.sql.offsets import OFFSETS, other_entries
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry
 from calliope.personal.lookups import IN_VIEWS
 
 KNOWN_SECONDS = 15.0
-"""For how long the list of the views with personal data is used again."""
+"""For how long the owner of a table is not looked up again."""
 
-_TABLE = rf"(?:{NAME}\.)?({NAME})(?:\s+(?:AS\s+)?{NAME})?"
-_LISTS = re.compile(rf"(?i)\b(?:FROM|JOIN|USING)\b[\s(]*(?=(?P<list>{_TABLE}(?:\s*,\s*{_TABLE})*))").finditer
-_NAMES = re.compile(rf"(?i){_TABLE}").findall
+_WORDS = re.compile(r"""(?s)--[^\n]*|/\*.*?\*/|'[^']*'|((?:(?:"[^"]*"|`[^`]*`|[\w$]+)\.?)+|[(),;])""").findall
+_AFTER_TABLES = frozenset(["select", "values", "where", "group", "order", "window", "limit", "set", "returning", ";"])
 
 
 class Sources:
-    """The views in one database. Only a view that reports its erasures has an id."""
+    """The views in one database. Only a view that reports its erasures has an id, and it gets that before its tables.
 
-    def __init__(self) -> None:
-        self._owners: dict[str, str] = {}
+    Args:
+        entries: reads the entries of all projections, on a connection of its own.
+    """
+
+    def __init__(self, entries: Callable[[], Awaitable[dict[str, Entry]]]) -> None:
+        self._entries = entries
+        self._owners: dict[str, str | None] = {}  # None: that view has no personal data
         self._known_until = 0.0
 
-    async def note(self, connection: AsyncConnection, tables: Collection[str], *, own: Collection[str] = ()) -> None:
+    async def note(self, tables: Collection[str], *, own: Collection[str] = ()) -> None:
         """Tell the running handler's projection whose tables these are, if it watches that. `own` ones do not count."""
         if not IN_VIEWS.are_watched or not (read := _bare(tables) - _bare([*own, OFFSETS.name])):
             return
-        if monotonic() > self._known_until:
-            entries = (await other_entries(connection, "")).items()
-            self._owners = {table: name for name, each in entries if each.view_id for table in _bare(each.owned or ())}
+        if monotonic() > self._known_until or not read <= self._owners.keys():
+            self._owners = {
+                table: name if entry.view_id else None
+                for name, entry in (await self._entries()).items()
+                for table in _bare(entry.owned or ())
+            }
             self._known_until = monotonic() + KNOWN_SECONDS
-        for table in sorted(read & self._owners.keys()):
-            IN_VIEWS.note(self._owners[table])
+        for owner in filter(None, map(self._owners.get, sorted(read))):
+            IN_VIEWS.note(owner)
 
 
-def tables_read_on(connection: AsyncConnection) -> set[str]:
-    """Return a set that gets the tables which a connection reads from now on, if a projection watches that."""
-    tables = set[str]()
+def watch_tables(connection: AsyncConnection, read: set[str]) -> None:
+    """Add to a set the tables that a connection reads from now on, if a projection watches that."""
     if IN_VIEWS.are_watched:
         event.listen(
             connection.sync_connection,
             "before_cursor_execute",
-            lambda _connection, _cursor, statement, *_: tables.update(_read_by(statement)),
+            lambda _connection, _cursor, statement, *_: read.update(tables_read_by(statement)),
         )
-    return tables
 
 
 @lru_cache(256)
-def _read_by(statement: str) -> list[str]:
-    return [name for found in _LISTS(statement) for name in _NAMES(found["list"])]
+def tables_read_by(statement: str) -> frozenset[str]:
+    """Return the names in the `FROM` clauses of SQL."""
+    names, before, is_in_clause = set[str](), "", [False]  # one for each open parenthesis
+    for word in filter(None, _WORDS(statement.lower())):
+        is_table = is_in_clause[-1] and before in ("from", "join", "using", "only", ",", "(")
+        if word == "(":
+            is_in_clause.append(is_table and before != "using")  # a join lists columns there
+        elif word == ")":
+            is_in_clause = is_in_clause[:-1] or [False]
+        elif word in _AFTER_TABLES:
+            is_in_clause[-1] = False
+        elif word in ("from", "join", "using") and before != "distinct":
+            is_in_clause[-1] = True
+        elif is_table and word != "only":
+            names.add(word)
+        before = word
+    return frozenset(names)
 
 
 def _bare(tables: Collection[str]) -> set[str]:
-    return {table.rpartition(".")[2].strip("\"`[]'").lower() for table in tables}
+    return {table.rpartition(".")[2].strip('"`').lower() for table in tables}

@@ -5,7 +5,7 @@ A message is the CRC-32 of its body (four bytes, little-endian), followed by the
     form            1; other formats, such as another replica's log entry, will have other numbers
     stream id       the stream of the events; the subject contains it too
     writing         twelve bytes chosen by the writer, which uses them to find out whether a message was stored;
-                    then "n" if the message has event ids, and a note of each was written (see `claims.py`)
+                    then "n" if each of its event ids has a note (see `claims.py`), or "c" if some are those of copies
     first           the sequence number of the first event
     types           the name and schema version of each stored type in the message
     rows            each is a request, or a part of one: number of events; the index of their type, or an index for each
@@ -40,7 +40,7 @@ CHECKSUM_BYTES = 4
 
 WRITING_BYTES = 12
 
-_NOTED = b"n"
+_NOTED, _COPIED = b"n", b"c"
 
 MessageRow = tuple[int, int | list[int], int, bytes, bytes, bool]
 
@@ -69,9 +69,9 @@ class Body(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.first + self.event_count - 1
 
     @property
-    def is_noted(self) -> bool:
-        """Whether the writer says that each event id has a note. Those of earlier releases never do."""
-        return self.writing[WRITING_BYTES:] == _NOTED
+    def is_noted(self) -> bool | None:
+        """Whether each event id has a note; None if there are none, or an earlier release has written the message."""
+        return {_NOTED: True, _COPIED: False}.get(self.writing[WRITING_BYTES:])
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -148,7 +148,7 @@ class Composition:
     def messages(self) -> list[bytes]:
         """Return the encoded messages."""
         types = [(stored_type.name, stored_type.schema_version) for stored_type in self._types]
-        encoded, first, writing = [], self._first, self.writing + _NOTED if self._is_noted() else self.writing
+        encoded, first, writing = [], self._first, self.writing + self._sign_of_ids()
         for rows in self._messages:
             body = Body(FORM, self._stream_id, writing, first, types, rows)
             encoded.append(encoded_message(body))
@@ -176,11 +176,14 @@ class Composition:
             before += count
         return stored
 
-    def _is_noted(self) -> bool:
-        """Return whether there are event ids, and only those of requests. Copies of events have others."""
-        if not (noted := {request.event_id for request in self.requests if request.event_id is not None}):
-            return False
-        return {event.attributes.event_id for each in self.requests for event in each.events} <= {*noted, None}
+    def _sign_of_ids(self) -> bytes:
+        """Only the id of a request gets a note. Without requests, the events are those of `add_stored`."""
+        if not any(row[3] for rows in self._messages for row in rows):
+            return b""
+        ids = {event.attributes.event_id for each in self.requests for event in each.events} - {None}
+        if not self.requests or not ids <= {each.event_id for each in self.requests}:
+            return _COPIED
+        return _NOTED if ids else b""
 
     def _has_room(self, event_count: int, byte_count: int) -> bool:
         return (

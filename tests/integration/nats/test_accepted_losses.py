@@ -421,10 +421,12 @@ async def test_notes_that_go_back_to_before_the_first_mark_are_reported(running,
         assert caplog.text.count("stored again") == 1
 
 
-async def test_an_archive_that_is_being_filled_has_lost_no_notes(url, tmp_path, monkeypatch, caplog):
+@pytest.mark.parametrize("seconds", [-3_600, 3_600], ids=["old events", "fresh events"])
+async def test_an_archive_that_is_being_filled_has_lost_no_notes(url, tmp_path, monkeypatch, seconds, caplog):
+    monkeypatch.setattr("calliope.stores.nats.replica.unnoted.FRESH_SECONDS", seconds)
     monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
     for item in ("tea", "jam"):  # before the first mark, and after it
-        async with Journal.open(tmp_path / "shop.db", archive=url, clock=count(1).__next__) as journal:
+        async with Journal.open(tmp_path / "shop.db", archive=url) as journal:
             await buy(journal, item)
             assert (await journal.archive(prefix="order", whole_streams=True)).events == 1
             async with Journal.open(url, read_only=True):

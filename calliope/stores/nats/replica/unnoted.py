@@ -12,7 +12,7 @@ from functools import partial
 from calliope.errors import CorruptRecordError
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import NatsLog, Raw
-from calliope.stores.nats.message import MessageRows
+from calliope.stores.nats.message import Message, MessageRows
 from calliope.stores.nats.replica.commit import part_of
 from calliope.stores.nats.replica.notes import NatsNotes, together
 from calliope.stores.nats.subjects import NatsSubjects
@@ -50,10 +50,9 @@ class UnnotedEvents:
         async with aclosing(self.events.between(self.subjects.events, first, last)) as messages:
             async for raw in messages:
                 for record in self.rows.records(message := raw.checked()):
-                    event_id = record.attributes.event_id
                     if record.kind == "replicated":
                         streams.append(record.stream_id)
-                    elif event_id is not None and (message.body.is_noted or not _is_copy(record, raw)):
+                    elif (event_id := record.attributes.event_id) is not None and not _is_copy(record, raw, message):
                         ids.append((raw.sequence, self.subjects.of_event_id(record.stream_id, event_id)))
                 if (size := size + len(raw.data)) > CHECKED_BYTES and not is_complete:
                     break
@@ -71,7 +70,8 @@ class UnnotedEvents:
         return raw is None or part_of(raw.sequence, raw.data).commit < newest
 
 
-def _is_copy(record: StoredRecord, raw: Raw) -> bool:
+def _is_copy(record: StoredRecord, raw: Raw, message: Message) -> bool:
     """Archives, imports and copies keep the time and the derived id of an event, and write no note of that id."""
-    age = datetime.fromisoformat(raw.time).timestamp() - record.timestamp / 1e6
-    return age > FRESH_SECONDS and is_minted(record.attributes.event_id or "")
+    if (is_noted := message.body.is_noted) is None:  # an earlier release does not say it
+        is_noted = datetime.fromisoformat(raw.time).timestamp() - record.timestamp / 1e6 <= FRESH_SECONDS
+    return not is_noted and is_minted(record.attributes.event_id or "")

@@ -110,16 +110,16 @@ def test_positions_and_sequence_numbers_belong_together():
         assert position_of(sequence, MESSAGE_EVENTS_MAX - 1) + 1 == position_of(sequence + 1)
 
 
-def test_only_a_message_whose_ids_are_all_those_of_requests_says_that_they_are_noted():
+def test_a_message_with_ids_says_whether_all_of_them_are_those_of_requests():
     named, plain = append_of("a", b"\x01", b"\x02", event_id="id"), append_of("a", b"\x01")
     copy = NewEvent(StoredType("x", 1), b"\x01", Attributes("0123456789abcdef-7"))
     for requests, is_noted in (
         ([named, plain], True),
-        ([plain], False),
+        ([plain], None),
         ([named, AppendRequest("a", "plain", [copy], TIMESTAMP)], False),
         ([AppendRequest("a", "plain", [named.events[0], copy], TIMESTAMP, event_id="id")], False),
     ):
-        assert Message(1, composed(*requests).messages()[0]).body.is_noted == is_noted
+        assert Message(1, composed(*requests).messages()[0]).body.is_noted is is_noted
 
 
 def test_the_stored_sample_of_a_noted_message_is_read():

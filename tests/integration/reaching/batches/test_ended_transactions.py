@@ -51,6 +51,18 @@ async def test_a_commit_in_sql_is_no_rollback(journal, view, caplog):
     assert (await numbers(view), caplog.text.count("has committed")) == ([1, 2], 1)
 
 
+async def test_a_commit_in_sql_is_logged_although_its_handler_fails(journal, view, caplog):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+        await rows.execute("COMMIT")
+        raise ValueError("no such order")
+
+    await order(journal, [1])
+    with pytest.raises(ProjectionParkedError, match="no such order"):
+        await sales(journal, view, add).catch_up()
+    assert caplog.text.count("has committed") == 1
+
+
 async def test_a_rollback_by_a_handler_takes_back_only_its_own_event(journal, view, caplog):
     async def add(record, rows):
         await rows.execute(INSERT, n=record.data.number)

@@ -26,6 +26,11 @@ class Lookups:
         """Whether `note` would tell anyone."""
         return bool(self._watchers.get())
 
+    @property
+    def block(self) -> object:
+        """Something whose identity tells the current block of `watching` from others."""
+        return self._watchers.get()
+
     def note(self, source: str = "") -> None:
         """Say that the current task reads personal data."""
         for watcher in self._watchers.get() or ():

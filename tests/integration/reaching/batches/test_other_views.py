@@ -130,3 +130,16 @@ async def test_a_view_that_starts_after_the_first_read_counts_through_any_other_
         await journal.event_stream("moves", Moved).persist(Moved("ada", "FR"))
         await labels.catch_up()
     assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_view_counts_as_soon_as_a_new_version_has_personal_data(journal, database, caplog):
+    async with SqlView(database, PERSON) as people:
+        labels = Projection("labels", journal, InMemory(list))
+        labels.on(Moved)(lambda record, view: people.fetch("SELECT email FROM person"))
+        for warnings, kind in enumerate((Moved, Registered)):
+            source = Projection("people", journal, people)
+            source.on(kind)(lambda record, rows: None)
+            await source.catch_up()
+            await journal.event_stream("moves", Moved).persist(Moved("ada", "FR"))
+            await labels.catch_up()
+            assert caplog.text.count(WARNING) == warnings

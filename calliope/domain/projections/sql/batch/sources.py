@@ -7,16 +7,12 @@ in its `FROM` clauses.
 import re
 from collections.abc import Awaitable, Callable, Collection
 from functools import lru_cache
-from time import monotonic
 
 from sqlalchemy import event
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry
 from calliope.personal.lookups import IN_VIEWS
-
-KNOWN_SECONDS = 15.0
-"""For how long the owner of a table is not looked up again."""
 
 _WORDS = re.compile(r"""(?s)--[^\n]*|/\*.*?\*/|'[^']*'|((?:(?:"[^"]*"|`[^`]*`|[\w$]+)\.?)+|[(),;])""").findall
 _AFTER_TABLES = frozenset(["select", "values", "where", "group", "order", "window", "limit", "set", "returning", ";"])
@@ -32,19 +28,19 @@ class Sources:
     def __init__(self, entries: Callable[[], Awaitable[dict[str, Entry]]]) -> None:
         self._entries = entries
         self._owners: dict[str, str | None] = {}  # None: that view has no personal data
-        self._known_until = 0.0
+        self._known_in: object = None  # the batch in which they were read
 
     async def note(self, tables: Collection[str], *, own: Collection[str] = ()) -> None:
         """Tell the running handler's projection whose tables these are, if it watches that. `own` ones do not count."""
         if not IN_VIEWS.are_watched or not (read := _bare(tables) - _bare([*own, OFFSETS.name])):
             return
-        if monotonic() > self._known_until or not read <= self._owners.keys():
+        if self._known_in is not IN_VIEWS.block or not read <= self._owners.keys():
             self._owners = {
                 table: name if entry.view_id else None
                 for name, entry in (await self._entries()).items()
                 for table in _bare(entry.owned or ())
             }
-            self._known_until = monotonic() + KNOWN_SECONDS
+            self._known_in = IN_VIEWS.block
         for owner in filter(None, map(self._owners.get, sorted(read))):
             IN_VIEWS.note(owner)
 

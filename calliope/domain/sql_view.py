@@ -24,16 +24,17 @@ try:
     from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("views need SQLAlchemy: pip install 'calliope-streams[sql]'", name=error.name) from error
-from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.exc import DatabaseError, InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
 from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
+from calliope.domain.projections.lineage import OLDER_BUILD
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
 from calliope.domain.projections.sql.batch.sources import Sources, watch_tables
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
-from calliope.domain.projections.sql.batch.tally import count_batch, new_tally, warn_of_mixed_file
+from calliope.domain.projections.sql.batch.tally import MIX_REMEDY, Tally, warn_of_mixed_file
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
 from calliope.domain.projections.sql.definitions import Defined, Definition, define, shape_of, table_names, table_places
@@ -136,11 +137,11 @@ class SqlView:
         self._unlogged: Sequence[str] = ()
         self.can_rebuild = sqlite is not None or on_postgres
         self._tables, self._shape = table_names(self._definitions, keeps_case=on_postgres), shape_of(self._definitions)
-        self._defined, self._is_beside = Defined(is_complete=False), False
+        self._defined, self._is_beside, self._tally = Defined(is_complete=False), False, Tally()
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
-        self.path = self._connections.open(self._mapped_tables)
+        self.path, self._tally = self._connections.open(self._mapped_tables), Tally()
         try:
             if not self._is_beside:
                 warn_of_listeners(self._definitions, self._connections.writing().dialect.name)
@@ -151,10 +152,12 @@ class SqlView:
                 self._defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
                 if connection.dialect.name == "sqlite" and not self._is_beside:
                     await warn_of_ignored_actions(connection, self._tables)
-                    await warn_of_mixed_file(connection)
+                    await warn_of_mixed_file(connection, self._tables)
             if self.path is not None:
                 self._connections.watch_file(self.path)
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, DatabaseError) and "malformed" in str(error.orig):
+                error.add_detail(MIX_REMEDY)
             await self._dispose()
             raise
         return self
@@ -320,12 +323,8 @@ class SqlView:
                     _in_batch.pop(task, None)
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
-                if not self._is_beside and (tally := await count_batch(connection, name, guard.entry.tally)):
-                    saved = entry.lineage if batch.lineage is None else batch.lineage
-                    counted = replace(guard.entry, position=batch.reached, lineage=saved, tally=tally)
-                    await keep_entry(connection, name, counted)
-                else:
-                    await keep_offset(connection, name, batch.reached, batch.lineage)
+                await self._keep(connection, name, guard.entry, batch)
+        await self._tally.after_commit()
         await self._sources.note(read, own=self._tables)
 
     @asynccontextmanager
@@ -376,13 +375,16 @@ class SqlView:
             async with rebuilt._connections.querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
-            return await claim.switch(connection, old, replace(new, tally=await new_tally(connection, name)))
+            tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
+            return await claim.switch(connection, old, replace(new, tally=tally))
 
         if rebuilt.schema_beside is not None:
             return await switch_schema(engine, name, rebuilt.schema_beside, prepare, rebuilt._unlogged)  # noqa: SLF001
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
-        return await switch_tables(self.path, rebuilt.path, prepare)
+        has_switched = await switch_tables(self.path, rebuilt.path, prepare)
+        await self._tally.after_commit()
+        return has_switched
 
     async def erase_deleted(self) -> None:
         """Erase deleted rows: write a SQLite file again, or vacuum the tables in PostgreSQL. Do nothing elsewhere.
@@ -414,6 +416,17 @@ class SqlView:
         async with transaction(engine) as connection, self._guard(connection, name, Entry()) as guard:
             await guard.lock()
             yield connection
+
+    async def _keep(self, connection: AsyncConnection, name: str, old: Entry, batch: Transaction[Any]) -> None:
+        """Save the offset of a batch. A view of an earlier release gets its build with its first event."""
+        tally = "" if self._is_beside else await self._tally.count(connection, name, old.tally)
+        build = old.build or (OLDER_BUILD if batch.reached > old.position else "")
+        if tally or build != old.build:
+            lineage = old.lineage if batch.lineage is None else batch.lineage
+            new = replace(old, position=batch.reached, lineage=lineage, build=build, tally=tally)
+            await keep_entry(connection, name, new)
+        else:
+            await keep_offset(connection, name, batch.reached, batch.lineage)
 
     def _guard(self, connection: AsyncConnection, name: str, entry: Entry) -> BatchGuard:
         if is_postgres(connection):

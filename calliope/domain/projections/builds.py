@@ -33,6 +33,11 @@ _OLD_BUILD = (
     " earlier handlers. Call rebuild() again"
 )
 
+_OF_EARLIER_RELEASE = (
+    "projection %r continues a view of 0.3.0 or earlier. Those releases did not notice every restore. If the journal or"
+    " the view was ever restored, or has lost writes in a failover, rebuild the view. Its next event ends this warning"
+)
+
 _NO_BUILD = (
     "projection %r is rebuilt, but its target keeps no sign of that. If you restore an earlier backup of its view, call"
     " rebuild() again. If the target has `lineage`, raise the projection's version instead, which does that for you"
@@ -49,7 +54,7 @@ class Builds:
         self._target = target if isinstance(target, Claimable) else None
         self._is_in_memory = isinstance(target, InMemory)
         self._newest = ""
-        self._has_warned = False
+        self._has_warned = self._was_older = False
 
     async def check(self, *, is_claimed: bool = True) -> None:
         """Log a warning if the view has a replaced build, once for each time that this happens.
@@ -68,6 +73,14 @@ class Builds:
         elif build == await target.build(self._name) and newest == self._newest and not self._has_warned:
             self._has_warned = True
             _logger.warning(_OLD_BUILD, self._name)
+
+    async def warn_if_older(self) -> None:
+        """Log once that the view has events and no build. Call this before its next batch gives it one."""
+        if (target := self._target) is not None:
+            is_older = not await target.build(self._name) and await target.offset(self._name) > 0
+            if is_older and not self._was_older:
+                _logger.warning(_OF_EARLIER_RELEASE, self._name)
+            self._was_older = is_older
 
     async def watch(self) -> None:
         """Check until cancelled."""

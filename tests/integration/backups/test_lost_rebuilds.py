@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal, StorageError
 from calliope.domain import InMemory, Projection
@@ -236,13 +237,14 @@ async def as_of_0_3_0(view):
         await connection.exec_driver_sql("UPDATE calliope_projection SET shapes = substr(shapes, 1, 12)")
 
 
-async def test_a_view_of_an_earlier_release_warns_at_its_first_run_and_after_each_restore(journal, view, caplog):
+async def test_a_view_of_an_earlier_release_warns_until_its_next_event_and_again_after_a_restore(journal, view, caplog):
     await items(journal, view, str.lower).catch_up()
     await as_of_0_3_0(view)
     restore = await backed_up(view)
     for count in (1, 2):
-        await items(journal, view).catch_up()
-        await items(journal, view).catch_up()
+        await buy(journal, f"item-{count}")
+        for _ in range(2):
+            await items(journal, view).catch_up()
         assert (caplog.text.count(EARLIER), len(caplog.records)) == (count, count)
         await restore()
     await items(journal, view).rebuild()
@@ -258,3 +260,14 @@ async def test_a_view_of_an_earlier_release_does_not_warn_if_it_is_rebuilt_anywa
     for _ in range(2):
         await items(journal, view, version=2).catch_up()
     assert (await names(view), EARLIER in caplog.text) == (["TEA"], False)
+
+
+async def test_a_view_of_an_earlier_release_that_is_up_to_date_needs_no_write(journal, tmp_path, caplog):
+    async with SqlView(tmp_path / "view.db", TABLE) as view:
+        await items(journal, view).catch_up()
+        await as_of_0_3_0(view)
+    engine = create_async_engine(f"sqlite+aiosqlite:///file:{tmp_path}/view.db?mode=ro&uri=true")
+    async with SqlView(engine, TABLE) as view:
+        await items(journal, view).catch_up()
+    await engine.dispose()
+    assert caplog.text.count(EARLIER) == 1

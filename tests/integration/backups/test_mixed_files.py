@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
+from sqlalchemy.exc import DatabaseError
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal
@@ -107,7 +108,7 @@ async def test_a_backup_from_just_before_a_restart_of_the_log_is_noticed(shop, l
             with closing(sqlite3.connect(shop.path, isolation_level=None)) as reader:
                 reader.execute("BEGIN").execute("SELECT * FROM items_jam").fetchall()
                 shop.sql("PRAGMA wal_checkpoint(PASSIVE)") if late_checkpoints else None
-                await shop.sell(projection, "jam")
+                await shop.sell(projection, "jam", "jam")
         shop.keep_log()
     shop.restore()
     await shop.run()
@@ -117,7 +118,7 @@ async def test_a_backup_from_just_before_a_restart_of_the_log_is_noticed(shop, l
 async def test_a_backup_that_is_newer_than_the_log_is_noticed(shop, caplog):
     await shop.run("tea")
     async with shop.opened() as projection:
-        await shop.sell(projection, "jam")
+        await shop.sell(projection, "jam", "jam")
         shop.keep_log()
     await shop.run("tea")
     shop.back_up()
@@ -133,7 +134,7 @@ async def test_a_log_of_another_projection_is_noticed(shop, caplog):
     shop.back_up()
     await shop.run("tea")
     async with shop.opened("others") as other:
-        await other.catch_up()
+        await shop.sell(other, "jam", "jam")
         shop.keep_log()
     shop.restore()
     await shop.run()
@@ -148,7 +149,7 @@ async def test_a_backup_from_before_a_rebuild_is_noticed_and_a_rebuild_ends_the_
     async with shop.opened() as projection:
         await projection.rebuild()
     async with shop.opened() as projection:
-        await shop.sell(projection, "jam")
+        await shop.sell(projection, "jam", "jam")
         shop.keep_log()
     shop.restore()
     async with shop.opened() as projection:
@@ -156,6 +157,71 @@ async def test_a_backup_from_before_a_rebuild_is_noticed_and_a_rebuild_ends_the_
         await projection.rebuild()
     await shop.run("jam")
     assert (shop.sql("SELECT * FROM items_tea"), caplog.text.count(WARNING)) == ([(2,)], 1)
+
+
+async def test_a_newer_backup_beside_the_log_of_an_earlier_restore_is_noticed(shop, caplog):
+    await shop.run("tea")
+    shop.back_up("monday.db")
+    await shop.run("tea", "tea")
+    shop.back_up()
+    shop.restore("monday.db", with_log=False)
+    async with shop.opened() as projection:
+        await shop.sell(projection, "jam", "jam")
+        shop.keep_log()
+    shop.restore()
+    await shop.run()
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_backup_from_before_the_tally_is_noticed(shop, caplog):
+    async def run_without_tally():
+        await shop.run("tea")
+        shop.sql("UPDATE calliope_projection SET shapes = substr(shapes, 1, instr(shapes, '#') - 2)")
+        shop.sql("DROP TABLE calliope_tally")
+
+    await run_without_tally()
+    shop.back_up()
+    await run_without_tally()
+    async with shop.opened() as projection:
+        await shop.sell(projection, "jam", "jam")
+        shop.keep_log()
+    assert not caplog.text
+    shop.restore()
+    await shop.run()
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_larger_pages_hide_no_mix(shop, caplog):
+    await shop.run("tea")
+    with closing(sqlite3.connect(shop.path)) as connection:
+        connection.executescript("PRAGMA journal_mode=DELETE; PRAGMA page_size=32768; VACUUM; PRAGMA journal_mode=WAL")
+    await shop.run("tea")
+    shop.back_up()
+    await shop.run("tea")
+    async with shop.opened() as projection:
+        await shop.sell(projection, "jam", "jam")
+        shop.keep_log()
+    shop.restore()
+    await shop.run()
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_the_error_of_a_damaged_file_names_the_remedy(shop):
+    await shop.run("tea")
+    ((page,),) = shop.sql("SELECT rootpage FROM sqlite_master WHERE name = 'calliope_tally'")
+    with shop.path.open("r+b") as file:
+        file.seek((page - 1) * 4096)
+        file.write(bytes(4096))
+    with pytest.raises(DatabaseError, match="copy the backup again"):
+        await shop.run()
+
+
+async def test_a_retired_projection_causes_no_warning(shop, caplog):
+    await shop.run("tea")
+    shop.sql("DROP TABLE calliope_tally")
+    async with shop.opened("others") as other:
+        await other.catch_up()
+    assert not caplog.text
 
 
 @pytest.mark.parametrize("with_log", [False, True], ids=["a restore without the log", "a backup that fits the log"])

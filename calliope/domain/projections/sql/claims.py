@@ -33,10 +33,6 @@ _NO_TABLES = (
     "projection %r begins at its first event, and its SqlView defines no tables. So it can neither check that they are"
     " empty, nor rebuild them. Pass their definitions, with CREATE TABLE IF NOT EXISTS"
 )
-_OF_EARLIER_RELEASE = (
-    "projection %r continues a view of 0.3.0 or earlier, which did not notice every restore. If the journal or the"
-    " view was ever restored, or has lost writes in a failover, call rebuild(). This is logged once"
-)
 
 _logger = logging.getLogger(__name__)
 
@@ -78,11 +74,10 @@ class Claim:
 
     def is_recorded_in(self, entry: Entry) -> bool:
         """Return whether recording the claim would change nothing."""
-        is_known = self.shape in entry.shapes and entry.owned == self.tables and bool(entry.build)
-        return is_known or self.is_replaced_in(entry)
+        return self.is_replaced_in(entry) or (self.shape in entry.shapes and entry.owned == self.tables)
 
     async def record(self, connection: AsyncConnection, older_tables: Collection[str] | None) -> None:
-        """Record the claim. Warn if the view is of an earlier release, or is new and one of `older_tables` has rows.
+        """Record the claim. Warn if the projection is new, and one of `older_tables` has rows.
 
         Args:
             connection: a connection with an open transaction.
@@ -100,10 +95,7 @@ class Claim:
             if entry.owned is None and older_tables is not None:
                 await self._warn_of_rows(connection, older_tables)
         if not self.is_recorded_in(entry):
-            if entry.position and not entry.build:
-                _logger.warning(_OF_EARLIER_RELEASE, self.name)
-                entry = replace(entry, build=OLDER_BUILD)
-            entry = entry if entry.build else entry.with_new_build()
+            entry = entry if entry.position or entry.build else entry.with_new_build()
             shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
             await keep_entry(connection, self.name, replace(entry, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
 

@@ -3,33 +3,41 @@
 If a backup is copied over the file and the old write-ahead log stays, SQLite takes some pages from the log, usually
 also that of the offset, and all others from the backup. Nothing else shows that the rows between both are missing.
 
-So each batch is counted twice: in the projection's entry, and in one of six *slots*, each on a page of its own. After
-each checkpoint, which may restart the log, the batches turn to another slot. A mix then has the entry of the log and an
-outdated slot, also after SQLite has merged the two files.
+So each batch adds a random number to the projection's entry, and to one of six *slots*, each on a page of its own.
+After each checkpoint, which may restart the log, the batches turn to another slot. A mix then has the entry of the log
+and an outdated slot, also after SQLite has merged the two files.
 
 Readers can delay the restart through many checkpoints. So the slots form three pairs, and a log with the same salts
 stays with its pair. Invariant: the slot of the last batch before a restart is not in the log that follows.
+
+A worker empties the log after its first batch. The file then differs from all backups, also from those of an earlier
+release, and from those that continue the same earlier backup.
 
 The entry keeps `<sum of the slots>.<current slot>.<time of the file>.<salts of the log>`.
 """
 
 import logging
 import os
-from contextlib import suppress
+import sqlite3
+from collections.abc import Collection
+from contextlib import closing, suppress
+from pathlib import Path
 from secrets import randbits
+from typing import Any
 
+import anyio.to_thread
 from sqlalchemy import (
     BigInteger,
     Column,
     Integer,
     LargeBinary,
     MetaData,
+    Select,
     String,
     Table,
     bindparam,
     func,
     select,
-    update,
 )
 from sqlalchemy.dialects.sqlite import insert
 from sqlalchemy.exc import OperationalError
@@ -42,6 +50,14 @@ from calliope.stores.sqlite.files.write_ahead_log import salts_of
 
 SLOTS = 6
 
+READERS_SECONDS = 0.05
+"""How long a worker waits for other connections when it empties the log."""
+
+MIX_REMEDY = (
+    "If a backup was copied over this file beside an old -wal file, it is a mix of both: stop its programs, move it"
+    " away with its -wal and -shm files, and copy the backup again"
+)
+
 TALLY = Table(
     "calliope_tally",
     MetaData(),
@@ -51,67 +67,99 @@ TALLY = Table(
     Column("padding", LargeBinary, nullable=False),
 )
 
-_COUNT = (
-    update(TALLY)
-    .where(TALLY.c.name == bindparam("projection"), TALLY.c.slot == bindparam("current"))
-    .values(count=TALLY.c["count"] + 1)
-)
-_SUM = select(func.sum(TALLY.c["count"])).where(TALLY.c.name == OFFSETS.c.name).scalar_subquery()
+_COUNT = TALLY.c["count"]
+_OWN = TALLY.c.name == bindparam("projection")
+_ADD = TALLY.update().where(_OWN, TALLY.c.slot == bindparam("current")).values(count=_COUNT + bindparam("step"))
+_PAD = TALLY.update().where(_OWN, func.length(TALLY.c.padding) != func.length(bindparam("half", type_=LargeBinary)))
 
 _MIXED = (
-    "%s does not have the content that the offset of projection %r describes. If a backup was copied over this file"
-    " beside an old -wal file, it is a mix of both: stop its programs, move it away with its -wal and -shm files, and"
-    f" copy the backup again. If {OFFSETS.name} or {TALLY.name} was restored or dropped alone, call rebuild()"
+    f"%s does not have the content that the offset of projection %r describes. {MIX_REMEDY}. If {OFFSETS.name} or"
+    f" {TALLY.name} was restored or dropped alone, rebuild the view"
 )
 
 _logger = logging.getLogger(__name__)
 
 
-async def count_batch(connection: AsyncConnection, name: str, tally: str) -> str:
-    """Count a batch in the open transaction. Return the next tally for the entry; empty if there is no SQLite file."""
-    if not tally or (file := await file_of(connection)) is None:
-        return await new_tally(connection, name)
-    count, slot, written, salts = tally.split(".")
-    with suppress(OSError):  # the check after the commit names a lost file
-        if (now := str(os.stat(file.path).st_mtime_ns)) != written:
-            later = salts_of(file.path).hex()
-            slot, written, salts = str(int(slot) ^ 1 if later == salts else (int(slot) + 2) % SLOTS), now, later
+class Tally:
+    """Counts the batches of one open view."""
+
+    def __init__(self) -> None:
+        self._has_begun = False
+        self._to_empty: str | None = None
+
+    async def count(self, connection: AsyncConnection, name: str, tally: str, *, is_rebuilt: bool = False) -> str:
+        """Count a batch or a switch in the open transaction. Return the entry's next tally; empty without a file."""
+        if (file := await file_of(connection)) is None:
+            return ""
+        if not self._has_begun:
+            self._to_empty = file.path
+        if tally:
+            (count, slot, written, salts), step = tally.split("."), randbits(20) + 1
+            with suppress(OSError):  # the check after the commit names a lost file
+                if (now := str(os.stat(file.path).st_mtime_ns)) != written:
+                    later = salts_of(file.path).hex()
+                    slot, written, salts = str(int(slot) ^ 1 if later == salts else (int(slot) + 2) % SLOTS), now, later
+            try:
+                if (await connection.execute(_ADD, {"projection": name, "current": int(slot), "step": step})).rowcount:
+                    if not self._has_begun:  # the size of pages can change
+                        half = await _half_page(connection)
+                        await connection.execute(_PAD, {"projection": name, "half": half, "padding": half})
+                    total = await connection.scalar(_sum_of(name)) if is_rebuilt else int(count) + step
+                    return f"{total}.{slot}.{written}.{salts}"
+            except OperationalError as error:
+                _expect_no_table(error)
+        self._to_empty = file.path
+        return await _new_tally(connection, name)
+
+    async def after_commit(self) -> None:
+        """Empty the log if that is due."""
+        if (path := self._to_empty) is not None:
+            self._has_begun, self._to_empty = True, None
+            with anyio.CancelScope(shield=True):
+                await anyio.to_thread.run_sync(_empty_log, Path(path))
+
+
+async def warn_of_mixed_file(connection: AsyncConnection, tables: Collection[str]) -> None:
+    """Log a warning if the slots of the projection that has these tables disagree with its entry."""
+    if (file := await file_of(connection)) is None:
+        return
+    entries = (await other_entries(connection, "")).items()
+    mixed = {name for name, each in entries if each.tally and (set(each.owned or ()) & set(tables) or not tables)}
     try:
-        if (await connection.execute(_COUNT, {"projection": name, "current": int(slot)})).rowcount:
-            return f"{int(count) + 1}.{slot}.{written}.{salts}"
+        for name in sorted(mixed):  # one statement for both, because the engine may begin no transaction
+            both = select(OFFSETS.c.shapes, _sum_of(name).scalar_subquery())
+            for shapes, count in await connection.execute(both.where(OFFSETS.c.name == name)):
+                if marked_word(shapes, "#").startswith(f"{count}."):
+                    mixed.remove(name)
     except OperationalError as error:
         _expect_no_table(error)
-    return await new_tally(connection, name)
+    for name in sorted(mixed):
+        _logger.warning(_MIXED, file.path, name)
 
 
-async def new_tally(connection: AsyncConnection, name: str) -> str:
-    """Give the slots values that no backup has. Return the tally for the entry; empty if there is no SQLite file."""
-    if await file_of(connection) is None:
-        return ""
+async def _new_tally(connection: AsyncConnection, name: str) -> str:
     await connection.execute(CreateTable(TALLY, if_not_exists=True))
-    padding = bytes((await connection.exec_driver_sql("PRAGMA page_size")).scalar_one() // 2)
-    counts, new = [randbits(30) for _ in range(SLOTS)], insert(TALLY)
+    counts, padding, new = [randbits(30) for _ in range(SLOTS)], await _half_page(connection), insert(TALLY)
     await connection.execute(
-        new.on_conflict_do_update(["name", "slot"], set_={"count": new.excluded["count"]}),
+        new.on_conflict_do_update(["name", "slot"], set_={"count": new.excluded["count"], "padding": padding}),
         [{"name": name, "slot": slot, "count": count, "padding": padding} for slot, count in enumerate(counts)],
     )
     return f"{sum(counts)}.0.."
 
 
-async def warn_of_mixed_file(connection: AsyncConnection) -> None:
-    """Log a warning if the slots of a projection disagree with its entry."""
-    if (file := await file_of(connection)) is None:
-        return
-    if not (mixed := [name for name, entry in (await other_entries(connection, "")).items() if entry.tally]):
-        return
-    try:  # one statement, because the engine may begin no transaction
-        rows = await connection.execute(select(OFFSETS.c.name, OFFSETS.c.shapes, _SUM).order_by(OFFSETS.c.name))
-        tallies = [(name, marked_word(shapes, "#"), count) for name, shapes, count in rows]
-        mixed = [name for name, tally, count in tallies if tally and not tally.startswith(f"{count}.")]
-    except OperationalError as error:
-        _expect_no_table(error)
-    for name in mixed:
-        _logger.warning(_MIXED, file.path, name)
+def _sum_of(name: str) -> Select[Any]:
+    return select(func.sum(_COUNT)).where(TALLY.c.name == name)
+
+
+async def _half_page(connection: AsyncConnection) -> bytes:
+    return bytes((await connection.exec_driver_sql("PRAGMA page_size")).scalar_one() // 2)
+
+
+def _empty_log(path: Path) -> None:
+    """Try it once. A connection that is in the way usually belongs to a worker that has done this before."""
+    address = f"{path.as_uri()}?mode=rw"
+    with suppress(sqlite3.Error), closing(sqlite3.connect(address, timeout=READERS_SECONDS, uri=True)) as own:
+        own.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
 
 def _expect_no_table(error: OperationalError) -> None:

@@ -324,7 +324,7 @@ class SqlView:
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
                 await self._keep(connection, name, guard.entry, batch)
-        await self._tally.after_commit()
+        await self._tally.after_commit(self._connections.reading)
         await self._sources.note(read, own=self._tables)
 
     @asynccontextmanager
@@ -383,7 +383,7 @@ class SqlView:
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
         has_switched = await switch_tables(self.path, rebuilt.path, prepare)
-        await self._tally.after_commit()
+        await self._tally.after_commit(self._connections.reading)
         return has_switched
 
     async def erase_deleted(self) -> None:

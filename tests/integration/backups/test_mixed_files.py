@@ -266,3 +266,18 @@ async def test_the_stored_sample_is_read(shop, shapes, lost, caplog):
     for _ in range(2):
         await shop.run("tea")
     assert caplog.text.count(WARNING) == 2 * lost
+
+
+async def test_only_the_engine_of_the_view_touches_its_log(tmp_path):
+    """A connection with other locks would take itself for the last one, and delete the log."""
+    engine = create_async_engine(f"sqlite+aiosqlite:///file:{tmp_path}/view.db?vfs=unix-none&uri=true")
+    async with engine.connect() as connection:
+        for setting in ("locking_mode=EXCLUSIVE", "journal_mode=WAL", "busy_timeout=1234"):
+            await connection.exec_driver_sql(f"PRAGMA {setting}")
+    async with SqlView(engine, "CREATE TABLE IF NOT EXISTS t (n)") as view:
+        await view.claim("items")
+        async with view.transaction("items", 0) as batch:
+            batch.reached = 1
+        assert (tmp_path / "view.db-wal").stat().st_size == 0
+        assert await view.fetch("PRAGMA busy_timeout") == [(1234,)]
+    await engine.dispose()

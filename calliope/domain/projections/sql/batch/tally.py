@@ -18,17 +18,16 @@ The entry keeps `<sum of the slots>.<current slot>.<time of the file>.<salts of 
 
 import logging
 import os
-import sqlite3
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import closing, suppress
-from pathlib import Path
 from secrets import randbits
 from typing import Any
 
-import anyio.to_thread
+import anyio
 from sqlalchemy import (
     BigInteger,
     Column,
+    Connection,
     Integer,
     LargeBinary,
     MetaData,
@@ -41,16 +40,16 @@ from sqlalchemy import (
 )
 from sqlalchemy.dialects.sqlite import insert
 from sqlalchemy.exc import OperationalError
-from sqlalchemy.ext.asyncio import AsyncConnection
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.schema import CreateTable
 
-from calliope.domain.projections.sql.engine import file_of
+from calliope.domain.projections.sql.engine import file_of, transaction
 from calliope.domain.projections.sql.offsets import OFFSETS, marked_word, other_entries
 from calliope.stores.sqlite.files.write_ahead_log import salts_of
 
 SLOTS = 6
 
-READERS_SECONDS = 0.05
+READERS_MILLISECONDS = 50
 """How long a worker waits for other connections when it empties the log."""
 
 MIX_REMEDY = (
@@ -84,15 +83,13 @@ class Tally:
     """Counts the batches of one open view."""
 
     def __init__(self) -> None:
-        self._has_begun = False
-        self._to_empty: str | None = None
+        self._has_begun = self._must_empty_log = False
 
     async def count(self, connection: AsyncConnection, name: str, tally: str, *, is_rebuilt: bool = False) -> str:
         """Count a batch or a switch in the open transaction. Return the entry's next tally; empty without a file."""
         if (file := await file_of(connection)) is None:
             return ""
-        if not self._has_begun:
-            self._to_empty = file.path
+        self._must_empty_log = not self._has_begun
         if tally:
             (count, slot, written, salts), step = tally.split("."), randbits(20) + 1
             with suppress(OSError):  # the check after the commit names a lost file
@@ -108,15 +105,17 @@ class Tally:
                     return f"{total}.{slot}.{written}.{salts}"
             except OperationalError as error:
                 _expect_no_table(error)
-        self._to_empty = file.path
+        self._must_empty_log = True
         return await _new_tally(connection, name)
 
-    async def after_commit(self) -> None:
-        """Empty the log if that is due."""
-        if (path := self._to_empty) is not None:
-            self._has_begun, self._to_empty = True, None
-            with anyio.CancelScope(shield=True):
-                await anyio.to_thread.run_sync(_empty_log, Path(path))
+    async def after_commit(self, reading: Callable[[], AsyncEngine]) -> None:
+        """Empty the log if that is due. Another connection than the engine's might not see its locks."""
+        if self._must_empty_log:
+            self._has_begun, self._must_empty_log = True, False
+            async with transaction(reading()) as connection:
+                with anyio.CancelScope(shield=True):
+                    await connection.commit()  # the engine may have begun a transaction in SQLite
+                    await connection.run_sync(_empty_log)
 
 
 async def warn_of_mixed_file(connection: AsyncConnection, tables: Collection[str]) -> None:
@@ -152,14 +151,23 @@ def _sum_of(name: str) -> Select[Any]:
 
 
 async def _half_page(connection: AsyncConnection) -> bytes:
-    return bytes((await connection.exec_driver_sql("PRAGMA page_size")).scalar_one() // 2)
+    size = (await connection.exec_driver_sql("PRAGMA page_size")).scalar_one()
+    return bytes(int(size) // 2)  # SQLCipher answers with a text
 
 
-def _empty_log(path: Path) -> None:
+def _empty_log(connection: Connection) -> None:
     """Try it once. A connection that is in the way usually belongs to a worker that has done this before."""
-    address = f"{path.as_uri()}?mode=rw"
-    with suppress(sqlite3.Error), closing(sqlite3.connect(address, timeout=READERS_SECONDS, uri=True)) as own:
-        own.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+    with closing(connection.connection.cursor()) as cursor:  # the driver's own cursor begins no transaction
+        cursor.execute("PRAGMA busy_timeout")
+        ((usual,),) = cursor.fetchall()
+        try:
+            cursor.execute(f"PRAGMA busy_timeout = {READERS_MILLISECONDS}")
+            with suppress(Exception):  # the batch is stored, and each driver has its own errors
+                cursor.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+                cursor.fetchall()
+        finally:
+            cursor.execute(f"PRAGMA busy_timeout = {int(usual)}")
+            cursor.fetchall()
 
 
 def _expect_no_table(error: OperationalError) -> None:

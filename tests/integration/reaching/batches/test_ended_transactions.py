@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import suppress
 
+import anyio
 import pytest
 from sqlalchemy import text
 from sqlalchemy.exc import IntegrityError
@@ -59,6 +60,19 @@ async def test_a_commit_in_sql_is_logged_although_its_handler_fails(journal, vie
 
     await order(journal, [1])
     with pytest.raises(ProjectionParkedError, match="no such order"):
+        await sales(journal, view, add).catch_up()
+    assert caplog.text.count("has committed") == 1
+
+
+async def test_a_commit_in_sql_is_logged_although_its_handler_is_cancelled(journal, view, caplog):
+    async def add(record, rows):
+        await rows.execute(INSERT, n=record.data.number)
+        await rows.execute("COMMIT")
+        scope.cancel()
+        await anyio.sleep_forever()
+
+    await order(journal, [1])
+    with anyio.CancelScope() as scope:
         await sales(journal, view, add).catch_up()
     assert caplog.text.count("has committed") == 1
 

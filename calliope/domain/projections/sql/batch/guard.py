@@ -71,8 +71,8 @@ class BatchGuard:
             with anyio.CancelScope(shield=True), suppress(SQLAlchemyError):
                 async with self._turn:  # the rollback must not overtake a statement of another task
                     await self._connection.execute(select(literal_column("1")))
-        if isinstance(error_class, type) and issubclass(error_class, Exception) and not self._has_ended:
-            with suppress(SQLAlchemyError):  # the handler's error counts
+        if error_class is not None and not self._has_ended:
+            with anyio.CancelScope(shield=True), suppress(SQLAlchemyError):  # the handler's error counts
                 if self.has_ended():  # a commit just before the error must be logged too
                     await self._connection.run_sync(self._check)
 

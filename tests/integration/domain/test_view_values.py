@@ -300,3 +300,16 @@ async def test_a_change_of_a_value_that_another_object_has_just_got_is_logged(cl
 
     assert (await edited(club, lambda _: None, share)).facts["list"] == [1] * warnings
     assert caplog.text.count("share a value") == warnings
+
+
+@on_sqlite
+async def test_a_value_that_moves_to_another_object_is_not_logged(club, caplog):
+    in_place._warn_once.cache_clear()
+
+    async def move(rows):
+        card = await rows.get(Card, 1)
+        other, card.facts = Card(id=2, point=Point(0, 0), facts=card.facts), {}
+        other.facts["moved"] = True
+        rows.add(other)
+
+    assert ((await edited(club, lambda _: None, move)).facts, caplog.text) == ({}, "")

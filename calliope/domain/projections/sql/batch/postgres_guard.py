@@ -50,9 +50,9 @@ _READS_IN_USE = (
     " intended, name the table without a schema in handlers, triggers and functions, and rebuild again"
 )
 _OUTSIDE = (
-    "the rebuild of projection %r has changed the table {}, which is not among the definitions of its SqlView. That"
-    " table keeps its rows, also those of forgotten people, and gets all events again. If the view alone fills it, pass"
-    " its definition, and rebuild again"
+    "the rebuild of projection %r has changed or locked the table {}, which is not among the definitions of its"
+    " SqlView. That table keeps its rows, also those of forgotten people, and gets all events again. If the view alone"
+    " fills it, pass its definition, and rebuild again"
 )
 _UNCHECKED = (
     "the rebuild of projection %r cannot check that its handlers leave the tables in use alone, because its role may"

@@ -137,11 +137,15 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        changed = {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
+        changed = {
+            (state, key): seen
+            for (state, key), seen in self._seen.items()
+            if not seen.is_collection and state.dict.get(key) is seen.value and seen.has_changed
+        }
         if changed:
             _warn_of_shared({place: seen.value for place, seen in changed.items()}, states)
         for (state, key), seen in changed.items():
-            if state.dict.get(key) is seen.value:
+            if state.dict.get(key) is seen.value:  # flagging a composite replaces its columns
                 _flag(state, key, seen)
                 self._watch(state, key, seen.value)
         for state in states:

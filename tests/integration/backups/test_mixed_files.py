@@ -1,12 +1,15 @@
 """A backup is copied over the file of a view, and the log of a killed worker stays. SQLite then mixes both contents."""
 
+import asyncio
 import json
 import shutil
 import sqlite3
+import threading
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
+from sqlalchemy import event
 from sqlalchemy.exc import DatabaseError
 from sqlalchemy.ext.asyncio import create_async_engine
 
@@ -279,5 +282,29 @@ async def test_only_the_engine_of_the_view_touches_its_log(tmp_path):
         async with view.transaction("items", 0) as batch:
             batch.reached = 1
         assert (tmp_path / "view.db-wal").stat().st_size == 0
+        assert await view.fetch("PRAGMA busy_timeout") == [(1234,)]
+    await engine.dispose()
+
+
+async def test_a_cancellation_while_the_log_is_emptied_passes_and_leaves_the_connection_as_it_was(tmp_path):
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", connect_args={"timeout": 1.234})
+    loop, is_cancelled = asyncio.get_running_loop(), threading.Event()
+
+    def cancel_at_checkpoint(statement):
+        if "wal_checkpoint" in statement:
+            loop.call_soon_threadsafe(lambda: task.cancel() and is_cancelled.set())
+            is_cancelled.wait(60)
+
+    async def write():
+        async with view.transaction("items", 0) as batch:
+            batch.reached = 1
+
+    @event.listens_for(engine.sync_engine, "connect")
+    def trace(connection, _):
+        connection.run_async(lambda driver: driver.set_trace_callback(cancel_at_checkpoint))
+
+    async with SqlView(engine, "CREATE TABLE IF NOT EXISTS t (n)") as view:
+        await asyncio.wait([task := asyncio.create_task(write())])
+        assert (task.cancelled(), await view.offset("items")) == (True, 1)
         assert await view.fetch("PRAGMA busy_timeout") == [(1234,)]
     await engine.dispose()

@@ -19,7 +19,7 @@ The entry keeps `<sum of the slots>.<current slot>.<time of the file>.<salts of 
 import logging
 import os
 from collections.abc import Callable, Collection
-from contextlib import closing, suppress
+from contextlib import suppress
 from secrets import randbits
 from typing import Any
 
@@ -27,7 +27,6 @@ import anyio
 from sqlalchemy import (
     BigInteger,
     Column,
-    Connection,
     Integer,
     LargeBinary,
     MetaData,
@@ -115,7 +114,7 @@ class Tally:
             async with transaction(reading()) as connection:
                 with anyio.CancelScope(shield=True):
                     await connection.commit()  # the engine may have begun a transaction in SQLite
-                    await connection.run_sync(_empty_log)
+                    await _empty_log((await connection.get_raw_connection()).driver_connection)
 
 
 async def warn_of_mixed_file(connection: AsyncConnection, tables: Collection[str]) -> None:
@@ -155,19 +154,15 @@ async def _half_page(connection: AsyncConnection) -> bytes:
     return bytes(int(size) // 2)  # SQLCipher answers with a text
 
 
-def _empty_log(connection: Connection) -> None:
+async def _empty_log(driver: Any) -> None:
     """Try it once. A connection that is in the way usually belongs to a worker that has done this before."""
-    with closing(connection.connection.cursor()) as cursor:  # the driver's own cursor begins no transaction
-        cursor.execute("PRAGMA busy_timeout")
-        ((usual,),) = cursor.fetchall()
-        try:
-            cursor.execute(f"PRAGMA busy_timeout = {READERS_MILLISECONDS}")
-            with suppress(Exception):  # the batch is stored, and each driver has its own errors
-                cursor.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-                cursor.fetchall()
-        finally:
-            cursor.execute(f"PRAGMA busy_timeout = {int(usual)}")
-            cursor.fetchall()
+    ((usual,),) = await driver.execute_fetchall("PRAGMA busy_timeout")
+    briefly, as_usual = (f"PRAGMA busy_timeout = {int(each)}" for each in (READERS_MILLISECONDS, usual))
+    try:  # one call in the driver's thread, so no cancellation leaves the short timeout
+        await driver.executescript(f"{briefly}; PRAGMA wal_checkpoint(TRUNCATE); {as_usual}")
+    except Exception as error:  # the batch is stored, and each SQLite library has its own errors
+        _logger.debug("a view cannot empty its log: %s", error)
+        await driver.execute_fetchall(as_usual)
 
 
 def _expect_no_table(error: OperationalError) -> None:

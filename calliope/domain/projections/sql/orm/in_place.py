@@ -137,15 +137,11 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        changed = {
-            (state, key): seen
-            for (state, key), seen in self._seen.items()
-            if not seen.is_collection and state.dict.get(key) is seen.value and seen.has_changed
-        }
+        changed = {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
         if changed:
-            _warn_of_shared({place: seen.value for place, seen in changed.items()}, states)
+            _warn_of_shared(changed, states)
         for (state, key), seen in changed.items():
-            if state.dict.get(key) is seen.value:  # flagging a composite replaces its columns
+            if state.dict.get(key) is seen.value:
                 _flag(state, key, seen)
                 self._watch(state, key, seen.value)
         for state in states:
@@ -243,28 +239,24 @@ def _name(state: State, key: str) -> str:
     return f"{state.class_.__name__}.{key}"
 
 
-def _warn_of_shared(changed: dict[tuple[State, str], object], states: Collection[State]) -> None:
+def _warn_of_shared(changed: dict[tuple[State, str], _Seen], states: Collection[State]) -> None:
     """Look for the parts of changed values in other objects. The sharing may have come before the change.
 
-    Loaded values share nothing, so only changed and assigned ones are searched.
+    Loaded values share nothing, so only changed and assigned ones are searched. A changed one may have moved.
     """
-    assigned = {
-        (state, key): state.dict.get(key)
-        for state in states
-        for key in (*state.committed_state, *state.mapper.composites.keys())
-        if key not in state.mapper.relationships and (state, key) not in changed
-    }
-    if len({state for state, _ in (*changed, *assigned)}) < 2:
+    assigned = ((state, key) for state in states for key in (*state.committed_state, *state.mapper.composites.keys()))
+    values = {(each, key): each.dict.get(key) for each, key in (*changed, *assigned)}
+    if len({state for state, _ in values}) < 2:
         return
-    owners: dict[int, tuple[State, str]] = {}
-    for place, value in (*changed.items(), *assigned.items()):
-        waiting = [value] if may_change(value) else []
+    ids, owners = {id(seen.value) for seen in changed.values()}, dict[int, tuple[State, str]]()
+    for (state, key), value in sorted(values.items(), key=lambda item: id(item[1]) not in ids):
+        waiting = [value] if may_change(value) and key not in state.mapper.relationships else []
         for part in waiting:
             if (owner := owners.get(id(part))) is None:
-                owners[id(part)] = place
+                owners[id(part)] = state, key
                 waiting += _parts_within(part, is_whole=part is value)
-            elif owner[0] is not place[0] and owner in changed:
-                _warn_once(_SHARED, _name(*owner), _name(*place))
+            elif owner[0] is not state and id(values[owner]) in ids:
+                _warn_once(_SHARED, _name(*owner), _name(state, key))
 
 
 def _parts_within(value: object, *, is_whole: bool) -> list[object]:

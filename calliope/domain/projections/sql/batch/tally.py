@@ -162,6 +162,7 @@ async def _empty_log(driver: Any) -> None:
         await driver.executescript(f"{briefly}; PRAGMA wal_checkpoint(TRUNCATE); {as_usual}")
     except Exception as error:  # the batch is stored, and each SQLite library has its own errors
         _logger.debug("a view cannot empty its log: %s", error)
+    finally:  # an error ends the script early, and a cancellation hides that error
         await driver.execute_fetchall(as_usual)
 
 

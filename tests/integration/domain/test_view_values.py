@@ -304,13 +304,14 @@ async def test_a_change_of_a_value_that_another_object_has_just_got_is_logged(cl
 
 @on_sqlite
 @pytest.mark.parametrize(("copied", "warnings"), [(dict, 1), (deepcopy, 0)])
-async def test_a_value_that_moves_is_logged_only_if_its_first_object_keeps_a_part(club, copied, warnings, caplog):
+@pytest.mark.parametrize("moved", [lambda facts: facts, dict], ids=["whole", "in parts"])
+async def test_a_value_that_moves_is_logged_only_if_its_object_keeps_a_part(club, copied, warnings, moved, caplog):
     in_place._warn_once.cache_clear()
 
     async def move(rows):
         (card := await rows.get(Card, 1)).facts["list"] = []
         await rows.flush()
-        other, card.facts = Card(id=2, point=Point(0, 0), facts=card.facts), copied(card.facts)
+        other, card.facts = Card(id=2, point=Point(0, 0), facts=moved(card.facts)), copied(card.facts)
         other.facts["list"].append(1)
         rows.add(other)
 

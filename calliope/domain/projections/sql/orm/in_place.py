@@ -240,31 +240,35 @@ def _name(state: State, key: str) -> str:
 
 
 def _warn_of_shared(changed: dict[tuple[State, str], _Seen], states: Collection[State]) -> None:
-    """Look for the parts of changed values in other objects. The sharing may have come before the change.
+    """Look for a part of a changed value that two objects have. The sharing may have come before the change.
 
-    Loaded values share nothing, so only changed and assigned ones are searched. A changed one may have moved.
+    Loaded values share nothing, so only changed and assigned ones are searched.
     """
     assigned = ((state, key) for state in states for key in (*state.committed_state, *state.mapper.composites.keys()))
-    values = {(each, key): each.dict.get(key) for each, key in (*changed, *assigned)}
-    if len({state for state, _ in values}) < 2:
+    places = [(state, key) for state, key in (*changed, *assigned) if key not in state.mapper.relationships]
+    if len({state for state, _ in places}) < 2:
         return
-    ids, owners = {id(seen.value) for seen in changed.values()}, dict[int, tuple[State, str]]()
-    for (state, key), value in sorted(values.items(), key=lambda item: id(item[1]) not in ids):
-        waiting = [value] if may_change(value) and key not in state.mapper.relationships else []
-        for part in waiting:
-            if (owner := owners.get(id(part))) is None:
-                owners[id(part)] = state, key
-                waiting += _parts_within(part, is_whole=part is value)
-            elif owner[0] is not state and id(values[owner]) in ids:
+    suspects = {part for seen in changed.values() for part in _ids_within(seen.value)}
+    owners: dict[int, tuple[State, str]] = {}
+    for state, key in dict.fromkeys(places):
+        for part in suspects & _ids_within(state.dict.get(key)):
+            if (owner := owners.setdefault(part, (state, key)))[0] is not state:
                 _warn_once(_SHARED, _name(*owner), _name(state, key))
 
 
-def _parts_within(value: object, *, is_whole: bool) -> list[object]:
-    """Return the containers and dataclasses in a value. Other objects may lead to the whole application."""
-    if not isinstance(value, dict | list) and (is_whole or is_dataclass(value)):
-        value = getattr(value, "__dict__", None)
-    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
-    return [each for each in inner if isinstance(each, dict | list | set) or (is_dataclass(each) and may_change(each))]
+def _ids_within(value: object) -> set[int]:
+    """Return the ids of a value, and of its containers and dataclasses. Other objects may lead to the application."""
+    ids, waiting = set[int](), [value] if may_change(value) else []
+    for part in waiting:
+        if id(part) not in ids:
+            ids.add(id(part))
+            inner: Any = part if isinstance(part, dict | list) else getattr(part, "__dict__", ())
+            waiting += [
+                each
+                for each in (inner.values() if isinstance(inner, dict) else inner)
+                if isinstance(each, dict | list | set) or (is_dataclass(each) and may_change(each))
+            ]
+    return ids
 
 
 @lru_cache(1_024)

@@ -298,7 +298,10 @@ class SqlView:
 
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
-        """Provide a transaction. It commits the offset together with the changes of the handlers, or neither."""
+        """Provide a transaction. It commits the offset together with the changes of the handlers, or neither.
+
+        An error or a cancellation within the block rolls back. One after the block can follow the commit.
+        """
         async with transaction(self._connections.writing()) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)

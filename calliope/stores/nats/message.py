@@ -70,7 +70,7 @@ class Body(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_noted(self) -> bool | None:
-        """Whether each event id has a note; None if there are none, or an earlier release has written the message."""
+        """Whether each event id has a note. None if the message does not say."""
         return {_NOTED: True, _COPIED: False}.get(self.writing[WRITING_BYTES:])
 
 

@@ -55,6 +55,12 @@ class Shop:
             await projection.catch_up()
             await self.sell(projection, *items)
 
+    async def run_until_killed(self):
+        """Sell twice, because a worker empties the log after its first batch."""
+        async with self.opened() as projection:
+            await self.sell(projection, "jam", "jam")
+            self.keep_log()
+
     def sql(self, statement):
         with closing(sqlite3.connect(self.path, isolation_level=None)) as connection:
             return connection.execute(statement).fetchall()
@@ -86,9 +92,7 @@ async def test_each_start_warns_of_an_older_backup(shop, earlier_runs, is_looked
         await shop.run("tea")
     shop.back_up()
     await shop.run("tea")
-    async with shop.opened() as projection:
-        await shop.sell(projection, "jam", "jam")
-        shop.keep_log()
+    await shop.run_until_killed()
     assert not caplog.text
     shop.restore()
     if is_looked_at:
@@ -120,9 +124,7 @@ async def test_a_backup_from_just_before_a_restart_of_the_log_is_noticed(shop, l
 
 async def test_a_backup_that_is_newer_than_the_log_is_noticed(shop, caplog):
     await shop.run("tea")
-    async with shop.opened() as projection:
-        await shop.sell(projection, "jam", "jam")
-        shop.keep_log()
+    await shop.run_until_killed()
     await shop.run("tea")
     shop.back_up()
     shop.restore()
@@ -151,9 +153,7 @@ async def test_a_backup_from_before_a_rebuild_is_noticed_and_a_rebuild_ends_the_
     shop.price = 2
     async with shop.opened() as projection:
         await projection.rebuild()
-    async with shop.opened() as projection:
-        await shop.sell(projection, "jam", "jam")
-        shop.keep_log()
+    await shop.run_until_killed()
     shop.restore()
     async with shop.opened() as projection:
         assert caplog.text.count(WARNING) == 1
@@ -168,9 +168,7 @@ async def test_a_newer_backup_beside_the_log_of_an_earlier_restore_is_noticed(sh
     await shop.run("tea", "tea")
     shop.back_up()
     shop.restore("monday.db", with_log=False)
-    async with shop.opened() as projection:
-        await shop.sell(projection, "jam", "jam")
-        shop.keep_log()
+    await shop.run_until_killed()
     shop.restore()
     await shop.run()
     assert caplog.text.count(WARNING) == 1
@@ -185,9 +183,7 @@ async def test_a_backup_from_before_the_tally_is_noticed(shop, caplog):
     await run_without_tally()
     shop.back_up()
     await run_without_tally()
-    async with shop.opened() as projection:
-        await shop.sell(projection, "jam", "jam")
-        shop.keep_log()
+    await shop.run_until_killed()
     assert not caplog.text
     shop.restore()
     await shop.run()
@@ -201,9 +197,7 @@ async def test_larger_pages_hide_no_mix(shop, caplog):
     await shop.run("tea")
     shop.back_up()
     await shop.run("tea")
-    async with shop.opened() as projection:
-        await shop.sell(projection, "jam", "jam")
-        shop.keep_log()
+    await shop.run_until_killed()
     shop.restore()
     await shop.run()
     assert caplog.text.count(WARNING) == 1

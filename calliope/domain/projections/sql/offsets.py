@@ -174,7 +174,7 @@ def owned_in(stored: str | None) -> frozenset[str] | None:
 
 
 def marked_word(stored: str | None, sign: str) -> str:
-    """Return the word that follows a sign in a value of the column `shapes`; empty if there is none."""
+    """Return the word after a sign, such as "@", in the stored `shapes`. It is empty if the sign is missing."""
     return (stored or "").partition(sign)[2].partition(" ")[0]
 
 

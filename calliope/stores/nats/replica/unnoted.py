@@ -72,6 +72,6 @@ class UnnotedEvents:
 
 def _is_copy(record: StoredRecord, raw: Raw, message: Message) -> bool:
     """Archives, imports and copies keep the time and the derived id of an event, and write no note of that id."""
-    if (is_noted := message.body.is_noted) is None:  # an earlier release does not say it
+    if (is_noted := message.body.is_noted) is None:  # then only its age tells a copy
         is_noted = datetime.fromisoformat(raw.time).timestamp() - record.timestamp / 1e6 <= FRESH_SECONDS
     return not is_noted and is_minted(record.attributes.event_id or "")

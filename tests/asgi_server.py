@@ -63,7 +63,7 @@ def uvicorn(
         workers: the number of worker processes.
         environment: more environment variables. The server has a TMPDIR of its own, unless this sets one.
         preload: whether gunicorn imports the application once and forks uvicorn's workers.
-        port: the port of an earlier server, to restart it.
+        port: a `reserved_port`, for a server that is started again.
     """
     with tempfile.TemporaryDirectory(prefix="asgi-") as folder, socket.create_server(("127.0.0.1", port)) as listener:
         descriptor, log_file = listener.fileno(), Path(folder, "log")

@@ -1,6 +1,5 @@
 import gc
 import signal
-import socket
 from collections.abc import Iterator
 from functools import partialmethod
 from importlib import import_module
@@ -14,6 +13,7 @@ from hypothesis import find, settings, strategies
 from tests.folders import folder_in_memory
 from tests.hanging import Watchdog
 from tests.marks import noting_marks
+from tests.ports import reserved_port
 from tests.postgres import server
 
 TESTS = Path(__file__).parent
@@ -135,6 +135,5 @@ def postgres_url() -> Iterator[str]:
 @pytest.fixture
 def closed_address() -> Iterator[str]:
     """An address of this machine, reserved for the test, that refuses every connection: nothing listens there."""
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        yield f"127.0.0.1:{reserved.getsockname()[1]}"
+    with reserved_port() as port:
+        yield f"127.0.0.1:{port}"

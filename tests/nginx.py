@@ -3,7 +3,6 @@
 import os
 import pwd
 import shutil
-import socket
 import subprocess
 import tempfile
 import time
@@ -12,6 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import trustme
+
+from tests.ports import reserved_port
 
 STARTING_SECONDS = 60.0
 
@@ -66,11 +67,8 @@ def nginx(
     program = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
     assert program, "install nginx, such as with `apt-get install nginx-light`"
     upstream = server_url.removeprefix("http://").rstrip("/")
-    with tempfile.TemporaryDirectory(prefix="calliope-nginx-") as folder, socket.socket() as own:
-        # While this socket is bound, no other test gets the port. It does not listen, so nginx can bind it too.
-        own.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        own.bind(("127.0.0.1", 0))
-        port, pem, log = own.getsockname()[1], Path(folder, "server.pem"), Path(folder, "log")
+    with tempfile.TemporaryDirectory(prefix="calliope-nginx-") as folder, reserved_port() as port:
+        pem, log = Path(folder, "server.pem"), Path(folder, "log")
         if authority is not None:
             authority.issue_cert("127.0.0.1", "localhost").private_key_and_cert_chain_pem.write_to_path(pem)
         settings = _SETTINGS.format(

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.ports import reserved_port
+
 STARTING_SECONDS = 60.0
 
 
@@ -18,9 +20,7 @@ def tinyproxy(*settings: str) -> Iterator[int]:
     """Yield the port of a proxy on 127.0.0.1. `settings` are further lines of its configuration."""
     program = shutil.which("tinyproxy")
     assert program, "install Tinyproxy, such as with `apt-get install tinyproxy-bin`"
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile() as log:
+    with reserved_port() as port, tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile() as log:
         file = Path(folder) / "tinyproxy.conf"
         file.write_text("\n".join([f"Port {port}", "Listen 127.0.0.1", "Timeout 600", *settings, ""]))
         with subprocess.Popen([program, "-d", "-c", file], stdout=log, stderr=log) as process:

@@ -2,14 +2,16 @@
 
 import secrets
 import socket
+import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from time import perf_counter
 from typing import Any
 
 import anyio
-from anyio.abc import TaskGroup
+from anyio.abc import TaskGroup, TaskStatus
 
 from examples.demo.remote_replica import RemoteReplica, ReplicaGoneError
 from examples.demo.stores import Journals
@@ -63,7 +65,7 @@ class Cluster:
             TimeoutError: they did not connect in time.
         """
         await self.together(RemoteReplica.stop)
-        for replica, address in zip(self, _free_addresses(len(REPLICA_IDS)), strict=True):
+        for replica, address in zip(self, await self._tasks.start(_reserve_addresses), strict=True):
             replica.address = address
         await self.together(self.restart)
         await self.until(self.is_whole, "the replicas connect")
@@ -157,10 +159,13 @@ async def together(calls: Sequence[Callable[[], Any]]) -> list[Any]:
     return [results[place] for place in range(len(calls))]
 
 
-def _free_addresses(count: int) -> list[str]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    try:
-        return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
-    finally:
+async def _reserve_addresses(task_status: TaskStatus[list[str]]) -> None:
+    """Choose an address for each replica. Linux can keep them from other programs while their replicas are down."""
+    with ExitStack() as stack:
+        sockets = [stack.enter_context(socket.socket()) for _ in REPLICA_IDS]
         for one in sockets:
-            one.close()
+            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            one.bind(("127.0.0.1", 0))
+        task_status.started([f"127.0.0.1:{one.getsockname()[1]}" for one in sockets])
+        if sys.platform == "linux":  # elsewhere a replica could not listen on a bound port
+            await anyio.sleep_forever()

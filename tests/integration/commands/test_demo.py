@@ -3,10 +3,12 @@
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from time import monotonic, sleep
 
@@ -181,6 +183,20 @@ def test_without_multicast_the_demonstration_uses_addresses(
     assert "no multicast on 127.0.0.1" in shown
     assert "checked: all three are connected with each other by their addresses" in shown
     assert "checked: oslo has each write that oslo acknowledged, once" in shown
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets two sockets be bound to one address")
+def test_no_other_program_gets_the_port_of_a_replica_that_is_about_to_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    restart, taken = clusters.Cluster.restart, []
+
+    async def restart_late(cluster: clusters.Cluster, replica: RemoteReplica) -> None:
+        with socket.socket() as other, suppress(OSError):
+            other.bind(("127.0.0.1", int(replica.address.rpartition(":")[2])))
+            taken.append(replica.address)
+        await restart(cluster, replica)
+
+    monkeypatch.setattr(clusters.Cluster, "restart", restart_late)
+    assert (main([], acts=[find_one_another]), taken) == (0, [])
 
 
 # The output when a check fails.

@@ -17,6 +17,7 @@ from calliope.web.documents import Documents
 from tests.acceptance.browser import expect, opened_page
 from tests.asgi_server import ROOT, uvicorn
 from tests.integration.documents.editors import text_of
+from tests.ports import reserved_port
 
 PATIENCE_SECONDS = 120.0
 
@@ -132,9 +133,9 @@ def test_two_browsers_type_through_an_expired_token_a_restart_and_an_offline_spe
             return await text_of(Documents(journal), "public/plan")
 
     token.write_text("first")
-    with opened_page("about:blank", PATIENCE_SECONDS) as blank:
+    with opened_page("about:blank", PATIENCE_SECONDS) as blank, reserved_port() as port:
         ada, bob = pages = [blank.context.browser.new_page() for _ in range(2)]
-        with uvicorn(application, environment=environment) as server:
+        with uvicorn(application, environment=environment, port=port) as server:
             for page in pages:
                 page.set_default_timeout(PATIENCE_SECONDS * 1000)
                 page.goto(server.url)
@@ -154,7 +155,7 @@ def test_two_browsers_type_through_an_expired_token_a_restart_and_an_offline_spe
         ada.context.set_offline(True)
         token.write_text("third")
         type_on()
-        with uvicorn(application, environment=environment, port=int(server.url.rpartition(":")[2])):
+        with uvicorn(application, environment=environment, port=port):
             expect(bob.locator("#status")).to_have_text("connected")
             type_on()
             expect(ada.locator("#status")).to_contain_text("not saved yet")

@@ -70,8 +70,8 @@ async def test_two_peers_that_dial_each_other_at_once_keep_one_two_way_connectio
     assert anyio.current_time() - closing_at < SECONDS  # it did not wait for a limit of the transport
 
 
-async def test_a_peer_that_was_restarted_is_connected_again_at_its_address():
-    berlin, paris = Replica("berlin"), Replica("paris")
+async def test_a_peer_that_was_restarted_is_connected_again_at_its_address(closed_address):
+    berlin, paris = Replica("berlin"), Replica("paris", listen=closed_address)
     async with anyio.create_task_group() as group:
         await group.start(berlin.links.run)
         async with anyio.create_task_group() as first_run:

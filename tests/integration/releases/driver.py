@@ -13,7 +13,6 @@ import io
 import logging
 import os
 import re
-import socket
 import subprocess
 import sys
 import tarfile
@@ -23,6 +22,8 @@ from contextlib import ExitStack, contextmanager
 from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any, Self
+
+from tests.ports import reserved_port
 
 THIS_RELEASE = Path(__file__).resolve().parents[3]
 COMMITS = {"0.3.0": "6b1ff1ff993b5a1ed37e8fe7e11cf7519918b238"}
@@ -200,10 +201,7 @@ class Site:
 
     def _address(self) -> str:
         """Reserve a port for the whole test, so that the peers of a stopped replica dial no other program."""
-        reserved = self._stack.enter_context(socket.socket())
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{reserved.getsockname()[1]}"
+        return f"127.0.0.1:{self._stack.enter_context(reserved_port())}"
 
 
 @contextmanager

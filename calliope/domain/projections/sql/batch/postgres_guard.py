@@ -34,12 +34,12 @@ _MAY_SEE_LOCKS = text(
 # The action of a foreign key locks a table also if it changes no row.
 _LOCKED_TABLES = text("""
     WITH own AS (SELECT relation, mode, mode = 'RowExclusiveLock' AS writes FROM pg_locks WHERE pid = pg_backend_pid())
-    SELECT nspname, relname, own.mode = 'AccessExclusiveLock', own.writes AND NOT EXISTS (
+    SELECT nspname, relname, own.mode IN ('AccessExclusiveLock', 'ExclusiveLock'), own.writes AND NOT EXISTS (
         SELECT FROM pg_constraint JOIN own parent ON parent.relation = confrelid AND parent.writes
         WHERE conrelid = own.relation AND confrelid <> conrelid
     )
     FROM own JOIN pg_class ON pg_class.oid = relation JOIN pg_namespace ON pg_namespace.oid = relnamespace
-    WHERE relkind IN ('r', 'p')""")
+    WHERE relkind IN ('r', 'p', 'm')""")
 
 _IN_USE = (
     "a handler, a trigger or a function has changed the table {!r} that is in use, and not that of the rebuild. Name it"

@@ -11,20 +11,17 @@ them. Readers in all processes see the old view until that transaction commits. 
 
 import asyncio
 import os
-from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
-import anyio
-
 try:
     from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("views need SQLAlchemy: pip install 'calliope-streams[sql]'", name=error.name) from error
-from sqlalchemy.exc import DatabaseError, InvalidRequestError
+from sqlalchemy.exc import DatabaseError, DBAPIError, InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
@@ -32,16 +29,15 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import OLDER_BUILD
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
-from calliope.domain.projections.sql.batch.sources import Sources, watch_tables
+from calliope.domain.projections.sql.batch.replaced_tables import ReplacedTables, is_unwritable, replaces_any
+from calliope.domain.projections.sql.batch.sources import Sources, watch_query, watch_statements
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.batch.tally import MIX_REMEDY, Tally, warn_of_mixed_file
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
+from calliope.domain.projections.sql.connecting.entry_reads import EntryReads
 from calliope.domain.projections.sql.definitions import Defined, Definition, define, shape_of, table_names, table_places
-from calliope.domain.projections.sql.engine import (
-    SILENT_SECONDS,
-    transaction,
-)
+from calliope.domain.projections.sql.engine import transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import warn_of_ignored_actions
 from calliope.domain.projections.sql.moments import one_moment, read_at_one_moment
@@ -55,7 +51,6 @@ from calliope.domain.projections.sql.offsets import (
     other_entries,
     place_on_server,
 )
-from calliope.domain.projections.sql.one_connection import connection_in_turn
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.creation import warn_of_listeners
 from calliope.domain.projections.sql.orm.guards import reading_session
@@ -68,24 +63,16 @@ from calliope.domain.projections.sql.postgres import (
     is_postgres,
     until_planned_anew,
 )
-from calliope.domain.projections.sql.postgres_pool import (
-    READERS,
-    holding_connection,
-    is_holding_connection,
-)
+from calliope.domain.projections.sql.postgres_pool import READERS, holding_connection
 from calliope.domain.projections.sql.postgres_switch import switch_schema
 from calliope.domain.projections.sql.published import unpublish
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
-from calliope.domain.projections.sql.sqlite_place import (
-    DjangoConnection,
-    path_beside,
-)
+from calliope.domain.projections.sql.sqlite_place import DjangoConnection, path_beside
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
 from calliope.domain.projections.target import Target, Transaction
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.flow.arguments import check_count
 from calliope.runtime.needs_asyncio import check_asyncio
-from calliope.runtime.waking import SharedReads
 
 __all__ = ["SqlView"]
 
@@ -130,7 +117,8 @@ class SqlView:
         tables = {each for each in self._definitions if isinstance(each, Table)}
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._routines, self._connections = Routines(), ViewConnections(database, readers)
-        self._entries, self._sources = defaultdict[str, SharedReads[Entry]](SharedReads), Sources(self._all_entries)
+        self._entries = EntryReads(self._connections)
+        self._sources, self._may_only_read = Sources(self._entries.connection), False
         sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
         self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
@@ -141,7 +129,7 @@ class SqlView:
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
-        self.path, self._tally = self._connections.open(self._mapped_tables), Tally()
+        self.path, self._tally, self._may_only_read = self._connections.open(self._mapped_tables), Tally(), False
         try:
             if not self._is_beside:
                 warn_of_listeners(self._definitions, self._connections.writing().dialect.name)
@@ -182,11 +170,11 @@ class SqlView:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
                 Or a view in Django's test database in memory has changed meanwhile.
         """
-        read = set(self._tables)
+        sent = set[str]()
         async with self._connections.turn("block"), one_moment(self._connections.reading(), self._tables) as connection:
-            watch_tables(connection, read)
+            watch_query(connection, sent)
             yield connection
-        await self._sources.note(read)
+        await self._sources.note(sent, self._tables)
 
     @overload
     async def fetch(self, query: str, /, **values: Any) -> Sequence[Row[Any]]: ...
@@ -211,12 +199,12 @@ class SqlView:
                 self._connections.turn("query"),
                 self._connections.querying(is_select=next(is_select, False)) as connection,
             ):
-                watch_tables(connection, read)
+                watch_query(connection, sent)
                 return (await connection.execute(executable, values)).fetchall()
 
-        read = set(self._tables)
+        sent = set[str]()
         rows = await until_planned_anew(fetched)
-        await self._sources.note(read)
+        await self._sources.note(sent, self._tables)
         return rows
 
     async def get(self, kind: type[T], key: Any, /) -> T | None:
@@ -228,19 +216,19 @@ class SqlView:
 
     async def offset(self, name: str) -> int:
         """Return the position up to which a projection has filled the tables."""
-        return (await self._entry(name)).position
+        return (await self._entries.latest(name)).position
 
     async def lineage(self, name: str) -> str | None:
         """Return what the view reflects; see `Traceable`."""
-        return (await self._entry(name)).lineage
+        return (await self._entries.latest(name)).lineage
 
     async def offset_and_lineage(self, name: str) -> tuple[int, str | None]:
         """Return both with one read."""
-        return (entry := await self._entry(name)).position, entry.lineage
+        return (entry := await self._entries.latest(name)).position, entry.lineage
 
     async def build(self, name: str) -> str:
         """Return the name of the view's last requested rebuild, or of its start; see `Claimable`."""
-        return (await self._entry(name)).build
+        return (await self._entries.latest(name)).build
 
     async def renew_build(self, name: str) -> str:
         """Give the view a new build; see `Claimable`."""
@@ -251,11 +239,11 @@ class SqlView:
 
     async def is_replaced(self, name: str) -> bool:
         """Return whether the view was rebuilt with later definitions than these."""
-        return self._claim(name).is_replaced_in(await self._entry(name))
+        return self._claim(name).is_replaced_in(await self._entries.latest(name))
 
     async def view_id(self, name: str, *, create: bool = False) -> str:
         """Return what tells this view from those in other databases; see `Claimable`."""
-        view_id = (await self._entry(name)).view_id
+        view_id = (await self._entries.latest(name)).view_id
         if view_id or not create:
             return view_id
         async with self._locked(name) as connection:
@@ -269,14 +257,14 @@ class SqlView:
         """Return where the view is; see `Claimable`."""
         if self._connections.writing().dialect.name == "sqlite":
             return self.place()
-        async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
+        async with self._entries.connection() as connection:
             return await place_on_server(connection)
 
     async def has_place(self, place: str) -> bool | None:
         """Return whether the place of another view exists; see `Claimable`."""
         if self._connections.writing().dialect.name == "sqlite":
             return has_file(place)
-        async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
+        async with self._entries.connection() as connection:
             return await has_place_on_server(connection, place)
 
     async def claim(self, name: str) -> None:
@@ -285,16 +273,22 @@ class SqlView:
         Raises:
             ProjectionError: the projection is new, and another one owns one of the tables.
         """
-        claim = self._claim(name)
-        if not self._defined.is_complete or not claim.is_recorded_in(await self._entry(name)):
+        claim, entry = self._claim(name), await self._checked_entry(name)
+        if not self._defined.is_complete or not claim.is_recorded_in(entry):
             async with self._locked(name) as connection:
                 created = set(self._defined.created)
                 if not self._defined.is_complete:  # the tables were those of another version when the view was opened
                     created.update((await define(connection, self._definitions, may_differ=False)).created)
                 places = table_places(connection, self._definitions)
                 older = [places[each] for each in places.keys() - created]
-                await claim.record(connection, None if self._is_beside else older)
+                if await claim.record(connection, None if self._is_beside else older) and not self._is_beside:
+                    noted = await self._replaced(connection, name).note(await entry_of(connection, name))
+                    await keep_entry(connection, name, noted)
         self._defined = Defined(is_complete=True)
+
+    async def check_tables(self, name: str) -> None:
+        """Warn if some tables were replaced without the others; see `Claimable`."""
+        await self._checked_entry(name)
 
     @asynccontextmanager
     async def transaction(self, name: str, offset: int) -> AsyncIterator[Transaction[SqlTransaction]]:
@@ -316,7 +310,7 @@ class SqlView:
                 batch.after_handler, batch.has_ended = rows._after_handler, guard.has_ended  # noqa: SLF001 - not for handlers
                 batch.saved, batch.is_replaced = entry.lineage, is_replaced
                 task = asyncio.current_task()
-                watch_tables(connection, read := set[str]())
+                watch_statements(connection, sent := set[str]())
                 _in_batch[task] = self._mapped_tables
                 try:
                     with holding_connection():
@@ -326,9 +320,9 @@ class SqlView:
                     _in_batch.pop(task, None)
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
-                await self._keep(connection, name, guard.entry, batch)
+                await self._keep(connection, name, guard.entry, batch, sent)
         await self._tally.after_commit(self._connections.reading)
-        await self._sources.note(read, own=self._tables)
+        await self._sources.note(sent, self._tables, is_batch=True)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":
@@ -379,6 +373,7 @@ class SqlView:
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
             tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
+            await self._replaced(connection, name).forget()
             return await claim.switch(connection, old, replace(new, tally=tally))
 
         if rebuilt.schema_beside is not None:
@@ -420,16 +415,37 @@ class SqlView:
             await guard.lock()
             yield connection
 
-    async def _keep(self, connection: AsyncConnection, name: str, old: Entry, batch: Transaction[Any]) -> None:
+    async def _checked_entry(self, name: str) -> Entry:
+        async with self._entries.connection() as connection:
+            self._sources.learn(entries := await other_entries(connection, ""))
+            entry = entries.get(name, Entry())
+            if self._is_beside or self._may_only_read or await self._replaced(connection, name).are_noted(entry):
+                return entry
+        try:
+            async with self._locked(name) as connection:
+                await self._replaced(connection, name).settle()
+        except DBAPIError as error:
+            if not is_unwritable(error):
+                raise
+            self._may_only_read = True  # then another process fills the view, and checks it
+        return entry
+
+    async def _keep(
+        self, connection: AsyncConnection, name: str, old: Entry, batch: Transaction[Any], sent: set[str]
+    ) -> None:
         """Save the offset of a batch. A view of an earlier release gets its build with its first event."""
         tally = "" if self._is_beside else await self._tally.count(connection, name, old.tally)
-        build = old.build or (OLDER_BUILD if batch.reached > old.position else "")
-        if tally or build != old.build:
+        new = replace(old, build=old.build or (OLDER_BUILD if batch.reached > old.position else ""), tally=tally)
+        if not self._is_beside and replaces_any(sent, self._tables):
+            new = await self._replaced(connection, name).note(new)
+        if tally or (new.build, new.files) != (old.build, old.files):
             lineage = old.lineage if batch.lineage is None else batch.lineage
-            new = replace(old, position=batch.reached, lineage=lineage, build=build, tally=tally)
-            await keep_entry(connection, name, new)
+            await keep_entry(connection, name, replace(new, position=batch.reached, lineage=lineage))
         else:
             await keep_offset(connection, name, batch.reached, batch.lineage)
+
+    def _replaced(self, connection: AsyncConnection, name: str) -> ReplacedTables:
+        return ReplacedTables(connection, name, table_places(connection, self._definitions))
 
     def _guard(self, connection: AsyncConnection, name: str, entry: Entry) -> BatchGuard:
         if is_postgres(connection):
@@ -451,27 +467,14 @@ class SqlView:
                 return query(session)
 
         def load(connection: AsyncConnection) -> Awaitable[T]:
-            watch_tables(connection, read)
+            watch_query(connection, sent)
             return connection.run_sync(run)
 
-        read = set(self._tables)
+        sent = set[str]()
         async with self._connections.turn("query"):
             loaded = await until_planned_anew(lambda: read_at_one_moment(self._connections.reading(), load))
-        await self._sources.note(read)
+        await self._sources.note(sent, self._tables)
         return loaded
-
-    async def _all_entries(self) -> dict[str, Entry]:
-        async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
-            return await other_entries(connection, "")
-
-    async def _entry(self, name: str) -> Entry:
-        async def read() -> Entry:
-            async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
-                return await entry_of(connection, name)
-
-        # A caller with a connection must not wait for another caller's read, which may be waiting for that connection.
-        has_connection = is_holding_connection() or connection_in_turn(self._connections.reading())
-        return await (read() if has_connection else self._entries[name].latest(read))
 
     @asynccontextmanager
     async def _rebuilding_in_schema(self, name: str) -> "AsyncIterator[SqlView]":
@@ -491,7 +494,5 @@ class SqlView:
                 yield view
 
     async def _dispose(self) -> None:
-        with anyio.move_on_after(SILENT_SECONDS, shield=True):  # a waiter may have left its look running
-            while self._entries:
-                await self._entries.popitem()[1].wait_until_idle()
+        await self._entries.wait_until_idle()
         await self._connections.close()

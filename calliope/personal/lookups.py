@@ -3,37 +3,52 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass
+
+
+@dataclass(eq=False)
+class _Block:
+    watcher: Callable[[str], None] | None = None
+    are_likely: bool = False
+
+
+_OUTSIDE = _Block()
 
 
 class Lookups:
     """The reads of one kind."""
 
     def __init__(self, name: str) -> None:
-        self._watchers: ContextVar[list[Callable[[str], None]] | None] = ContextVar(name, default=None)
+        self._block = ContextVar(name, default=_OUTSIDE)
 
     @contextmanager
-    def watching(self, watcher: Callable[[str], None]) -> Iterator[None]:
+    def watching(self, watcher: Callable[[str], None], *, are_likely: bool = True) -> Iterator[None]:
         """Call a function with the source whenever the block, or a task that it starts, reads personal data."""
-        token = self._watchers.set(watchers := [watcher])
+        token = self._block.set(block := _Block(watcher, are_likely))
         try:
             yield
         finally:
-            watchers.clear()  # a task may outlive the block
-            self._watchers.reset(token)
+            block.watcher = None  # a task may outlive the block
+            self._block.reset(token)
 
     @property
     def are_watched(self) -> bool:
         """Whether `note` would tell anyone."""
-        return bool(self._watchers.get())
+        return self._block.get().watcher is not None
+
+    @property
+    def are_likely(self) -> bool:
+        """Whether the watcher expects such reads, so that finding them is worth a query each time."""
+        return self._block.get().are_likely
 
     @property
     def block(self) -> object:
         """Something whose identity tells the current block of `watching` from others."""
-        return self._watchers.get()
+        return self._block.get()
 
     def note(self, source: str = "") -> None:
         """Say that the current task reads personal data."""
-        for watcher in self._watchers.get() or ():
+        if (watcher := self._block.get().watcher) is not None:
             watcher(source)
 
 

@@ -83,11 +83,12 @@ class Builds:
             self._was_older = is_older
 
     async def watch(self) -> None:
-        """Check until cancelled."""
+        """Check the build and the tables until cancelled."""
         while self._target is not None:
             await anyio.sleep(WATCH_SECONDS)
             try:
                 await self.check(is_claimed=False)
+                await self._target.check_tables(self._name)
             except Exception as error:  # the feed deals with a view or a journal that is away or broken
                 _logger.debug("projection %r cannot look at its build: %s", self._name, type(error).__name__)
 
@@ -103,6 +104,7 @@ class Builds:
             self._newest = await outages.through(partial(target.renew_build, self._name))
             await outages.through(partial(self._note, build, await outages.through(target.locate)))
             self._has_warned = False
+        await outages.through(partial(target.check_tables, self._name))  # so that the next check knows the new tables
 
     async def _note(self, build: str, place: str) -> None:
         """Note that a build is replaced. So are its earlier successors in this place, which a restore has undone."""

@@ -18,6 +18,7 @@ from calliope.domain.projections.offsets import LineageStore, OffsetStore, Queue
 from calliope.domain.reacting.leader_election import Turn
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Clock
+from calliope.personal.lookups import IN_VIEWS
 from calliope.streams.epochs import Epochs
 
 View = TypeVar("View")
@@ -132,6 +133,10 @@ class Claimable(Protocol):
         """
         ...
 
+    async def check_tables(self, name: str) -> None:
+        """Log once that a part of the view was replaced without its offset. `claim` does that too."""
+        ...
+
     async def offset(self, name: str) -> int:
         """See `Target`."""
         ...
@@ -206,7 +211,7 @@ class InMemory(Generic[View]):
         make: returns an empty view, such as `dict`. It must return a new one for each call.
 
     Attributes:
-        view: the current view. A rebuild replaces it, so read this attribute again each time.
+        personal_view_of: the projection, if the view may have personal data. The projection sets it.
     """
 
     def __init__(self, make: Callable[[], View]) -> None:
@@ -214,7 +219,18 @@ class InMemory(Generic[View]):
         self._owner: str | None = None
         self._offset = 0
         self._lineage: str | None = None
-        self.view = make()
+        self._view, self.personal_view_of = make(), ""
+
+    @property
+    def view(self) -> View:
+        """The current view. A rebuild replaces it, so read this attribute again each time."""
+        if self.personal_view_of:
+            IN_VIEWS.note(self.personal_view_of)
+        return self._view
+
+    @view.setter
+    def view(self, view: View) -> None:
+        self._view = view
 
     async def offset(self, name: str) -> int:
         """Return the position up to which the view includes the journal.
@@ -235,7 +251,7 @@ class InMemory(Generic[View]):
         """Provide the view. If a handler fails, the events before it count."""
         if offset != self._offset:
             raise OffsetMovedError(name, offset, self._offset)
-        self._owner, transaction = name, Transaction(self.view, offset)
+        self._owner, transaction = name, Transaction(self._view, offset)
         try:
             yield transaction
         finally:
@@ -252,7 +268,7 @@ class InMemory(Generic[View]):
         if not isinstance(rebuilt, InMemory) or offset < self._offset:
             return False
         self._owner = name
-        self.view, self._offset, self._lineage = rebuilt.view, offset, await rebuilt.lineage(name)
+        self._view, self._offset, self._lineage = rebuilt._view, offset, await rebuilt.lineage(name)  # noqa: SLF001
         return True
 
 

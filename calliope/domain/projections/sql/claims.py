@@ -76,8 +76,8 @@ class Claim:
         """Return whether recording the claim would change nothing."""
         return self.is_replaced_in(entry) or (self.shape in entry.shapes and entry.owned == self.tables)
 
-    async def record(self, connection: AsyncConnection, older_tables: Collection[str] | None) -> None:
-        """Record the claim. Warn if the projection is new, and one of `older_tables` has rows.
+    async def record(self, connection: AsyncConnection, older_tables: Collection[str] | None) -> bool:
+        """Record the claim, and return whether it is new. Warn if the projection is new, and an older table has rows.
 
         Args:
             connection: a connection with an open transaction.
@@ -94,10 +94,11 @@ class Claim:
             await self.check_sole(connection, "cannot use its view")
             if entry.owned is None and older_tables is not None:
                 await self._warn_of_rows(connection, older_tables)
-        if not self.is_recorded_in(entry):
+        if is_new := not self.is_recorded_in(entry):
             entry = entry if entry.position or entry.build else entry.with_new_build()
             shapes = entry.shapes if self.shape in entry.shapes else (*entry.shapes, self.shape)
             await keep_entry(connection, self.name, replace(entry, owned=self.tables, shapes=shapes[-SHAPES_MAX:]))
+        return is_new
 
     async def check_sole(self, connection: AsyncConnection, refusal: str) -> None:
         """Raise `ProjectionError` if another projection owns one of the tables."""

@@ -3,8 +3,11 @@
 import pytest
 from sqlalchemy import column, insert, select, table
 
+from calliope import Journal
 from calliope.domain import InMemory, Projection, SqlView
+from calliope.domain.projections.sql.batch import sources
 from calliope.domain.projections.sql.batch.sources import tables_read_by
+from tests.integration.reaching.parts import DRIVERS
 from tests.unit.personal.people import ADA, Moved, Registered, opened
 
 pytestmark = pytest.mark.anyio
@@ -143,3 +146,78 @@ async def test_a_view_counts_as_soon_as_a_new_version_has_personal_data(journal,
             await journal.event_stream("moves", Moved).persist(Moved("ada", "FR"))
             await labels.catch_up()
             assert caplog.text.count(WARNING) == warnings
+
+
+async def create(view, *statements):
+    async with view._connections.writing().begin() as connection:
+        for statement in statements:
+            await connection.exec_driver_sql(statement)
+
+
+def writing(statement):
+    return lambda record, rows: rows.write(statement)
+
+
+@pytest.mark.parametrize(("source", "warnings"), [("person", 1), ("country", 0)])
+async def test_a_read_through_sql_views_counts(journal, database, people, source, warnings, caplog):
+    await create(people, f'CREATE VIEW "Near" AS SELECT * FROM {source}', 'CREATE VIEW far AS SELECT * FROM "Near"')
+    await parcels(journal, database, writing("INSERT INTO parcel SELECT 'x' FROM far"))
+    assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize(("source", "warnings"), [("person", 1), ("country", 0)])
+async def test_a_read_by_a_trigger_counts(journal, database, people, source, warnings, caplog):
+    copy = f"UPDATE parcel SET label = (SELECT count(*) FROM {source});"
+    await create(people, PARCEL)
+    if people._connections.on_postgres:
+        function = f"CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {copy} RETURN NULL; END'"
+        await create(people, function, "CREATE TRIGGER fill AFTER INSERT ON parcel EXECUTE FUNCTION fill()")
+    else:
+        await create(people, f"CREATE TRIGGER fill AFTER INSERT ON parcel BEGIN {copy} END")
+    await parcels(journal, database, writing("INSERT INTO parcel VALUES ('x')"))
+    assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+@pytest.mark.parametrize("body", ["AS 'SELECT max(email) FROM person'", "RETURN (SELECT max(email) FROM person)"])
+@pytest.mark.parametrize(("label", "warnings"), [("address()", 1), ("lower('address()')", 0)])
+async def test_a_read_by_a_function_counts(journal, database, people, body, label, warnings, caplog):
+    await create(people, f"CREATE FUNCTION address() RETURNS text LANGUAGE sql {body}")
+    await parcels(journal, database, writing(f"INSERT INTO parcel VALUES ({label})"))
+    assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize(("source", "warnings"), [("person", 1), ("country", 0)])
+async def test_a_worker_without_keys_warns_too(database, people, source, warnings, caplog):
+    async with Journal.open("memory://") as journal:
+        await journal.event_stream("moves", Moved).persist(Moved("ada", "FR"))
+        await parcels(journal, database, writing(f"INSERT INTO parcel SELECT 'x' FROM {source}"))
+    assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize(("seconds", "warnings"), [(-1, 1), (3_600, 0)])
+async def test_a_worker_without_keys_looks_for_new_views_only_now_and_then(
+    journal, database, seconds, warnings, monkeypatch, caplog
+):
+    monkeypatch.setattr(sources, "TRUSTED_SECONDS", seconds)
+    async with Journal.open("memory://") as plain, SqlView(database, PERSON) as people, SqlView(database) as reader:
+        labels, source = Projection("labels", plain, InMemory(list)), Projection("people", journal, people)
+        labels.on(Moved)(lambda record, view: reader.fetch("SELECT email FROM person"))
+        source.on(Registered)(lambda record, rows: None)
+        for _ in range(2):
+            await plain.event_stream("moves", Moved).persist(Moved("ada", "FR"))
+            await labels.catch_up()
+            await source.catch_up()
+    assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize(("kind", "warnings"), [(Registered, 1), (Moved, 0)])
+async def test_a_read_of_a_view_in_memory_counts(journal, tmp_path, kind, warnings, caplog):
+    source = Projection("people", journal, people := InMemory(list))
+    source.on(kind)(lambda record, view: view.append(len(people.view)))
+    await source.catch_up()
+    await source.rebuild()
+    assert people.view
+    assert not caplog.text
+    await parcels(journal, tmp_path / "parcels.db", lambda record, rows: rows.write(f"SELECT {len(people.view)}"))
+    assert caplog.text.count(WARNING) == warnings

@@ -1,0 +1,198 @@
+"""Some tables of a view are restored, dropped or emptied without the others."""
+
+import json
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+from sqlalchemy.ext.asyncio import create_async_engine
+
+from calliope.domain import Projection, SqlView
+from calliope.domain.projections import builds
+from calliope.domain.projections.sql.batch.replaced_tables import ReplacedTables
+from tests.integration.backups.shop import Bought, buy
+from tests.integration.reaching.batches.parts import SQLITE
+from tests.integration.reaching.parts import DRIVERS
+from tests.outboxes import until
+
+pytestmark = pytest.mark.anyio
+
+WARNING = "were replaced or emptied"
+
+ITEM = "CREATE TABLE IF NOT EXISTS item (name TEXT)"
+OTHER = "CREATE TABLE IF NOT EXISTS other (name TEXT)"
+
+SAMPLE = json.loads((Path(__file__).parents[3] / "data/stored/table-files-1.json").read_text())
+
+on_postgres = pytest.mark.parametrize("view", DRIVERS, indirect=True)
+on_sqlite = pytest.mark.parametrize("view", SQLITE, indirect=True)
+
+
+class Shop:
+    def __init__(self, journal, view):
+        self.journal, self.view, self.definitions = journal, view, [ITEM, OTHER]
+        self.statements = ["INSERT INTO item VALUES ('x')"]
+
+    def opened(self):
+        return SqlView(self.view.path or self.view._connections.writing(), *self.definitions)
+
+    def items(self, view, **options):
+        projection = Projection("items", self.journal, view, **options)
+
+        @projection.on(Bought)
+        def bought(record, rows):
+            for statement in self.statements:
+                rows.write(statement)
+
+        return projection
+
+    async def run(self, step=Projection.catch_up, **options):
+        await buy(self.journal, "tea")
+        async with self.opened() as view:
+            await step(self.items(view, **options))
+
+    async def sql(self, *statements):
+        async with self.view._connections.writing().connect() as connection:
+            if not self.view.path:
+                await connection.execution_options(isolation_level="AUTOCOMMIT")
+            for statement in statements:
+                if self.view.path:
+                    await (await connection.get_raw_connection()).driver_connection.executescript(statement)
+                else:
+                    await connection.exec_driver_sql(statement)
+
+
+@pytest.fixture
+def shop(journal, view):
+    return Shop(journal, view)
+
+
+async def test_a_table_that_is_created_again_is_named_once(shop, caplog):
+    await shop.run()
+    for count in (1, 2):
+        await shop.sql("DROP TABLE item", ITEM)
+        await shop.run()
+        await shop.run()
+        assert [each.message.count("item'] were") for each in caplog.records] == [1] * count
+
+
+async def test_a_running_worker_warns(shop, monkeypatch, caplog):
+    monkeypatch.setattr(builds, "WATCH_SECONDS", 0.01)
+    await shop.run()
+    async with shop.opened() as view, (items := shop.items(view)).running():
+        await buy(shop.journal, "jam")
+        await items.wait_for(await shop.journal.head())
+        await shop.sql("ALTER TABLE item RENAME TO broken", ITEM)
+        await until(lambda: WARNING in caplog.text)
+
+
+@on_postgres
+@pytest.mark.parametrize(
+    ("statement", "warnings"),
+    [
+        ("TRUNCATE item", 1),
+        ("TRUNCATE item, other", 1),
+        ("VACUUM FULL calliope_projection", 1),  # as a restore of the offsets alone
+        ("VACUUM FULL item, other, calliope_projection", 0),  # as a whole restore
+        ("ALTER TABLE item ADD COLUMN n INTEGER", 0),
+        ("VACUUM ANALYZE item", 0),
+    ],
+)
+async def test_only_some_new_files_warn(shop, statement, warnings, caplog):
+    shop.statements = ["INSERT INTO item (name) VALUES ('x')"]
+    await shop.run()
+    await shop.sql(statement)
+    await shop.run()
+    assert [WARNING in each.message for each in caplog.records] == [True] * warnings
+    await shop.sql("TRUNCATE other")
+    await shop.run()
+    assert caplog.text.count(WARNING) == warnings + 1
+
+
+@on_postgres
+async def test_a_partition_counts_but_not_a_new_one(shop, caplog):
+    shop.definitions = [f"{ITEM} PARTITION BY LIST (name)"]
+    await shop.sql(*shop.definitions, "CREATE TABLE item_x PARTITION OF item FOR VALUES IN ('x')")
+    await shop.run()
+    await shop.sql("CREATE TABLE item_y PARTITION OF item FOR VALUES IN ('y')")
+    await shop.run()
+    assert not caplog.text
+    await shop.sql("TRUNCATE item_y")
+    await shop.run()
+    assert "item_y'] were replaced" in caplog.text
+
+
+@on_postgres
+async def test_the_numbers_of_another_server_do_not_count(shop, caplog):
+    await shop.run()
+    await shop.sql("UPDATE calliope_projection SET shapes = regexp_replace(shapes, '[0-9]+,', '7,')", "TRUNCATE item")
+    await shop.run()
+    assert not caplog.text
+
+
+@on_postgres
+@pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0"])
+async def test_the_stored_numbers_are_read(shop, shapes, monkeypatch, caplog):
+    await shop.run()
+    await shop.view.fetch("UPDATE calliope_projection SET shapes = :shapes RETURNING 1", shapes=SAMPLE[shapes])
+    files = {"public.calliope_projection": "114425", "public.item": "114445"}
+    monkeypatch.setattr(ReplacedTables, "_files", AsyncMock(return_value=files))
+    monkeypatch.setattr(ReplacedTables, "_server", AsyncMock(return_value="7724900174122648237"))
+    await shop.view.check_tables("items")
+    assert "['public.item'] were replaced" in caplog.text
+
+
+@on_sqlite
+async def test_the_stored_witness_is_read(shop, caplog):
+    await shop.run()
+    ((witness,),) = await shop.view.fetch("SELECT name FROM sqlite_master WHERE name LIKE 'calliope_witness%'")
+    await shop.sql(f"DROP INDEX {witness}", SAMPLE["witness"], "DROP TABLE item", ITEM)
+    await shop.run()
+    assert "['item'] were replaced" in caplog.text
+
+
+@on_sqlite
+async def test_a_full_text_index_counts_but_not_a_vacuum(shop, caplog):
+    shop.definitions.append("CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (name)")
+    await shop.run()
+    await shop.sql("VACUUM")
+    await shop.run()
+    assert not caplog.text
+    await shop.sql("DROP TABLE words", shop.definitions[-1])
+    await shop.run()
+    assert "['words'] were replaced" in caplog.text
+
+
+@pytest.mark.parametrize("view", ["path", *DRIVERS], indirect=True)
+@pytest.mark.parametrize("other", [OTHER, OTHER.replace("name", "label")], ids=["same", "changed"])
+async def test_a_rebuild_does_not_warn_and_the_next_replacement_does(shop, other, caplog):
+    await shop.run()
+    shop.definitions = [ITEM, other]
+    await shop.run(Projection.rebuild, version=2)
+    assert not caplog.text
+    await shop.sql("DROP TABLE item", ITEM)
+    await shop.run(version=2)
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_new_definition_and_the_statements_of_handlers_do_not_warn(shop, caplog):
+    await shop.run()
+    shop.definitions.append("CREATE TABLE IF NOT EXISTS later (name TEXT)")
+    await shop.run()
+    shop.statements += ["TRUNCATE other"] if shop.view._connections.on_postgres else ['DROP TABLE "other"', OTHER]
+    await shop.run()
+    await shop.run()
+    assert not caplog.text
+
+
+async def test_a_view_that_can_only_be_read_starts(journal, tmp_path):
+    await buy(journal, "tea")
+    async with SqlView(tmp_path / "view.db") as view:
+        await (shop := Shop(journal, view)).run()
+        ((witness,),) = await view.fetch("SELECT name FROM sqlite_master WHERE name LIKE 'calliope_witness%'")
+        await shop.sql(f"DROP INDEX {witness}")
+    engine = create_async_engine(f"sqlite+aiosqlite:///file:{tmp_path}/view.db?mode=ro&uri=true")
+    async with SqlView(engine, *shop.definitions) as view:
+        await shop.items(view).catch_up()
+        assert await view.fetch("SELECT name FROM item") == [("x",)]
+    await engine.dispose()

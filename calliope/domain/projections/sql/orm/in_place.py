@@ -77,7 +77,6 @@ class InPlace:
         self._dialect = dialect
         self._seen: dict[tuple[State, str], _Seen] = {}
         self._replaced: list[tuple[str, _Seen]] = []
-        self._former: list[tuple[State, str, object]] = []  # assigned values that the handler has replaced again
         self._places: dict[int, list[tuple[State, str]]] | None = None  # of each value, during a flush
         self._renewed: set[tuple[State, str]] = set()  # changed during this flush, but before a statement with them
 
@@ -115,8 +114,8 @@ class InPlace:
 
     def note_assignment(self, state: State, column: MapperProperty[Any], assigned: object) -> None:
         """Let an assignment to a column override what was changed before in that part of a composite."""
-        if column.key in state.committed_state or not state.has_identity:
-            self._former.append((state, column.key, state.dict.get(column.key)))
+        if column.key in state.committed_state and may_change(state.dict.get(column.key)):
+            _warn_of_shared(self._changed(), [state])  # the flush will not see the value that is replaced now
         for composite in (each for each in state.mapper.composites if column in each.props):
             value, seen = state.dict.get(composite.key), self._seen.get((state, composite.key))
             if seen is None or seen.value is not value:
@@ -140,10 +139,8 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        changed = {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
-        former, self._former = self._former, []
-        if changed:
-            _warn_of_shared(changed, states, former)
+        if changed := self._changed():
+            _warn_of_shared(changed, states)
         for (state, key), seen in changed.items():
             if state.dict.get(key) is seen.value:
                 _flag(state, key, seen)
@@ -184,6 +181,9 @@ class InPlace:
                 is_stored = (state, key) not in renewed or _is_written(state, key)
             if not is_stored:
                 raise InvalidRequestError(_UNSENT.format(_name(state, key)))
+
+    def _changed(self) -> dict[tuple[State, str], _Seen]:
+        return {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
 
     def _only_looks_equal(self, state: State, attribute: ColumnProperty[Any]) -> bool:
         key = attribute.key
@@ -243,21 +243,19 @@ def _name(state: State, key: str) -> str:
     return f"{state.class_.__name__}.{key}"
 
 
-def _warn_of_shared(
-    changed: dict[tuple[State, str], _Seen], states: Collection[State], former: list[tuple[State, str, object]]
-) -> None:
-    """Look for a part of a changed value that two objects have, or had. The sharing may have come before the change.
+def _warn_of_shared(changed: dict[tuple[State, str], _Seen], states: Collection[State]) -> None:
+    """Look for a part of a changed value that two objects have. The sharing may have come before the change.
 
     Loaded values share nothing, so only changed and assigned ones are searched.
     """
     assigned = ((state, key) for state in states for key in (*state.committed_state, *state.mapper.composites.keys()))
-    places = dict.fromkeys(each for each in (*changed, *assigned) if each[1] not in each[0].mapper.relationships)
+    places = [(state, key) for state, key in (*changed, *assigned) if key not in state.mapper.relationships]
     if len({state for state, _ in places}) < 2:
         return
     suspects = {part for seen in changed.values() for part in _ids_within(seen.value)}
     owners: dict[int, tuple[State, str]] = {}
-    for state, key, value in (*((state, key, state.dict.get(key)) for state, key in places), *former):
-        for part in suspects & _ids_within(value):
+    for state, key in dict.fromkeys(places):
+        for part in suspects & _ids_within(state.dict.get(key)):
             if (owner := owners.setdefault(part, (state, key)))[0] is not state:
                 _warn_once(_SHARED, _name(*owner), _name(state, key))
 

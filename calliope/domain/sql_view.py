@@ -21,7 +21,7 @@ try:
     from sqlalchemy import Connection, Engine, Executable, FromClause, Row, Table, text
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("views need SQLAlchemy: pip install 'calliope-streams[sql]'", name=error.name) from error
-from sqlalchemy.exc import DatabaseError, DBAPIError, InvalidRequestError
+from sqlalchemy.exc import DatabaseError, InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.orm import Session
 
@@ -29,14 +29,22 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import OLDER_BUILD
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
-from calliope.domain.projections.sql.batch.replaced_tables import ReplacedTables, is_unwritable, replaces_any
-from calliope.domain.projections.sql.batch.sources import Sources, watch_query, watch_statements
+from calliope.domain.projections.sql.batch.replaced_tables import TableCheck
+from calliope.domain.projections.sql.batch.sources import Sources, watch_statements
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.batch.tally import MIX_REMEDY, Tally, warn_of_mixed_file
 from calliope.domain.projections.sql.claims import Claim, Exchange
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
 from calliope.domain.projections.sql.connecting.entry_reads import EntryReads
-from calliope.domain.projections.sql.definitions import Defined, Definition, define, shape_of, table_names, table_places
+from calliope.domain.projections.sql.definitions import (
+    Defined,
+    Definition,
+    define,
+    materialized_views,
+    shape_of,
+    table_names,
+    table_places,
+)
 from calliope.domain.projections.sql.engine import transaction
 from calliope.domain.projections.sql.enums import define_enums, enums_in
 from calliope.domain.projections.sql.foreign_keys import warn_of_ignored_actions
@@ -118,7 +126,7 @@ class SqlView:
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._routines, self._connections = Routines(), ViewConnections(database, readers)
         self._entries = EntryReads(self._connections)
-        self._sources, self._may_only_read = Sources(self._entries.connection), False
+        self._sources, self._check = Sources(self._entries.connection), TableCheck(self._definitions, is_on=False)
         sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
         self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
@@ -129,7 +137,8 @@ class SqlView:
 
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
-        self.path, self._tally, self._may_only_read = self._connections.open(self._mapped_tables), Tally(), False
+        self.path, self._tally = self._connections.open(self._mapped_tables), Tally()
+        self._check = TableCheck(self._definitions, is_on=not self._is_beside)
         try:
             if not self._is_beside:
                 warn_of_listeners(self._definitions, self._connections.writing().dialect.name)
@@ -170,11 +179,12 @@ class SqlView:
             StorageError: the block has read a table of another view, which a rebuild has replaced since that moment.
                 Or a view in Django's test database in memory has changed meanwhile.
         """
-        sent = set[str]()
-        async with self._connections.turn("block"), one_moment(self._connections.reading(), self._tables) as connection:
-            watch_query(connection, sent)
-            yield connection
-        await self._sources.note(sent, self._tables)
+        async with (
+            self._sources.querying(self._tables) as watch,
+            self._connections.turn("block"),
+            one_moment(self._connections.reading(), self._tables) as connection,
+        ):
+            yield watch(connection)
 
     @overload
     async def fetch(self, query: str, /, **values: Any) -> Sequence[Row[Any]]: ...
@@ -199,13 +209,10 @@ class SqlView:
                 self._connections.turn("query"),
                 self._connections.querying(is_select=next(is_select, False)) as connection,
             ):
-                watch_query(connection, sent)
-                return (await connection.execute(executable, values)).fetchall()
+                return (await watch(connection).execute(executable, values)).fetchall()
 
-        sent = set[str]()
-        rows = await until_planned_anew(fetched)
-        await self._sources.note(sent, self._tables)
-        return rows
+        async with self._sources.querying(self._tables) as watch:
+            return await until_planned_anew(fetched)
 
     async def get(self, kind: type[T], key: Any, /) -> T | None:
         """Return the object of a mapped class with a primary key, as `fetch` would; None if there is none."""
@@ -281,9 +288,8 @@ class SqlView:
                     created.update((await define(connection, self._definitions, may_differ=False)).created)
                 places = table_places(connection, self._definitions)
                 older = [places[each] for each in places.keys() - created]
-                if await claim.record(connection, None if self._is_beside else older) and not self._is_beside:
-                    noted = await self._replaced(connection, name).note(await entry_of(connection, name))
-                    await keep_entry(connection, name, noted)
+                if await claim.record(connection, None if self._is_beside else older):
+                    await self._check.after_claim(connection, name)
         self._defined = Defined(is_complete=True)
 
     async def check_tables(self, name: str) -> None:
@@ -322,7 +328,7 @@ class SqlView:
                 await guard.finish()
                 await self._keep(connection, name, guard.entry, batch, sent)
         await self._tally.after_commit(self._connections.reading)
-        await self._sources.note(sent, self._tables, is_batch=True)
+        await self._sources.note_batch(sent, self._tables)
 
     @asynccontextmanager
     async def rebuilding(self, name: str) -> "AsyncIterator[SqlView]":
@@ -373,7 +379,7 @@ class SqlView:
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
             tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
-            await self._replaced(connection, name).forget()
+            await self._check.forget(connection, name)
             return await claim.switch(connection, old, replace(new, tally=tally))
 
         if rebuilt.schema_beside is not None:
@@ -392,7 +398,8 @@ class SqlView:
             PermissionError: on PostgreSQL, the role does not own a table.
         """
         if is_postgres(engine := self._connections.writing()):
-            await purge_tables(engine, table_places(engine, self._definitions).values())
+            places = table_places(engine, self._definitions).values()
+            await purge_tables(engine, places, materialized_views(self._definitions))
         elif (path := self._connections.file()) is not None:
             await purge_file(path, self._tables)
 
@@ -418,16 +425,9 @@ class SqlView:
     async def _checked_entry(self, name: str) -> Entry:
         async with self._entries.connection() as connection:
             self._sources.learn(entries := await other_entries(connection, ""))
-            entry = entries.get(name, Entry())
-            if self._is_beside or self._may_only_read or await self._replaced(connection, name).are_noted(entry):
-                return entry
-        try:
-            async with self._locked(name) as connection:
-                await self._replaced(connection, name).settle()
-        except DBAPIError as error:
-            if not is_unwritable(error):
-                raise
-            self._may_only_read = True  # then another process fills the view, and checks it
+            is_due = await self._check.is_due(connection, name, entry := entries.get(name, Entry()))
+        if is_due:
+            await self._check.settle(self._locked(name), name)
         return entry
 
     async def _keep(
@@ -436,16 +436,12 @@ class SqlView:
         """Save the offset of a batch. A view of an earlier release gets its build with its first event."""
         tally = "" if self._is_beside else await self._tally.count(connection, name, old.tally)
         new = replace(old, build=old.build or (OLDER_BUILD if batch.reached > old.position else ""), tally=tally)
-        if not self._is_beside and replaces_any(sent, self._tables):
-            new = await self._replaced(connection, name).note(new)
+        new = await self._check.after_batch(connection, name, new, sent)
         if tally or (new.build, new.files) != (old.build, old.files):
             lineage = old.lineage if batch.lineage is None else batch.lineage
             await keep_entry(connection, name, replace(new, position=batch.reached, lineage=lineage))
         else:
             await keep_offset(connection, name, batch.reached, batch.lineage)
-
-    def _replaced(self, connection: AsyncConnection, name: str) -> ReplacedTables:
-        return ReplacedTables(connection, name, table_places(connection, self._definitions))
 
     def _guard(self, connection: AsyncConnection, name: str, entry: Entry) -> BatchGuard:
         if is_postgres(connection):
@@ -467,14 +463,10 @@ class SqlView:
                 return query(session)
 
         def load(connection: AsyncConnection) -> Awaitable[T]:
-            watch_query(connection, sent)
-            return connection.run_sync(run)
+            return watch(connection).run_sync(run)
 
-        sent = set[str]()
-        async with self._connections.turn("query"):
-            loaded = await until_planned_anew(lambda: read_at_one_moment(self._connections.reading(), load))
-        await self._sources.note(sent, self._tables)
-        return loaded
+        async with self._sources.querying(self._tables) as watch, self._connections.turn("query"):
+            return await until_planned_anew(lambda: read_at_one_moment(self._connections.reading(), load))
 
     @asynccontextmanager
     async def _rebuilding_in_schema(self, name: str) -> "AsyncIterator[SqlView]":

@@ -82,13 +82,14 @@ class Builds:
                 _logger.warning(_OF_EARLIER_RELEASE, self._name)
             self._was_older = is_older
 
-    async def watch(self) -> None:
-        """Check the build and the tables until cancelled."""
+    async def watch(self, lane: anyio.Lock) -> None:
+        """Check the build and the tables between batches, until cancelled. An engine may have only one connection."""
         while self._target is not None:
             await anyio.sleep(WATCH_SECONDS)
             try:
-                await self.check(is_claimed=False)
-                await self._target.check_tables(self._name)
+                async with lane:
+                    await self.check(is_claimed=False)
+                    await self._target.check_tables(self._name)
             except Exception as error:  # the feed deals with a view or a journal that is away or broken
                 _logger.debug("projection %r cannot look at its build: %s", self._name, type(error).__name__)
 

@@ -209,9 +209,6 @@ class InMemory(Generic[View]):
 
     Args:
         make: returns an empty view, such as `dict`. It must return a new one for each call.
-
-    Attributes:
-        personal_view_of: the projection, if the view may have personal data. The projection sets it.
     """
 
     def __init__(self, make: Callable[[], View]) -> None:
@@ -219,18 +216,26 @@ class InMemory(Generic[View]):
         self._owner: str | None = None
         self._offset = 0
         self._lineage: str | None = None
-        self._view, self.personal_view_of = make(), ""
+        self._personal_view_of = ""
+        self.view = make()
 
     @property
     def view(self) -> View:
         """The current view. A rebuild replaces it, so read this attribute again each time."""
-        if self.personal_view_of:
-            IN_VIEWS.note(self.personal_view_of)
-        return self._view
+        if "view" not in (attributes := vars(self)):
+            raise AttributeError("view")
+        if name := attributes.get("_personal_view_of"):
+            IN_VIEWS.note(name)
+        view: View = attributes["view"]
+        return view
 
     @view.setter
     def view(self, view: View) -> None:
-        self._view = view
+        vars(self)["view"] = view  # as for a plain attribute, on which subclasses and mocks may rely
+
+    @view.deleter
+    def view(self) -> None:
+        del vars(self)["view"]
 
     async def offset(self, name: str) -> int:
         """Return the position up to which the view includes the journal.
@@ -251,7 +256,7 @@ class InMemory(Generic[View]):
         """Provide the view. If a handler fails, the events before it count."""
         if offset != self._offset:
             raise OffsetMovedError(name, offset, self._offset)
-        self._owner, transaction = name, Transaction(self._view, offset)
+        self._owner, transaction = name, Transaction(self.view, offset)
         try:
             yield transaction
         finally:
@@ -268,7 +273,7 @@ class InMemory(Generic[View]):
         if not isinstance(rebuilt, InMemory) or offset < self._offset:
             return False
         self._owner = name
-        self._view, self._offset, self._lineage = rebuilt._view, offset, await rebuilt.lineage(name)  # noqa: SLF001
+        self.view, self._offset, self._lineage = rebuilt.view, offset, await rebuilt.lineage(name)
         return True
 
 

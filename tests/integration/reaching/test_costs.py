@@ -12,9 +12,10 @@ from sqlalchemy import text
 from sqlalchemy.exc import ResourceClosedError
 
 from calliope import Journal
-from calliope.domain import Projection, ProjectionParkedError, sql_view
+from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.projections.sql import postgres_engines, postgres_pool
+from calliope.domain.projections.sql.connecting import entry_reads
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.sql_view import SqlView
 from tests.counting_proxy import counting_proxy
@@ -252,8 +253,8 @@ async def test_a_crowd_of_waiters_without_a_run_shares_its_reads(journal, databa
     await order(journal, range(200))
     async with SqlView(database, SOLD) as view:
         await sales(journal, view).catch_up()
-        reads, entry_of, waiting = [], sql_view.entry_of, sales(journal, view)
-        monkeypatch.setattr(sql_view, "entry_of", lambda *arguments: reads.append(None) or entry_of(*arguments))
+        reads, entry_of, waiting = [], entry_reads.entry_of, sales(journal, view)
+        monkeypatch.setattr(entry_reads, "entry_of", lambda *arguments: reads.append(None) or entry_of(*arguments))
         await asyncio.gather(*[waiting.wait_for(each, timeout=PATIENCE_SECONDS) for each in range(1, 201)])
     assert 0 < len(reads) < 200
 

@@ -1,7 +1,7 @@
 """The definitions of a view: creates what they define, and tells which tables they name."""
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import nullcontext
 from hashlib import blake2s
 from typing import NamedTuple
@@ -37,6 +37,7 @@ _TABLE = re.compile(
 )
 
 _SEQUENCE = re.compile(rf"(?i)\bCREATE\s+(?:\w+\s+)?SEQUENCE\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:{NAME}\.)?({NAME})")
+_MATERIALIZED = re.compile(rf"(?i)\bCREATE\s+MATERIALIZED\s+VIEW\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:{NAME}\.)?({NAME})")
 
 _IF_MISSING = re.compile(
     rf"{_GAP}*CREATE\s+(?:UNLOGGED\s+|UNIQUE\s+)?(?:TABLE|INDEX)\s+IF\s+NOT\s+EXISTS\s+({NAME})"
@@ -124,17 +125,25 @@ def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> froze
         if isinstance(definition, Table):
             names.add(definition.fullname)
         else:
-            names |= {".".join(_unquoted(part) for part in found if part) for found in _TABLE.findall(definition)}
+            names |= {_joined(parts, _unquoted) for parts in _TABLE.findall(definition)}
     return frozenset(names if keeps_case else {name.lower() for name in names})
 
 
 def table_places(place: AsyncEngine | AsyncConnection, definitions: Sequence[Definition]) -> dict[str, str]:
     """Return for each of the `table_names` its name in the database, which `schema_translate_map` may change."""
-    return {
-        name: ".".join(filter(None, (translated(place, each.schema), each.name))) if isinstance(each, Table) else name
-        for each in definitions
-        for name in table_names([each], keeps_case=is_postgres(place))
-    }
+    places: dict[str, str] = {}
+    for each in definitions:
+        if isinstance(each, Table):
+            found = {each.fullname: ".".join(filter(None, (translated(place, each.schema), each.name)))}
+        else:
+            found = {_joined(parts, _unquoted): _joined(parts, _as_stored) for parts in _TABLE.findall(each)}
+        places |= found if is_postgres(place) else {name.lower(): there for name, there in found.items()}
+    return places
+
+
+def materialized_views(definitions: Sequence[Definition]) -> set[str]:
+    """Return the names of the materialized views, without their schemas."""
+    return {_as_stored(name) for each in definitions if isinstance(each, str) for name in _MATERIALIZED.findall(each)}
 
 
 def shape_of(definitions: Sequence[Definition]) -> str:
@@ -184,3 +193,12 @@ def _statements(definition: Definition, present: frozenset[str]) -> list[Executa
 
 def _unquoted(name: str) -> str:
     return name[1:-1].replace('""', '"') if name[0] in "\"`['" else name.lower()
+
+
+def _as_stored(name: str) -> str:
+    """Return the name that a database knows. It leaves the case of letters outside ASCII alone."""
+    return _unquoted(name) if name[0] in "\"`['" else name.encode().lower().decode()
+
+
+def _joined(parts: Sequence[str], spell: Callable[[str], str]) -> str:
+    return ".".join(spell(part) for part in parts if part)

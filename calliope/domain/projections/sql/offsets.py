@@ -76,7 +76,7 @@ class Entry:
         build: see `builds.py`. It is stored after the shapes, with "@" before it. Earlier releases keep that
             word, and a new column would need the table's owner.
         tally: see `batch/tally.py`. It is stored in the same way, with "#" before it.
-        files: see `batch/replaced_tables.py`. It has "%" before it.
+        files: see `batch/replaced_tables.py`. It has "&" before it.
         locked_by: on PostgreSQL, the id of the transaction that has read the entry with a lock. It is not stored.
     """
 
@@ -160,7 +160,7 @@ async def has_place_on_server(connection: AsyncConnection, place: str) -> bool |
 async def keep_entry(connection: AsyncConnection, name: str, entry: Entry) -> None:
     """Save a projection's entry, except for the id of its view. Its row must be locked."""
     owned = None if entry.owned is None else json.dumps(sorted(entry.owned))
-    marked = [sign + word for sign, word in (("@", entry.build), ("#", entry.tally), ("%", entry.files)) if word]
+    marked = [sign + word for sign, word in (("@", entry.build), ("#", entry.tally), ("&", entry.files)) if word]
     shapes = " ".join([*entry.shapes, *marked])
     await _keep(connection, name, position=entry.position, lineage=entry.lineage, owned=owned, shapes=shapes)
 
@@ -181,7 +181,7 @@ def marked_word(stored: str | None, sign: str) -> str:
 
 
 def _entry(row: Row[Any], locked_by: int = 0) -> Entry:
-    shapes = tuple(word for word in (row.shapes or "").split() if not word.lstrip("-").startswith(("@", "#", "%")))
-    build, tally, files = (marked_word(row.shapes, sign) for sign in "@#%")
+    shapes = tuple(word for word in (row.shapes or "").split() if not word.lstrip("-").startswith(("@", "#", "&")))
+    build, tally, files = (marked_word(row.shapes, sign) for sign in "@#&")
     owned, view_id = owned_in(row.owned), row.view_id or ""
     return Entry(row.position, row.lineage, owned, shapes, view_id, build, tally, files, locked_by)

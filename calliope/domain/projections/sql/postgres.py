@@ -58,6 +58,11 @@ def is_postgres(place: AsyncEngine | AsyncConnection) -> bool:
     return place.dialect.name == DIALECT
 
 
+def is_denied(error: DBAPIError) -> bool:
+    """Return whether PostgreSQL has refused a statement because the role lacks a privilege."""
+    return sqlstate_of(error) == _INSUFFICIENT_PRIVILEGE
+
+
 async def lock_definitions(connection: AsyncConnection) -> None:
     """Wait until no other session defines a view, and make others wait until this transaction ends.
 
@@ -185,7 +190,7 @@ async def _make(engine: AsyncEngine, schema: str, name: str) -> None:
     try:
         await _run(engine, f"DROP SCHEMA IF EXISTS {schema} CASCADE", f"CREATE SCHEMA {schema}")
     except DBAPIError as error:
-        if sqlstate_of(error) != _INSUFFICIENT_PRIVILEGE:
+        if not is_denied(error):
             raise
         raise ProjectionError(
             name, "needs a schema for its rebuild, which this role may not create: GRANT CREATE ON DATABASE … TO …"

@@ -2,9 +2,9 @@
 
 from collections.abc import Collection, Sequence
 from graphlib import TopologicalSorter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from sqlalchemy import text
+from sqlalchemy import Row, text
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.offsets import OFFSETS
@@ -39,6 +39,17 @@ _REFERENCES = text(
     "SELECT conrelid::regclass::text, confrelid::regclass::text FROM pg_constraint"
     " WHERE contype = 'f' AND connamespace = CAST(:schema AS regnamespace) AND conrelid <> confrelid"
 )
+# A view can only use older ones, so the order of their numbers is one in which to refresh them.
+_MATERIALIZED = text(
+    """
+    SELECT quote_ident(new.relname) AS name,
+        replace(pg_get_viewdef(new.oid), new.relnamespace::regnamespace || '.', '')
+            = pg_get_viewdef(serving) AS is_alike,
+        coalesce((SELECT relispopulated FROM pg_class WHERE oid = serving), false) OR new.relispopulated AS has_rows
+    FROM pg_class AS new, to_regclass(quote_ident(new.relname)) AS serving
+    WHERE new.relnamespace = CAST(:schema AS regnamespace) AND new.relkind = 'm' ORDER BY new.oid
+    """
+)
 
 
 class Counterparts(NamedTuple):
@@ -70,6 +81,11 @@ async def referred_first(connection: AsyncConnection, schema: str, tables: Colle
         if referred in tables:
             order.add(referring, referred)
     return [name for name in order.static_order() if name in tables]
+
+
+async def materialized_in(connection: AsyncConnection, schema: str) -> Sequence[Row[Any]]:
+    """Return a rebuild's materialized views. Each has a quoted `name`, `is_alike` and `has_rows`, here or in use."""
+    return (await connection.execute(_MATERIALIZED, {"schema": schema})).all()
 
 
 async def are_alike(connection: AsyncConnection, tables: Sequence[Counterparts]) -> bool:

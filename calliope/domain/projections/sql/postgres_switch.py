@@ -6,7 +6,7 @@ forgotten people are removed with TRUNCATE, because DELETE leaves them in the ta
 
 If a definition has changed, the tables themselves are replaced. That must wait for transactions that have read the old
 tables, and while it waits, PostgreSQL blocks all new readers of these tables. So each attempt waits only for a moment,
-and is repeated later.
+and is repeated later. In both cases the view's materialized views are refreshed, which waits in the same way.
 """
 
 import logging
@@ -23,7 +23,7 @@ from calliope.domain.projections.sql.engine import quoted, run_sql, transaction
 from calliope.domain.projections.sql.foreign_keys import check_unreferenced
 from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres import allow_any_time
-from calliope.domain.projections.sql.postgres_shape import are_alike, tables_of
+from calliope.domain.projections.sql.postgres_shape import are_alike, materialized_in, tables_of
 from calliope.domain.projections.sql.published import check_not_emptied, published_among, warn_of_new_tables
 from calliope.stores.postgres.client.outages import sqlstate_of
 
@@ -123,7 +123,10 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
                     return False
                 if unlogged:
                     await check_not_emptied(connection, schema)
-                published = await _exchange(connection, name, schema, exchange, unlogged)
+                materialized = await materialized_in(connection, schema)
+                may_keep = all(each.is_alike for each in materialized)
+                published = await _exchange(connection, name, schema, exchange, unlogged, may_keep=may_keep)
+                await refresh(connection, [each.name for each in materialized if each.has_rows])
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
                 raise
@@ -136,8 +139,15 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
         await anyio.sleep(PAUSE_SECONDS)
 
 
+async def refresh(connection: AsyncConnection, views: Sequence[str]) -> None:
+    """Refresh materialized views, given by their quoted names. Wait for their readers only for a moment."""
+    for view in views:
+        await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
+        await run_sql(connection, f"REFRESH MATERIALIZED VIEW {view}")
+
+
 async def _exchange(
-    connection: AsyncConnection, name: str, schema: str, exchange: Exchange, unlogged: Sequence[str]
+    connection: AsyncConnection, name: str, schema: str, exchange: Exchange, unlogged: Sequence[str], *, may_keep: bool
 ) -> Sequence[str]:
     """Return the published tables that were replaced, and not only their rows."""
     if exchange.dropped or exchange.is_erasure:
@@ -147,7 +157,7 @@ async def _exchange(
         return await _exchange_tables(connection, schema, dropped, unlogged)
     try:
         tables = await tables_of(connection, schema)
-        alike = await are_alike(connection, tables)
+        alike = may_keep and await are_alike(connection, tables)
     except CycleError:
         alike = False
     if not alike:

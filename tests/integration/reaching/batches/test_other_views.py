@@ -1,5 +1,8 @@
 """A handler reads another view that has personal data. No erasure is sure to reach what it copies."""
 
+from contextlib import suppress
+from unittest.mock import patch
+
 import pytest
 from sqlalchemy import column, insert, select, table
 
@@ -8,6 +11,7 @@ from calliope.domain import InMemory, Projection, SqlView
 from calliope.domain.projections.sql.batch import sources
 from calliope.domain.projections.sql.batch.sources import tables_read_by
 from tests.integration.reaching.parts import DRIVERS
+from tests.integration.reaching.places import sql
 from tests.unit.personal.people import ADA, Moved, Registered, opened
 
 pytestmark = pytest.mark.anyio
@@ -108,6 +112,9 @@ async def test_any_target_warns_if_its_handler_queries_the_view(journal, people,
         ("DELETE FROM ONLY x USING /* from a */ y, -- from b\n z; UPDATE a SET b = 1, c = 2", "x y z"),
         ("UPDATE a SET b = 'from c', d = e IS DISTINCT FROM f FROM x RETURNING g, h", "x"),
         ("SELECT 1)) FROM x", "x"),
+        ("CREATE TEMP TABLE a (b); LOCK TABLE c; INSERT INTO a TABLE x", "x"),
+        ("SELECT E'it\\'s', $$it's$$, date'2026-01-01' FROM x WHERE a = 'b'", "x"),
+        ("DO $$ BEGIN PERFORM a FROM x; END $$", "x"),
     ],
 )
 def test_the_tables_of_a_statement(sql, tables):
@@ -179,10 +186,17 @@ async def test_a_read_by_a_trigger_counts(journal, database, people, source, war
 
 
 @pytest.mark.parametrize("view", DRIVERS, indirect=True)
-@pytest.mark.parametrize("body", ["AS 'SELECT max(email) FROM person'", "RETURN (SELECT max(email) FROM person)"])
+@pytest.mark.parametrize(
+    "body",
+    [
+        "sql AS 'SELECT max(email) FROM person'",
+        "sql RETURN (SELECT max(email) FROM person)",
+        "plpgsql AS $$ DECLARE e text; BEGIN EXECUTE 'SELECT email FROM person' INTO e; RETURN e; END $$",
+    ],
+)
 @pytest.mark.parametrize(("label", "warnings"), [("address()", 1), ("lower('address()')", 0)])
 async def test_a_read_by_a_function_counts(journal, database, people, body, label, warnings, caplog):
-    await create(people, f"CREATE FUNCTION address() RETURNS text LANGUAGE sql {body}")
+    await create(people, f"CREATE FUNCTION address() RETURNS text LANGUAGE {body}")
     await parcels(journal, database, writing(f"INSERT INTO parcel VALUES ({label})"))
     assert caplog.text.count(WARNING) == warnings
 
@@ -221,3 +235,59 @@ async def test_a_read_of_a_view_in_memory_counts(journal, tmp_path, kind, warnin
     assert not caplog.text
     await parcels(journal, tmp_path / "parcels.db", lambda record, rows: rows.write(f"SELECT {len(people.view)}"))
     assert caplog.text.count(WARNING) == warnings
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+async def test_a_read_by_a_default_counts(journal, database, people, caplog):
+    function = "CREATE FUNCTION address() RETURNS text LANGUAGE sql AS 'SELECT max(email) FROM person'"
+    await create(people, function, "CREATE TABLE parcel (label TEXT DEFAULT address())")
+    await parcels(journal, database, writing("INSERT INTO parcel DEFAULT VALUES"))
+    assert caplog.text.count(WARNING) == 1
+
+
+@pytest.mark.parametrize("view", ["path"], indirect=True)
+async def test_a_read_by_the_trigger_of_a_sql_view_counts(journal, database, people, caplog):
+    trigger = "CREATE TRIGGER fill INSTEAD OF INSERT ON inbox BEGIN INSERT INTO parcel SELECT email FROM person; END"
+    await create(people, "CREATE VIEW inbox AS SELECT 1 AS n", trigger)
+    await parcels(journal, database, writing("INSERT INTO inbox VALUES (1)"))
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_block_that_ends_with_an_error_counts(journal, people, caplog):
+    projection = Projection("labels", journal, InMemory(list))
+
+    @projection.on(Moved)
+    async def moved(record, labels):
+        with suppress(KeyError):
+            async with people.reading() as connection:
+                labels += await connection.exec_driver_sql("SELECT email FROM person")
+                raise KeyError
+
+    await projection.catch_up()
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_unknown_names_do_not_read_the_routines_again(journal, database, people, monkeypatch):
+    reads, read = [], sources.Sources._read_routines
+    monkeypatch.setattr(sources, "TRUSTED_SECONDS", 3_600)
+    monkeypatch.setattr(sources.Sources, "_read_routines", lambda own: reads.append(None) or read(own))
+    await parcels(journal, database, writing("WITH x AS (SELECT 'a') INSERT INTO parcel SELECT * FROM x"), batch=1)
+    assert len(reads) == 1
+
+
+@pytest.mark.parametrize("view", DRIVERS, indirect=True)
+async def test_a_role_that_may_not_read_functions_runs_with_a_warning(journal, database, people, pair, caplog):
+    url = f"postgresql://postgres@/shop?host={pair.primary.folder}"
+    sql(url, "REVOKE SELECT ON pg_trigger FROM PUBLIC")
+    try:
+        await parcels(journal, database, writing("INSERT INTO parcel SELECT email FROM person"))
+    finally:
+        sql(url, "GRANT SELECT ON pg_trigger TO PUBLIC")
+    assert (caplog.text.count("Let its role read the catalog"), caplog.text.count(WARNING)) == (1, 1)
+
+
+def test_the_view_in_memory_behaves_like_an_attribute():
+    target = InMemory(list)
+    with patch.object(target, "view", [1]):
+        assert target.view == vars(target)["view"] == [1]
+    assert target.view == []

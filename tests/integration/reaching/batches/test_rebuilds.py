@@ -163,4 +163,4 @@ async def test_a_rebuild_warns_if_it_refreshes_a_materialized_view_outside(journ
         await connection.execute(text("CREATE UNIQUE INDEX ON cache (n)"))
     await order(journal, [1])
     await sales(journal, view, lambda record, rows: rows.write(f"REFRESH MATERIALIZED VIEW {how} cache")).rebuild()
-    assert caplog.text.count(".cache', which is not among the definitions") == 1
+    assert ["refreshed the materialized view" in each.message for each in caplog.records] == [True]

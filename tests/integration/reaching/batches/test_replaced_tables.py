@@ -2,17 +2,17 @@
 
 import json
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
+from sqlalchemy import Column, MetaData, Table, Text, event
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, SqlView
 from calliope.domain.projections import builds
-from calliope.domain.projections.sql.batch.replaced_tables import ReplacedTables
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.reaching.batches.parts import SQLITE
 from tests.integration.reaching.parts import DRIVERS
+from tests.integration.reaching.places import sql
 from tests.outboxes import until
 
 pytestmark = pytest.mark.anyio
@@ -46,8 +46,11 @@ class Shop:
 
         return projection
 
+    async def buy(self):
+        await buy(self.journal, f"tea-{await self.journal.head()}")
+
     async def run(self, step=Projection.catch_up, **options):
-        await buy(self.journal, "tea")
+        await self.buy()
         async with self.opened() as view:
             await step(self.items(view, **options))
 
@@ -73,14 +76,14 @@ async def test_a_table_that_is_created_again_is_named_once(shop, caplog):
         await shop.sql("DROP TABLE item", ITEM)
         await shop.run()
         await shop.run()
-        assert [each.message.count("item'] were") for each in caplog.records] == [1] * count
+        assert [each.message.count("item'] of") for each in caplog.records] == [1] * count
 
 
 async def test_a_running_worker_warns(shop, monkeypatch, caplog):
     monkeypatch.setattr(builds, "WATCH_SECONDS", 0.01)
     await shop.run()
     async with shop.opened() as view, (items := shop.items(view)).running():
-        await buy(shop.journal, "jam")
+        await shop.buy()
         await items.wait_for(await shop.journal.head())
         await shop.sql("ALTER TABLE item RENAME TO broken", ITEM)
         await until(lambda: WARNING in caplog.text)
@@ -119,7 +122,7 @@ async def test_a_partition_counts_but_not_a_new_one(shop, caplog):
     assert not caplog.text
     await shop.sql("TRUNCATE item_y")
     await shop.run()
-    assert "item_y'] were replaced" in caplog.text
+    assert "item_y'] of projection" in caplog.text
 
 
 @on_postgres
@@ -131,15 +134,28 @@ async def test_the_numbers_of_another_server_do_not_count(shop, caplog):
 
 
 @on_postgres
-@pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0"])
-async def test_the_stored_numbers_are_read(shop, shapes, monkeypatch, caplog):
+@pytest.mark.parametrize("server", ["7", ""], ids=["pg_upgrade", "a role that could not ask"])
+async def test_the_same_numbers_count_with_another_id_of_the_server(shop, server, caplog):
     await shop.run()
-    await shop.view.fetch("UPDATE calliope_projection SET shapes = :shapes RETURNING 1", shapes=SAMPLE[shapes])
-    files = {"public.calliope_projection": "114425", "public.item": "114445"}
-    monkeypatch.setattr(ReplacedTables, "_files", AsyncMock(return_value=files))
-    monkeypatch.setattr(ReplacedTables, "_server", AsyncMock(return_value="7724900174122648237"))
+    await shop.sql(f"UPDATE calliope_projection SET shapes = regexp_replace(shapes, '[0-9]+,', '{server},')")
+    if server:
+        await shop.run()
+    await shop.sql("TRUNCATE item")
+    await shop.run()
+    assert caplog.text.count(WARNING) == 1
+
+
+@pytest.mark.parametrize("view", ["psycopg2"], indirect=True)
+@pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0"])
+async def test_the_stored_numbers_are_read(shop, shapes, caplog):
+    await shop.run()
+    ((server, number),) = await shop.view.fetch(
+        "SELECT system_identifier::text, pg_relation_filenode('calliope_projection')::text FROM pg_control_system()"
+    )
+    here = SAMPLE[shapes].replace("7724900174122648237", server).replace("114425", number)
+    await shop.sql(f"UPDATE calliope_projection SET shapes = '{here}'")
     await shop.view.check_tables("items")
-    assert "['public.item'] were replaced" in caplog.text
+    assert "tables ['public.item'] of" in caplog.text
 
 
 @on_sqlite
@@ -148,19 +164,19 @@ async def test_the_stored_witness_is_read(shop, caplog):
     ((witness,),) = await shop.view.fetch("SELECT name FROM sqlite_master WHERE name LIKE 'calliope_witness%'")
     await shop.sql(f"DROP INDEX {witness}", SAMPLE["witness"], "DROP TABLE item", ITEM)
     await shop.run()
-    assert "['item'] were replaced" in caplog.text
+    assert "['item'] of projection" in caplog.text
 
 
 @on_sqlite
 async def test_a_full_text_index_counts_but_not_a_vacuum(shop, caplog):
     shop.definitions.append("CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (name)")
     await shop.run()
-    await shop.sql("VACUUM")
+    await shop.sql("VACUUM", "CREATE TABLE words_settings (n)")
     await shop.run()
     assert not caplog.text
     await shop.sql("DROP TABLE words", shop.definitions[-1])
     await shop.run()
-    assert "['words'] were replaced" in caplog.text
+    assert "['words'] of projection" in caplog.text
 
 
 @pytest.mark.parametrize("view", ["path", *DRIVERS], indirect=True)
@@ -186,7 +202,6 @@ async def test_a_new_definition_and_the_statements_of_handlers_do_not_warn(shop,
 
 
 async def test_a_view_that_can_only_be_read_starts(journal, tmp_path):
-    await buy(journal, "tea")
     async with SqlView(tmp_path / "view.db") as view:
         await (shop := Shop(journal, view)).run()
         ((witness,),) = await view.fetch("SELECT name FROM sqlite_master WHERE name LIKE 'calliope_witness%'")
@@ -196,3 +211,69 @@ async def test_a_view_that_can_only_be_read_starts(journal, tmp_path):
         await shop.items(view).catch_up()
         assert await view.fetch("SELECT name FROM item") == [("x",)]
     await engine.dispose()
+
+
+async def test_a_check_while_the_table_is_missing_hides_nothing(shop, caplog):
+    await shop.run()
+    await shop.sql("DROP TABLE item")
+    if shop.view._connections.on_postgres:  # so that the check writes
+        await shop.sql("CREATE TABLE part () INHERITS (other)")
+    await shop.view.check_tables("items")
+    await shop.sql(ITEM)
+    await shop.run()
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_handler_that_replaces_one_table_does_not_hide_another(shop, caplog):
+    shop.statements += ["DROP TABLE other", OTHER, "SELECT 1 AS cluster FROM item"]
+    await shop.run()
+    async with shop.opened() as view, (items := shop.items(view)).running():
+        for statements in ([], ["DROP TABLE item", ITEM]):
+            await shop.sql(*statements)
+            await shop.buy()
+            await items.wait_for(await shop.journal.head())
+    assert [each.args[0][0].rpartition(".")[2] for each in caplog.records] == ["item"]
+
+
+@on_postgres
+async def test_a_handler_may_replace_a_partition(shop, caplog):
+    shop.definitions = [f"{ITEM} PARTITION BY LIST (name)"]
+    shop.statements[:0] = ["DROP TABLE IF EXISTS item_x", "CREATE TABLE item_x PARTITION OF item FOR VALUES IN ('x')"]
+    for _ in range(3):
+        await shop.run()
+    assert not caplog.text
+
+
+async def test_a_name_outside_ascii_is_found(shop, caplog):
+    shop.definitions.append(table := "CREATE TABLE IF NOT EXISTS Übersicht (name TEXT)")
+    await shop.run()
+    assert not caplog.text
+    await shop.sql("DROP TABLE Übersicht", table)
+    await shop.run()
+    assert caplog.text.count(WARNING) == 1
+
+
+async def test_a_view_in_an_attached_file_is_checked(journal, tmp_path, caplog):
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/main.db")
+    attach = f"ATTACH '{tmp_path}/tenant.db' AS tenant"
+    event.listen(engine.sync_engine, "connect", lambda driver, _: driver.cursor().execute(attach))
+    item = Table("item", MetaData(), Column("name", Text))
+    async with SqlView(engine.execution_options(schema_translate_map={None: "tenant"}), item) as view:
+        (shop := Shop(journal, view)).definitions = [item]
+        await shop.run()
+        await shop.sql("DROP TABLE item", "CREATE TABLE tenant.item (name TEXT)")
+        await shop.run()
+    await engine.dispose()
+    assert [WARNING in each.message for each in caplog.records] == [True]
+
+
+@on_postgres
+async def test_a_role_that_may_not_read_the_catalog_runs_with_a_warning(shop, pair, caplog):
+    url = f"postgresql://postgres@/shop?host={pair.primary.folder}"
+    sql(url, "REVOKE SELECT ON pg_inherits FROM PUBLIC")
+    try:
+        await shop.run()
+    finally:
+        sql(url, "GRANT SELECT ON pg_inherits TO PUBLIC")
+    assert await shop.view.fetch("SELECT name FROM item") == [("x",)]
+    assert ["may not read pg_class" in each.message for each in caplog.records] == [True]

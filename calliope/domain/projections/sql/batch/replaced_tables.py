@@ -1,4 +1,4 @@
-"""Notices that some tables of a view were replaced without the others, as by `pg_restore --table`.
+"""`TableCheck`: notices that some tables of a view were replaced without the others, as by `pg_restore --table`.
 
 The offset then claims events that these tables lack. No row is read, so this cannot see `DELETE` or `INSERT`.
 
@@ -12,144 +12,184 @@ an empty index, its *witness*, that is newer than its tables.
 import json
 import logging
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import lru_cache
 from hashlib import blake2s
+from typing import NamedTuple
 from zlib import crc32
 
 from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.engine import file_of, quoted, translated
+from calliope.domain.projections.sql.batch.guard import COMMENTS
+from calliope.domain.projections.sql.definitions import Definition, table_places
+from calliope.domain.projections.sql.engine import file_of, quoted, run_sql, translated
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, place_on_server
 from calliope.domain.projections.sql.places import lasting
-from calliope.domain.projections.sql.postgres import is_postgres
-from calliope.stores.postgres.client.outages import is_read_only, sqlstate_of
+from calliope.domain.projections.sql.postgres import is_denied, is_postgres
+from calliope.stores.postgres.client.outages import is_read_only
 
-_NO_PRIVILEGE = "42501"
+MISSING_KEPT = 32
+"""The numbers of this many dropped tables are kept, because a restore may bring them back."""
 
-_REPLACES = re.compile(r"(?i)\b(?:TRUNCATE|CLUSTER|(?:DROP|ALTER)\s+TABLE)\b([^;]*)").findall
+_REPLACES = re.compile(
+    rf"(?is)(?:^|;|\$\s*BEGIN\b){COMMENTS}(?:TRUNCATE|CLUSTER|(?:DROP|ALTER|CREATE(?:\s+UNLOGGED)?)\s+TABLE)\b([^;(]*)"
+).findall
 
+# `age` counts from the id of the current transaction.
 _FILES = text("""
     WITH RECURSIVE tables (oid) AS (
         SELECT to_regclass(name)::oid FROM json_array_elements_text(CAST(CAST(:names AS text) AS json)) AS name
         UNION SELECT inhrelid FROM pg_inherits JOIN tables ON tables.oid = inhparent
     )
-    SELECT nspname::text || '.' || relname::text, relfilenode::text FROM tables JOIN pg_class USING (oid)
-    JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE relfilenode <> 0""")
+    SELECT nspname::text || '.' || relname::text AS name, relfilenode::text AS number,
+        age(pg_class.xmin) <= 0 AS is_new, pg_postmaster_start_time()::text AS started
+    FROM tables JOIN pg_class USING (oid) JOIN pg_namespace ON pg_namespace.oid = relnamespace
+    WHERE relfilenode <> 0 AND relkind = 'r'
+    """)
 
-# VACUUM moves virtual tables to the end, but not the tables that have their rows.
-_FROM_WITNESS = text(
-    "SELECT name, type = 'table' AND rootpage = 0 FROM main.sqlite_master WHERE (type = 'table' OR name = :witness)"
-    " AND rowid >= (SELECT rowid FROM main.sqlite_master WHERE name = :witness)"
-)
+_ROWS_OF_VIRTUAL_TABLE = re.compile(r"_(?:data|segdir|node)$")  # for FTS5, FTS3 and FTS4, and R*Tree
 
 _REPLACED = (
-    "the tables %s were replaced or emptied, but not all tables of projection %r with its offset. After a restore,"
-    " DROP or TRUNCATE, its view can lack events, count them twice or have forgotten people: rebuild it. If the rows"
-    " were kept, as by a migration or VACUUM FULL, nothing is wrong. This is logged only once"
+    "the tables %s of projection %r were replaced or emptied, and the rest of its database was not. After a restore,"
+    " DROP or TRUNCATE, the view can lack events, count them twice or have forgotten people: rebuild it. If the rows"
+    " were kept, as by a migration or VACUUM FULL, nothing is wrong. No worker repeats this warning"
+)
+_UNCHECKED = (
+    "projection %r cannot notice that one of its tables is restored alone, because its role may not read pg_class and"
+    " pg_inherits. Grant that, or rebuild the view after such a restore"
 )
 
 _logger = logging.getLogger(__name__)
 
 
-class ReplacedTables:
-    """The tables of one projection, as a connection sees them.
+class _Change(NamedTuple):
+    """What differs from the last look.
 
-    Args:
-        connection: a connection to the view's database.
-        name: the projection.
-        places: the result of `table_places`.
+    Attributes:
+        replaced: the tables of which to warn.
+        files: the next value of the entry's field.
     """
 
-    def __init__(self, connection: AsyncConnection, name: str, places: Mapping[str, str]) -> None:
-        self._connection, self._name, self._places = connection, name, places
-        self._witness = f"calliope_witness_{blake2s(name.encode(), digest_size=8).hexdigest()}"
+    replaced: list[str]
+    files: str = ""
 
-    async def are_noted(self, entry: Entry) -> bool:
-        """Return whether `settle` has nothing to do. This needs no lock."""
-        if not entry.owned:
-            return True
-        if is_postgres(self._connection):
-            return _numbers(await self._files(entry)) == entry.files.partition(",")[2]
-        return await file_of(self._connection) is None or await self._newer_than_witness(entry) == []
 
-    async def settle(self) -> None:
-        """Warn of tables that were replaced alone, and accept them. The caller has the lock of the entry."""
-        entry = await entry_of(self._connection, self._name, locked=True)
-        if await self.are_noted(entry):
-            return
-        if entry.position and (replaced := await self._replaced(entry)):
-            _logger.warning(_REPLACED, replaced, self._name)
-        await keep_entry(self._connection, self._name, await self.note(entry))
+class TableCheck:
+    """The check of one open view.
 
-    async def note(self, entry: Entry) -> Entry:
-        """Accept the tables as they are now. Return the entry that the caller must save in this transaction."""
-        if is_postgres(self._connection):
-            return replace(entry, files=f"{await self._server()},{_numbers(await self._files(entry))}")
-        if await self.forget():
-            await self._connection.exec_driver_sql(
-                f"CREATE INDEX main.{self._witness} ON {OFFSETS.name} (name) WHERE 0"
-            )
-        return entry
+    Args:
+        definitions: those of the view.
+        is_on: False for a view that is being rebuilt.
+    """
 
-    async def forget(self) -> bool:
-        """Drop the witness of a view in a SQLite file. Return False for other views."""
-        if await file_of(self._connection) is None:
-            return False
-        await self._connection.exec_driver_sql(f"DROP INDEX IF EXISTS main.{self._witness}")
-        return True
+    def __init__(self, definitions: Sequence[Definition], *, is_on: bool) -> None:
+        self._definitions, self._is_on = definitions, is_on
+        self._started = self._server = ""  # the id is empty if the role may not ask for it
 
-    async def _replaced(self, entry: Entry) -> list[str]:
-        if not is_postgres(self._connection):
-            return await self._newer_than_witness(entry) or []
+    async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
+        """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
+        try:
+            return self._is_on and await self._change(connection, name, entry) is not None and bool(entry.owned)
+        except DBAPIError as error:
+            if not is_denied(error):
+                raise
+        self._is_on = False
+        _logger.warning(_UNCHECKED, name)
+        return False
+
+    async def settle(self, locked: AbstractAsyncContextManager[AsyncConnection], name: str) -> None:
+        """Warn of tables that were replaced alone, and accept them. `locked` provides a transaction."""
+        try:
+            async with locked as connection:
+                entry = await entry_of(connection, name, locked=True)
+                await keep_entry(connection, name, await self._accept(connection, name, entry))
+        except DBAPIError as error:  # a view that is up to date may be read-only here. Its writer then checks it
+            if not (is_read_only(error) or is_denied(error) or "readonly database" in str(error.orig)):
+                raise
+
+    async def after_claim(self, connection: AsyncConnection, name: str) -> None:
+        """Accept the tables that this transaction has claimed, without a warning."""
+        await self.forget(connection, name)
+        entry = replace(await entry_of(connection, name), files="")
+        await keep_entry(connection, name, await self._accept(connection, name, entry))
+
+    async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, sent: Collection[str]) -> Entry:
+        """Accept the tables that the statements of a batch have replaced. Return the entry that it must save."""
+        named = {word for statement in sent for word in _names_after_replacing(statement)}
+        return await self._accept(connection, name, entry, named) if named and entry.owned else entry
+
+    async def forget(self, connection: AsyncConnection, name: str) -> None:
+        """Drop the witness, so that the next look accepts all tables. So does an entry without numbers."""
+        if self._is_on and await file_of(connection):
+            await run_sql(connection, f"DROP INDEX IF EXISTS {_schema(connection)}.{_witness(name)}")
+
+    async def _accept(self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = ()) -> Entry:
+        if not self._is_on or (change := await self._change(connection, name, entry, own)) is None:
+            return entry
+        if change.replaced and entry.position:
+            _logger.warning(_REPLACED, change.replaced, name)
+        if not is_postgres(connection):
+            await self.forget(connection, name)
+            index = f"{_schema(connection)}.{_witness(name)}"
+            await run_sql(connection, f"CREATE INDEX {index} ON {OFFSETS.name} (name) WHERE 0")
+        return replace(entry, files=change.files)
+
+    async def _change(
+        self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = ()
+    ) -> _Change | None:
+        """Return None if nothing differs. In a batch, `own` has the names in its statements that replace tables."""
+        if is_postgres(connection):
+            return await self._change_of_files(connection, entry, is_batch=bool(own))
+        if not await file_of(connection):
+            return None
+        master = f"{_schema(connection)}.sqlite_master"
+        witness = f"SELECT rowid FROM {master} WHERE name = '{_witness(name)}'"
+        # VACUUM moves virtual tables to the end, but not the tables that have their rows.
+        rows = await run_sql(connection, f"SELECT type, name, rootpage FROM {master} WHERE rowid >= ({witness})")
+        listed = rows.all()
+        newer = {each.name.lower() for each in listed if each.type == "table" and each.rootpage}
+        virtual = {each.name.lower() for each in listed if each.type == "table" and not each.rootpage}
+        newer |= virtual & {_ROWS_OF_VIRTUAL_TABLE.sub("", each) for each in newer}
+        newer &= {table.removeprefix("main.") for table in entry.owned or ()}
+        return _Change(sorted(newer.difference(own))) if newer or not listed else None
+
+    async def _change_of_files(self, connection: AsyncConnection, entry: Entry, *, is_batch: bool) -> _Change | None:
+        places, schema = table_places(connection, self._definitions), translated(connection, None)
+        names = [".".join(map(quoted, filter(None, (schema, OFFSETS.name))))]
+        for place in (places.get(table, table) for table in entry.owned or ()):  # a dot may be a part of either name
+            names += {".".join(map(quoted, parts)) for parts in ([place], place.rsplit(".", 1), place.split(".", 1))}
+        files = {_key(row.name): row for row in await connection.execute(_FILES, {"names": json.dumps(names)})}
+        if (started := next((row.started for row in files.values()), "")) != self._started:
+            self._server, self._started = lasting(await place_on_server(connection))[0], started
         server, *pairs = entry.files.split(",")
-        before = dict(pair.partition(":")[::2] for pair in pairs)
-        files = {table: number for table, number in (await self._files(entry)).items() if _key(table) in before}
-        replaced = sorted(table for table, number in files.items() if before[_key(table)] != number)
+        before, now = dict(pair.partition(":")[::2] for pair in pairs), {key: row.number for key, row in files.items()}
+        if now.items() <= before.items() and self._server in ("", server):
+            return None
+        known = [key for key, row in files.items() if key in before and not (is_batch and row.is_new)]
+        replaced = sorted(files[key].name for key in known if now[key] != before[key])
         # Another server counts anew, so some of its numbers can be the same.
-        return replaced if len(replaced) < len(files) and server == await self._server() else []
-
-    async def _files(self, entry: Entry) -> dict[str, str]:
-        offsets = ".".join(filter(None, (translated(self._connection, None), OFFSETS.name)))
-        places = [offsets, *(self._places.get(table, table) for table in entry.owned or ())]
-        names = [".".join(map(quoted, place.split(".", 1))) for place in places]
-        return {table: number for table, number in await self._connection.execute(_FILES, {"names": json.dumps(names)})}  # noqa: C416 - a result has `keys`
-
-    async def _server(self) -> str:
-        return str(lasting(await place_on_server(self._connection))[0])
-
-    async def _newer_than_witness(self, entry: Entry) -> list[str] | None:
-        """Return such tables of the view; None if there is no witness."""
-        rows = (await self._connection.execute(_FROM_WITNESS, {"witness": self._witness})).all()
-        stored = {name.lower() for name, is_virtual in rows if not is_virtual}
-        owned = {table.removeprefix("main.") for table in entry.owned or ()}
-        virtual = {name.lower() for name, is_virtual in rows if is_virtual}
-        newer = (owned & stored) | {each for each in owned & virtual if any(s.startswith(f"{each}_") for s in stored)}
-        return sorted(newer) if rows else None
-
-
-def replaces_any(statements: Collection[str], tables: Collection[str]) -> bool:
-    """Return whether statements seem to give one of these tables a new file, or to drop it."""
-    named = {word for statement in statements for word in _words_after_replacing(statement)}
-    return bool(named) and any(table.rpartition(".")[2].lower() in named for table in tables)
-
-
-def is_unwritable(error: DBAPIError) -> bool:
-    """Return whether an error says that this process may only read the database."""
-    return is_read_only(error) or sqlstate_of(error) == _NO_PRIVILEGE or "readonly database" in str(error.orig)
+        is_whole = len(replaced) == len(known) or len({server, self._server} - {""}) > 1
+        missing = [(key, number) for key, number in before.items() if key not in now][:MISSING_KEPT]
+        numbers = [f"{key}:{number}" for key, number in (*sorted(now.items()), *missing)]
+        return _Change([] if is_whole else replaced, ",".join([self._server or server, *numbers]))
 
 
 @lru_cache(256)
-def _words_after_replacing(statement: str) -> frozenset[str]:
+def _names_after_replacing(statement: str) -> frozenset[str]:
     rest = " ".join(_REPLACES(statement)).lower()
     return frozenset([*re.findall(r"[\w$]+", rest), *re.findall(r'"([^"]*)"', rest)])
 
 
-def _numbers(files: Mapping[str, str]) -> str:
-    return ",".join(sorted(f"{_key(table)}:{number}" for table, number in files.items()))
+def _schema(connection: AsyncConnection) -> str:
+    return quoted(translated(connection, None) or "main")
+
+
+def _witness(name: str) -> str:
+    return f"calliope_witness_{blake2s(name.encode(), digest_size=8).hexdigest()}"
 
 
 def _key(table: str) -> str:

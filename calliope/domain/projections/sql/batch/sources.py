@@ -4,33 +4,46 @@ Each view is erased at its own time, so a copy from another view can outlast an 
 in its `FROM` clauses, and by the SQL views, functions and triggers that it starts.
 """
 
+import logging
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import lru_cache
-from itertools import pairwise
+from math import inf
 from time import monotonic
 
 from sqlalchemy import event
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.sql.definitions import NAME
 from calliope.domain.projections.sql.engine import run_sql
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, other_entries
+from calliope.domain.projections.sql.postgres import is_denied
 from calliope.personal.lookups import IN_VIEWS
 
 TRUSTED_SECONDS = 15.0
 """How long the routines of a database count as known. Without keys, so does the lack of views with personal data."""
 
-_WORDS = re.compile(r"""(?s)--[^\n]*|/\*.*?\*/|'[^']*'|((?:(?:"[^"]*"|`[^`]*`|[\w$]+)\.?)+|[(),;])""").findall
+_WORDS = re.compile(
+    r"""(?s)--[^\n]*|/\*.*?\*/|e'(?:\\.|[^'\\])*'|'[^']*'|\$\w*\$(?:(?!\bfrom\b)[^$])*\$\w*\$"""
+    r"""|((?:(?:"[^"]*"|`[^`]*`|[\w$]+)\.?)+|[(),;])"""
+).findall
 _AFTER_TABLES = frozenset(["select", "values", "where", "group", "order", "window", "limit", "set", "returning", ";"])
+_BEFORE_NO_READ = frozenset(
+    ["distinct", "create", "temp", "temporary", "unlogged", "alter", "drop", "lock", "truncate"]
+)
+
+_CALLED = re.compile(r"""(?<![\w$])([\w$]+)"?\s*\(""").findall
+_CHANGED = re.compile(rf"\b(?:into|update|delete\s+from)\s+(?:{NAME}\.)?({NAME})").findall
 
 _CALL, _CHANGE = "call of ", "change of "
 
 # What starts each routine, and its SQL. The text of a SQL view on PostgreSQL could only be read with a lock.
 _ROUTINES = {
     "sqlite": f"""
-        SELECT CASE type WHEN 'view' THEN '' ELSE '{_CHANGE}' END, tbl_name, sql FROM sqlite_master
+        SELECT CASE type WHEN 'view' THEN '' ELSE '{_CHANGE}' END AS start, tbl_name AS name, sql FROM sqlite_master
         WHERE type IN ('view', 'trigger')""",
     "postgresql": f"""
         WITH routines (classid, objid, start, name) AS (
@@ -38,15 +51,24 @@ _ROUTINES = {
             FROM pg_rewrite r JOIN pg_class c ON c.oid = ev_class WHERE r.oid >= 16384
             UNION ALL SELECT 'pg_trigger'::regclass, t.oid, '{_CHANGE}', relname
             FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid WHERE NOT tgisinternal
+            UNION ALL SELECT 'pg_attrdef'::regclass, d.oid, '{_CHANGE}', relname
+            FROM pg_attrdef d JOIN pg_class c ON c.oid = adrelid
             UNION ALL SELECT 'pg_proc'::regclass, oid, '{_CALL}', proname FROM pg_proc WHERE oid >= 16384
         )
-        SELECT start, name::text, coalesce('FROM ' || quote_ident(relname), quote_ident(proname) || '()', '')
+        SELECT start, name::text, coalesce('FROM ' || quote_ident(relname), quote_ident(proname) || '()') AS sql
         FROM routines JOIN pg_depend USING (classid, objid)
         LEFT JOIN pg_class c ON refclassid = 'pg_class'::regclass AND c.oid = refobjid
         LEFT JOIN pg_proc p ON refclassid = 'pg_proc'::regclass AND p.oid = refobjid
-        WHERE coalesce(c.oid, p.oid) IS NOT NULL
+        WHERE relname <> name OR proname IS NOT NULL
         UNION SELECT '{_CALL}', proname::text, prosrc FROM pg_proc WHERE oid >= 16384 AND probin IS NULL""",
 }
+
+_UNCHECKED = (
+    "a projection cannot notice that it copies personal data of another view through a SQL view, a function or a"
+    " trigger. Let its role read the catalog, or make sure that it copies none: %s"
+)
+
+_logger = logging.getLogger(__name__)
 
 
 class Sources:
@@ -59,9 +81,8 @@ class Sources:
     def __init__(self, connecting: Callable[[], AbstractAsyncContextManager[AsyncConnection]]) -> None:
         self._connecting = connecting
         self._owners: dict[str, str | None] = {}  # None: that view has no personal data
-        self._routines: Mapping[str, set[str]] = {}  # what each one uses, by what starts it
-        self._owners_in: object = None  # the batch in which they were read
-        self._routines_in: object = None
+        self._known_in: object = None  # the batch in which they were read
+        self._routines: Mapping[str, list[str]] = {}  # their SQL, by what starts them
         self._owners_until = self._routines_until = 0.0
 
     def learn(self, entries: Mapping[str, Entry]) -> None:
@@ -73,50 +94,64 @@ class Sources:
         }
         self._owners_until = monotonic() + TRUSTED_SECONDS
 
-    async def note(self, statements: Collection[str], tables: Collection[str], *, is_batch: bool = False) -> None:
-        """Tell the running handler's projection whose tables it has read, if it watches that.
+    @asynccontextmanager
+    async def querying(self, tables: Collection[str]) -> AsyncIterator[Callable[[AsyncConnection], AsyncConnection]]:
+        """Provide a function that watches a connection. A handler's query always counts as a read of `tables`."""
+        sent = set[str]()
 
-        Args:
-            statements: what the handler has sent to a view.
-            tables: those of that view. In a batch they do not count, and in a query they always do.
-            is_batch: whether the statements are those of a batch.
-        """
+        def watch(connection: AsyncConnection) -> AsyncConnection:
+            if IN_VIEWS.are_watched:
+                watch_statements(connection, sent)
+            return connection
+
+        try:
+            yield watch
+        except Exception:
+            with suppress(Exception):  # the first error counts. The handler may catch it, and keep what it has read
+                await self._note(sent, _bare(tables) if sent else set(), set())
+            raise
+        await self._note(sent, _bare(tables), set())
+
+    async def note_batch(self, statements: Collection[str], tables: Collection[str]) -> None:
+        """Tell the running handler's projection whose tables its batch has read. `tables` are its own."""
+        await self._note(statements, set(), _bare(tables))
+
+    async def _note(self, statements: Collection[str], read: set[str], own: set[str]) -> None:
         if not IN_VIEWS.are_watched:
             return
-        own = _bare(tables) if is_batch else set()
-        used = _bare(tables).union(*map(_used_by, statements)) - own - {OFFSETS.name}
-        read = {each for each in used if not each.startswith(_CALL)}
-        if (read or not is_batch) and self._needs_owners(read):
-            async with self._connecting() as connection:
-                self.learn(await other_entries(connection, ""))
-            self._owners_in = IN_VIEWS.block
+        if IN_VIEWS.are_likely or monotonic() > self._owners_until:
+            named = read.union(*map(_read_by, statements)) - own - {OFFSETS.name}
+            if named and (self._known_in is not IN_VIEWS.block or not named <= self._owners.keys()):
+                async with self._connecting() as connection:
+                    self.learn(await other_entries(connection, ""))
+                self._known_in = IN_VIEWS.block
         if any(owner for table, owner in self._owners.items() if table not in own):
-            is_doubtful = not read <= self._owners.keys() and self._routines_in is not IN_VIEWS.block
-            if is_doubtful or monotonic() > self._routines_until:
+            if monotonic() > self._routines_until:
                 await self._read_routines()
-            reached = self._reached_by(used | {_CHANGE + table for table in own}) - own
-            for owner in filter(None, map(self._owners.get, sorted(reached))):
+            used = read.union((_CHANGE + table for table in own), *map(_used_by, statements))
+            for owner in filter(None, map(self._owners.get, sorted(self._reached_by(used) - own))):
                 IN_VIEWS.note(owner)
 
-    def _needs_owners(self, read: set[str]) -> bool:
-        if not IN_VIEWS.are_likely:
-            return monotonic() > self._owners_until
-        return self._owners_in is not IN_VIEWS.block or not read <= self._owners.keys()
-
     async def _read_routines(self) -> None:
-        routines = defaultdict[str, set[str]](set)
-        async with self._connecting() as connection:
-            if query := _ROUTINES.get(connection.dialect.name):
-                for start, name, sql in await run_sql(connection, query):
-                    routines[start + name.lower()] |= _used_by.__wrapped__(sql or "")  # they would flood the cache
-        self._routines, self._routines_in = dict(routines), IN_VIEWS.block
-        self._routines_until = monotonic() + TRUSTED_SECONDS
+        routines, until = defaultdict[str, list[str]](list), monotonic() + TRUSTED_SECONDS
+        try:
+            async with self._connecting() as connection:
+                if query := _ROUTINES.get(connection.dialect.name):
+                    for found in await run_sql(connection, query):
+                        routines[found.start + found.name.lower()].append(found.sql or "")
+        except DBAPIError as error:
+            if not is_denied(error):
+                raise
+            until = inf
+            _logger.warning(_UNCHECKED, error.orig)
+        self._routines, self._routines_until = routines, until
 
     def _reached_by(self, used: set[str]) -> set[str]:
         reached, waiting = set(used), list(used)
         for each in waiting:
-            waiting += (further := self._routines.get(each, set()) - reached)
-            reached |= further
+            for sql in self._routines.get(each, ()):
+                waiting += (further := _used_by(sql) - reached)
+                reached |= further
         return reached
 
 
@@ -129,24 +164,18 @@ def watch_statements(connection: AsyncConnection, sent: set[str]) -> None:
     )
 
 
-def watch_query(connection: AsyncConnection, sent: set[str]) -> None:
-    """Call `watch_statements` if a handler makes the query, and its projection watches that."""
-    if IN_VIEWS.are_watched:
-        watch_statements(connection, sent)
-
-
 def tables_read_by(statement: str) -> frozenset[str]:
     """Return the names in the `FROM` clauses of SQL."""
     names, before, is_in_clause = set[str](), "", [False]  # one for each open parenthesis
     for word in filter(None, _WORDS(statement.lower())):
-        is_table = is_in_clause[-1] and before in ("from", "join", "using", "only", ",", "(")
+        is_table = is_in_clause[-1] and before in ("from", "join", "using", "only", "table", ",", "(")
         if word == "(":
             is_in_clause.append(is_table and before != "using")  # a join lists columns there
         elif word == ")":
             is_in_clause = is_in_clause[:-1] or [False]
         elif word in _AFTER_TABLES:
             is_in_clause[-1] = False
-        elif word in ("from", "join", "using") and before != "distinct":
+        elif word in ("from", "join", "using", "table") and before not in _BEFORE_NO_READ:
             is_in_clause[-1] = True
         elif is_table and word != "only":
             names.add(word)
@@ -155,11 +184,20 @@ def tables_read_by(statement: str) -> frozenset[str]:
 
 
 @lru_cache(256)
-def _used_by(statement: str) -> frozenset[str]:
-    """Return the tables that SQL reads, and the functions that it may call."""
-    words = filter(None, _WORDS(statement.lower()))
-    called = _bare([word for word, following in pairwise(words) if following == "("])
-    return frozenset([*_bare(tables_read_by(statement)), *(_CALL + each for each in called)])
+def _read_by(statement: str) -> frozenset[str]:
+    lower = statement.lower()
+    may_read = "from" in lower or "using" in lower or "table" in lower  # a long list of values is slow to take apart
+    return frozenset(_bare(tables_read_by(statement)) if may_read else ())
+
+
+@lru_cache(256)
+def _used_by(sql: str) -> frozenset[str]:
+    """Return the tables that SQL reads, and what may start a routine."""
+    sql = sql.lower()
+    if re.search(r"\bexecute\b", sql):  # its texts may be SQL too
+        sql += "\n;" + sql.replace("'", " ")
+    called = _bare(_CALLED(re.sub("'[^']*'", "", sql)))
+    return _read_by(sql).union((_CALL + each for each in called), (_CHANGE + each for each in _bare(_CHANGED(sql))))
 
 
 def _bare(tables: Collection[str]) -> set[str]:

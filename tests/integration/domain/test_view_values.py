@@ -317,34 +317,3 @@ async def test_a_value_that_moves_is_logged_only_if_its_object_keeps_a_part(club
 
     assert (await edited(club, lambda _: None, move)).facts["list"] == [1] * warnings
     assert caplog.text.count("share a value") == warnings
-
-
-@on_sqlite
-@pytest.mark.parametrize(("copier", "warnings"), [(deepcopy, 0), (copy, 1)])
-async def test_a_change_through_an_object_that_then_gets_another_value_is_logged(club, copier, warnings, caplog):
-    in_place._warn_once.cache_clear()
-
-    async def borrow(rows):
-        rows.add(Card(id=2, point=Point(0, 0), facts={}))
-        card, other = await rows.get(Card, 1), await rows.get(Card, 2)
-        other.facts = copier(card.facts)
-        other.facts["list"].append(1)
-        other.facts = {"list": [*other.facts["list"], 2]}
-
-    assert (await edited(club, lambda card: card.facts.update(list=[]), borrow)).facts["list"] == [1] * warnings
-    assert caplog.text.count("share a value") == warnings
-
-
-@on_sqlite
-async def test_a_shared_value_that_is_copied_before_its_change_is_not_logged(club, caplog):
-    in_place._warn_once.cache_clear()
-
-    async def borrow(rows):
-        rows.add(Card(id=2, point=Point(0, 0), facts={}))
-        card, other = await rows.get(Card, 1), await rows.get(Card, 2)
-        other.facts = card.facts
-        other.facts = deepcopy(other.facts)
-        card.facts["list"].append(1)
-
-    assert (await edited(club, lambda card: card.facts.update(list=[]), borrow)).facts["list"] == [1]
-    assert not caplog.text

@@ -114,8 +114,6 @@ class InPlace:
 
     def note_assignment(self, state: State, column: MapperProperty[Any], assigned: object) -> None:
         """Let an assignment to a column override what was changed before in that part of a composite."""
-        if column.key in state.committed_state and may_change(state.dict.get(column.key)):
-            _warn_of_shared(self._changed(), [state])  # the flush will not see the value that is replaced now
         for composite in (each for each in state.mapper.composites if column in each.props):
             value, seen = state.dict.get(composite.key), self._seen.get((state, composite.key))
             if seen is None or seen.value is not value:
@@ -139,7 +137,8 @@ class InPlace:
                     f"a change of an earlier value of {name} would not be stored, because the object was loaded again;"
                     " read the attribute again after each query"
                 )
-        if changed := self._changed():
+        changed = {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
+        if changed:
             _warn_of_shared(changed, states)
         for (state, key), seen in changed.items():
             if state.dict.get(key) is seen.value:
@@ -181,9 +180,6 @@ class InPlace:
                 is_stored = (state, key) not in renewed or _is_written(state, key)
             if not is_stored:
                 raise InvalidRequestError(_UNSENT.format(_name(state, key)))
-
-    def _changed(self) -> dict[tuple[State, str], _Seen]:
-        return {place: seen for place, seen in self._seen.items() if not seen.is_collection and seen.has_changed}
 
     def _only_looks_equal(self, state: State, attribute: ColumnProperty[Any]) -> bool:
         key = attribute.key

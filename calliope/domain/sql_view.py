@@ -40,7 +40,6 @@ from calliope.domain.projections.sql.definitions import (
     Defined,
     Definition,
     define,
-    materialized_views,
     shape_of,
     table_names,
     table_places,
@@ -383,7 +382,8 @@ class SqlView:
             return await claim.switch(connection, old, replace(new, tally=tally))
 
         if rebuilt.schema_beside is not None:
-            return await switch_schema(engine, name, rebuilt.schema_beside, prepare, rebuilt._unlogged)  # noqa: SLF001
+            unlogged, places = rebuilt._unlogged, table_places(engine, self._definitions).values()  # noqa: SLF001
+            return await switch_schema(engine, name, rebuilt.schema_beside, prepare, unlogged, places)
         if rebuilt.path is None or self.path is None:
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
         has_switched = await switch_tables(self.path, rebuilt.path, prepare)
@@ -398,8 +398,7 @@ class SqlView:
             PermissionError: on PostgreSQL, the role does not own a table.
         """
         if is_postgres(engine := self._connections.writing()):
-            places = table_places(engine, self._definitions).values()
-            await purge_tables(engine, places, materialized_views(self._definitions))
+            await purge_tables(engine, table_places(engine, self._definitions).values())
         elif (path := self._connections.file()) is not None:
             await purge_file(path, self._tables)
 

@@ -83,13 +83,14 @@ class Builds:
             self._was_older = is_older
 
     async def watch(self, lane: anyio.Lock) -> None:
-        """Check the build and the tables between batches, until cancelled. An engine may have only one connection."""
+        """Check the build and the tables until cancelled."""
         while self._target is not None:
             await anyio.sleep(WATCH_SECONDS)
+            async with lane:  # an engine may have only one connection. But a silent one must not stop the batches
+                pass
             try:
-                async with lane:
-                    await self.check(is_claimed=False)
-                    await self._target.check_tables(self._name)
+                await self.check(is_claimed=False)
+                await self._target.check_tables(self._name)
             except Exception as error:  # the feed deals with a view or a journal that is away or broken
                 _logger.debug("projection %r cannot look at its build: %s", self._name, type(error).__name__)
 

@@ -37,7 +37,6 @@ _TABLE = re.compile(
 )
 
 _SEQUENCE = re.compile(rf"(?i)\bCREATE\s+(?:\w+\s+)?SEQUENCE\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:{NAME}\.)?({NAME})")
-_MATERIALIZED = re.compile(rf"(?i)\bCREATE\s+MATERIALIZED\s+VIEW\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:{NAME}\.)?({NAME})")
 
 _IF_MISSING = re.compile(
     rf"{_GAP}*CREATE\s+(?:UNLOGGED\s+|UNIQUE\s+)?(?:TABLE|INDEX)\s+IF\s+NOT\s+EXISTS\s+({NAME})"
@@ -139,11 +138,6 @@ def table_places(place: AsyncEngine | AsyncConnection, definitions: Sequence[Def
             found = {_joined(parts, _unquoted): _joined(parts, _as_stored) for parts in _TABLE.findall(each)}
         places |= found if is_postgres(place) else {name.lower(): there for name, there in found.items()}
     return places
-
-
-def materialized_views(definitions: Sequence[Definition]) -> set[str]:
-    """Return the names of the materialized views, without their schemas."""
-    return {_as_stored(name) for each in definitions if isinstance(each, str) for name in _MATERIALIZED.findall(each)}
 
 
 def shape_of(definitions: Sequence[Definition]) -> str:

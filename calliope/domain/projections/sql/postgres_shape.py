@@ -1,12 +1,14 @@
 """Reads the definitions of a view's tables from PostgreSQL's catalogs, without the names of their schemas."""
 
+import json
 from collections.abc import Collection, Sequence
 from graphlib import TopologicalSorter
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from sqlalchemy import Row, text
+from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.sql.engine import quoted
 from calliope.domain.projections.sql.offsets import OFFSETS
 
 _TABLES = text(
@@ -39,16 +41,28 @@ _REFERENCES = text(
     "SELECT conrelid::regclass::text, confrelid::regclass::text FROM pg_constraint"
     " WHERE contype = 'f' AND connamespace = CAST(:schema AS regnamespace) AND conrelid <> confrelid"
 )
-# A view can only use older ones, so the order of their numbers is one in which to refresh them.
 _MATERIALIZED = text(
+    "SELECT oid::regclass::text AS name, has_table_privilege('pg_depend', 'SELECT')"
+    " AND has_table_privilege('pg_rewrite', 'SELECT') AND has_table_privilege('pg_proc', 'SELECT') AS may_follow"
+    " FROM pg_class WHERE relkind = 'm' AND relispopulated ORDER BY 1"
+)
+# The catalog does not know what the text of a function uses, so a name in that text counts.
+_USERS = text(
     """
-    SELECT quote_ident(new.relname) AS name,
-        replace(pg_get_viewdef(new.oid), new.relnamespace::regnamespace || '.', '')
-            = pg_get_viewdef(serving) AS is_alike,
-        coalesce((SELECT relispopulated FROM pg_class WHERE oid = serving), false) OR new.relispopulated AS has_rows
-    FROM pg_class AS new, to_regclass(quote_ident(new.relname)) AS serving
-    WHERE new.relnamespace = CAST(:schema AS regnamespace) AND new.relkind = 'm' ORDER BY new.oid
-    """
+    WITH RECURSIVE users (catalog, id, name) AS (
+        SELECT tableoid, oid, relname FROM pg_class
+        WHERE oid IN (SELECT to_regclass(json_array_elements_text(CAST(CAST(:names AS text) AS json))))
+        UNION SELECT further.* FROM users, LATERAL (
+            SELECT c.tableoid, c.oid, relname FROM pg_depend
+            JOIN pg_rewrite r ON classid = r.tableoid AND objid = r.oid JOIN pg_class c ON c.oid = ev_class
+            WHERE refclassid = catalog AND refobjid = id
+            UNION ALL SELECT p.tableoid, p.oid, proname FROM pg_depend
+            JOIN pg_proc p ON classid = p.tableoid AND objid = p.oid WHERE refclassid = catalog AND refobjid = id
+            UNION ALL SELECT tableoid, oid, proname FROM pg_proc
+            WHERE oid >= 16384 AND probin IS NULL AND strpos(lower(prosrc), lower(name::text)) > 0
+        ) AS further
+    )
+    SELECT id::regclass::text FROM users WHERE catalog = 'pg_class'::regclass"""
 )
 
 
@@ -83,9 +97,19 @@ async def referred_first(connection: AsyncConnection, schema: str, tables: Colle
     return [name for name in order.static_order() if name in tables]
 
 
-async def materialized_in(connection: AsyncConnection, schema: str) -> Sequence[Row[Any]]:
-    """Return a rebuild's materialized views. Each has a quoted `name`, `is_alike` and `has_rows`, here or in use."""
-    return (await connection.execute(_MATERIALIZED, {"schema": schema})).all()
+async def materialized_over(connection: AsyncConnection, places: Collection[str]) -> list[str]:
+    """Return the materialized views that may have rows of some tables. If the role cannot tell, return all."""
+    found = (await connection.execute(_MATERIALIZED)).all()
+    if not found or not found[0].may_follow:
+        return [each.name for each in found]
+    users = set(await connection.scalars(_USERS, {"names": json.dumps(spellings(places))}))
+    return [each.name for each in found if each.name in users]
+
+
+def spellings(places: Collection[str]) -> list[str]:
+    """Return the quoted names that values of `table_places` may stand for. A dot can be a part of a name."""
+    readings = (each for place in places for each in ([place], place.rsplit(".", 1), place.split(".", 1)))
+    return sorted({".".join(map(quoted, parts)) for parts in readings})
 
 
 async def are_alike(connection: AsyncConnection, tables: Sequence[Counterparts]) -> bool:

@@ -6,11 +6,11 @@ forgotten people are removed with TRUNCATE, because DELETE leaves them in the ta
 
 If a definition has changed, the tables themselves are replaced. That must wait for transactions that have read the old
 tables, and while it waits, PostgreSQL blocks all new readers of these tables. So each attempt waits only for a moment,
-and is repeated later. In both cases the view's materialized views are refreshed, which waits in the same way.
+and is repeated later.
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from graphlib import CycleError
 
 import anyio
@@ -23,7 +23,7 @@ from calliope.domain.projections.sql.engine import quoted, run_sql, transaction
 from calliope.domain.projections.sql.foreign_keys import check_unreferenced
 from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres import allow_any_time
-from calliope.domain.projections.sql.postgres_shape import are_alike, materialized_in, tables_of
+from calliope.domain.projections.sql.postgres_shape import are_alike, materialized_over, tables_of
 from calliope.domain.projections.sql.published import check_not_emptied, published_among, warn_of_new_tables
 from calliope.stores.postgres.client.outages import sqlstate_of
 
@@ -37,6 +37,8 @@ QUIET_ATTEMPTS = 5
 """After this many attempts, the log says what the switch waits for."""
 
 _LOCK_NOT_AVAILABLE = "55P03"
+
+_NOT_REFRESHED = "projection %r is rebuilt, but the materialized views %s may not show its new rows. Refresh them"
 
 _logger = logging.getLogger(__name__)
 
@@ -101,7 +103,9 @@ _GRANTS = text(
 )
 
 
-async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Prepare, unlogged: Sequence[str]) -> bool:
+async def switch_schema(
+    engine: AsyncEngine, name: str, schema: str, prepare: Prepare, unlogged: Sequence[str], tables: Collection[str]
+) -> bool:
     """Replace the tables of a view with those in another schema; return False if `prepare` refuses that.
 
     Args:
@@ -110,6 +114,7 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
         schema: the other schema. No other session may write there.
         prepare: runs first in each attempt, and locks the projection's row.
         unlogged: what `unpublish` has returned.
+        tables: the names of the view's tables.
 
     If this is cancelled while it waits for readers, the old tables stay.
     """
@@ -123,15 +128,15 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
                     return False
                 if unlogged:
                     await check_not_emptied(connection, schema)
-                materialized = await materialized_in(connection, schema)
-                may_keep = all(each.is_alike for each in materialized)
-                published = await _exchange(connection, name, schema, exchange, unlogged, may_keep=may_keep)
-                await refresh(connection, [each.name for each in materialized if each.has_rows])
+                published = await _exchange(connection, name, schema, exchange, unlogged)
+                outdated = [] if exchange.is_erasure else await materialized_over(connection, tables)  # the purge warns
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
                 raise
         else:
             warn_of_new_tables(published)
+            if outdated:
+                _logger.warning(_NOT_REFRESHED, name, outdated)
             return True
         attempts += 1
         if attempts == QUIET_ATTEMPTS:
@@ -139,15 +144,8 @@ async def switch_schema(engine: AsyncEngine, name: str, schema: str, prepare: Pr
         await anyio.sleep(PAUSE_SECONDS)
 
 
-async def refresh(connection: AsyncConnection, views: Sequence[str]) -> None:
-    """Refresh materialized views, given by their quoted names. Wait for their readers only for a moment."""
-    for view in views:
-        await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
-        await run_sql(connection, f"REFRESH MATERIALIZED VIEW {view}")
-
-
 async def _exchange(
-    connection: AsyncConnection, name: str, schema: str, exchange: Exchange, unlogged: Sequence[str], *, may_keep: bool
+    connection: AsyncConnection, name: str, schema: str, exchange: Exchange, unlogged: Sequence[str]
 ) -> Sequence[str]:
     """Return the published tables that were replaced, and not only their rows."""
     if exchange.dropped or exchange.is_erasure:
@@ -157,7 +155,7 @@ async def _exchange(
         return await _exchange_tables(connection, schema, dropped, unlogged)
     try:
         tables = await tables_of(connection, schema)
-        alike = may_keep and await are_alike(connection, tables)
+        alike = await are_alike(connection, tables)
     except CycleError:
         alike = False
     if not alike:

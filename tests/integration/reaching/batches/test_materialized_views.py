@@ -1,17 +1,26 @@
-"""A materialized view has rows of its own, which rebuilds and erasures must reach."""
+"""A materialized view has rows of its own, which neither a rebuild nor an erasure reaches."""
 
 import pytest
 
 from calliope.domain import Projection, SqlView
-from calliope.inspection import remains_of
 from tests.integration.reaching.parts import DRIVERS
+from tests.integration.reaching.places import sql
 from tests.unit.personal.people import ADA, Registered, opened
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("view", DRIVERS, indirect=True)]
 
 PERSON = "CREATE TABLE IF NOT EXISTS person (id TEXT, email TEXT)"
 MAILING = 'CREATE MATERIALIZED VIEW IF NOT EXISTS "Mailing" AS SELECT email FROM person'
-SECOND = 'CREATE MATERIALIZED VIEW IF NOT EXISTS copied AS SELECT email FROM "Mailing"'
+
+OUTSIDE = [
+    "CREATE VIEW near AS SELECT email FROM person",
+    "CREATE FUNCTION by_text() RETURNS text LANGUAGE sql AS 'SELECT max(email) FROM near'",
+    "CREATE FUNCTION parsed() RETURNS text LANGUAGE sql RETURN by_text()",
+    "CREATE MATERIALIZED VIEW far AS SELECT parsed()",
+    "CREATE MATERIALIZED VIEW unfilled AS SELECT * FROM person WITH NO DATA",
+    "CREATE MATERIALIZED VIEW unrelated AS SELECT 1",
+]
+NAMED = """views ['"Mailing"', 'far']"""
 
 
 @pytest.fixture
@@ -21,58 +30,42 @@ async def journal(tmp_path):
         yield journal
 
 
-def people(journal, view, spell=str, **options):
-    projection = Projection("people", journal, view, **options)
+@pytest.fixture
+async def people(journal, view):
+    async with SqlView(engine := view._connections.writing(), PERSON, MAILING) as own:
+        projection = Projection("people", journal, own)
 
-    @projection.on(Registered)
-    def registered(record, rows):
-        rows.write("INSERT INTO person VALUES (:id, :e)", id=record.data.customer_id, e=spell(record.data.email))
-        rows.write('REFRESH MATERIALIZED VIEW "Mailing"')
-        rows.write("REFRESH MATERIALIZED VIEW copied")
+        @projection.on(Registered)
+        def registered(record, rows):
+            rows.write("INSERT INTO person VALUES (:id, :e)", id=record.data.customer_id, e=record.data.email)
+            rows.write('REFRESH MATERIALIZED VIEW "Mailing"')
 
-    return projection
-
-
-@pytest.mark.parametrize(("selected", "expected"), [("email", ADA.upper()), ("id AS email", "ada")])
-async def test_a_rebuild_gives_them_its_rows_and_definitions(journal, view, selected, expected, caplog):
-    async with SqlView(engine := view._connections.writing(), PERSON, MAILING, SECOND) as old:
-        await people(journal, old).catch_up()
-    async with SqlView(engine, PERSON, MAILING.replace("email", selected), SECOND) as new:
-        await people(journal, new, str.upper, version=2).catch_up()
-        assert await new.fetch("SELECT email FROM copied") == [(expected,)]
-    assert not caplog.text
-
-
-async def test_a_rebuild_keeps_them_and_what_uses_them(journal, view):
-    async with SqlView(view._connections.writing(), PERSON, MAILING, SECOND) as own:
-        await people(journal, own).catch_up()
-        async with view._connections.writing().begin() as connection:
-            await connection.exec_driver_sql("CREATE VIEW report AS SELECT * FROM copied")
-        await people(journal, own, str.upper).rebuild()
-        assert await own.fetch("SELECT email FROM report") == [(ADA.upper(),)]
-
-
-@pytest.mark.parametrize("has_handler", [False, True])
-async def test_an_erasure_reaches_them(journal, view, has_handler, caplog):
-    async with SqlView(view._connections.writing(), PERSON, MAILING, SECOND) as own:
-        projection = people(journal, own)
-        if has_handler:
-            projection.on_forgotten(lambda person, rows: rows.write("DELETE FROM person"))
         await projection.catch_up()
-        await journal.forget("ada")
-        await projection.catch_up()
-        assert (ADA,) not in await own.fetch('SELECT email FROM copied UNION SELECT email FROM "Mailing"')
-    assert not await remains_of(journal, "ada")
-    assert not caplog.text
+        async with engine.begin() as connection:
+            for statement in OUTSIDE:
+                await connection.exec_driver_sql(statement)
+        yield projection
 
 
-async def test_an_erasure_warns_of_one_that_is_not_among_the_definitions(journal, view, caplog):
-    async with SqlView(view._connections.writing(), PERSON, MAILING, SECOND) as own:
-        await (projection := people(journal, own)).catch_up()
-        async with view._connections.writing().begin() as connection:
-            await connection.exec_driver_sql("CREATE VIEW between_both AS SELECT * FROM person")
-            await connection.exec_driver_sql("CREATE MATERIALIZED VIEW monthly AS SELECT * FROM between_both")
-        await journal.forget("ada")
-        await projection.catch_up()
-        assert await own.fetch("SELECT email FROM monthly") == [(ADA,)]
-    assert ["views ['monthly'] may keep data" in each.message for each in caplog.records] == [True]
+async def test_a_rebuild_names_them_and_does_not_wait_for_their_readers(people, caplog):
+    async with people.target.reading() as connection:
+        await connection.exec_driver_sql('SELECT * FROM "Mailing"')
+        await people.rebuild()
+    assert [f"{NAMED} may not show its new rows" in each.message for each in caplog.records] == [True]
+
+
+async def test_an_erasure_names_them(journal, people, caplog):
+    await journal.forget("ada")
+    await people.catch_up()
+    assert (ADA,) not in await people.target.fetch("SELECT email FROM person")
+    assert [f"{NAMED} may keep data" in each.message for each in caplog.records] == [True]
+
+
+async def test_a_role_that_cannot_follow_them_names_all(people, pair, caplog):
+    url = f"postgresql://postgres@/shop?host={pair.primary.folder}"
+    sql(url, "REVOKE SELECT ON pg_rewrite FROM PUBLIC")
+    try:
+        await people.target.erase_deleted()
+    finally:
+        sql(url, "GRANT SELECT ON pg_rewrite TO PUBLIC")
+    assert "'far', 'unrelated'] may keep data" in caplog.text

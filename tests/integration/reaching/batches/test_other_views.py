@@ -3,6 +3,7 @@
 from contextlib import suppress
 from unittest.mock import patch
 
+import anyio
 import pytest
 from sqlalchemy import column, insert, select, table
 
@@ -68,6 +69,7 @@ async def parcels(journal, database, handler, step=Projection.catch_up, **option
         ("INSERT INTO parcel SELECT email FROM person", 1),
         (insert(table("parcel", column("label"))).from_select(["label"], select(table("person", column("id")))), 1),
         ("INSERT INTO parcel SELECT code AS person FROM country", 0),
+        ("INSERT INTO parcel VALUES ('execute'), ('a note from person 17')", 0),
     ],
 )
 async def test_a_statement_that_reads_its_table_warns_once(journal, database, people, statement, warnings, caplog):
@@ -253,15 +255,19 @@ async def test_a_read_by_the_trigger_of_a_sql_view_counts(journal, database, peo
     assert caplog.text.count(WARNING) == 1
 
 
-async def test_a_block_that_ends_with_an_error_counts(journal, people, caplog):
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_a_block_that_ends_early_counts(journal, people, is_cancelled, caplog):
     projection = Projection("labels", journal, InMemory(list))
 
     @projection.on(Moved)
     async def moved(record, labels):
-        with suppress(KeyError):
+        with suppress(KeyError), anyio.CancelScope() as scope:
             async with people.reading() as connection:
                 labels += await connection.exec_driver_sql("SELECT email FROM person")
-                raise KeyError
+                if not is_cancelled:
+                    raise KeyError
+                scope.cancel()
+                await anyio.sleep_forever()
 
     await projection.catch_up()
     assert caplog.text.count(WARNING) == 1

@@ -153,14 +153,3 @@ async def test_a_rebuild_warns_if_it_empties_a_table_outside_its_view(journal, v
     await order(journal, [1])
     await sales(journal, view, lambda record, rows: rows.write("TRUNCATE cache")).rebuild()
     assert caplog.text.count(".cache', which is not among the definitions") == 1
-
-
-@pytest.mark.parametrize("view", DRIVERS, indirect=True)
-@pytest.mark.parametrize("how", ["", "CONCURRENTLY"])
-async def test_a_rebuild_warns_if_it_refreshes_a_materialized_view_outside(journal, view, how, caplog):
-    async with view._connections.writing().begin() as connection:
-        await connection.execute(text("CREATE MATERIALIZED VIEW cache AS SELECT 1 AS n"))
-        await connection.execute(text("CREATE UNIQUE INDEX ON cache (n)"))
-    await order(journal, [1])
-    await sales(journal, view, lambda record, rows: rows.write(f"REFRESH MATERIALIZED VIEW {how} cache")).rebuild()
-    assert ["refreshed the materialized view" in each.message for each in caplog.records] == [True]

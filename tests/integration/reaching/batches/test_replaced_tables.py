@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import anyio
 import pytest
 from sqlalchemy import Column, MetaData, Table, Text, event
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -12,7 +13,7 @@ from calliope.domain.projections import builds
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.reaching.batches.parts import SQLITE
 from tests.integration.reaching.parts import DRIVERS
-from tests.integration.reaching.places import sql
+from tests.integration.reaching.places import PATIENCE_SECONDS, sql
 from tests.outboxes import until
 
 pytestmark = pytest.mark.anyio
@@ -96,12 +97,12 @@ async def test_a_running_worker_warns(shop, monkeypatch, caplog):
         ("TRUNCATE item", 1),
         ("TRUNCATE item, other", 1),
         ("VACUUM FULL calliope_projection", 1),  # as a restore of the offsets alone
-        ("VACUUM FULL item, other, calliope_projection", 0),  # as a whole restore
+        ("VACUUM FULL item, other, calliope_projection", 1),  # as old offsets after a whole restore
         ("ALTER TABLE item ADD COLUMN n INTEGER", 0),
         ("VACUUM ANALYZE item", 0),
     ],
 )
-async def test_only_some_new_files_warn(shop, statement, warnings, caplog):
+async def test_new_files_warn(shop, statement, warnings, caplog):
     shop.statements = ["INSERT INTO item (name) VALUES ('x')"]
     await shop.run()
     await shop.sql(statement)
@@ -125,34 +126,12 @@ async def test_a_partition_counts_but_not_a_new_one(shop, caplog):
     assert "item_y'] of projection" in caplog.text
 
 
-@on_postgres
-async def test_the_numbers_of_another_server_do_not_count(shop, caplog):
-    await shop.run()
-    await shop.sql("UPDATE calliope_projection SET shapes = regexp_replace(shapes, '[0-9]+,', '7,')", "TRUNCATE item")
-    await shop.run()
-    assert not caplog.text
-
-
-@on_postgres
-@pytest.mark.parametrize("server", ["7", ""], ids=["pg_upgrade", "a role that could not ask"])
-async def test_the_same_numbers_count_with_another_id_of_the_server(shop, server, caplog):
-    await shop.run()
-    await shop.sql(f"UPDATE calliope_projection SET shapes = regexp_replace(shapes, '[0-9]+,', '{server},')")
-    if server:
-        await shop.run()
-    await shop.sql("TRUNCATE item")
-    await shop.run()
-    assert caplog.text.count(WARNING) == 1
-
-
 @pytest.mark.parametrize("view", ["psycopg2"], indirect=True)
 @pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0"])
 async def test_the_stored_numbers_are_read(shop, shapes, caplog):
     await shop.run()
-    ((server, number),) = await shop.view.fetch(
-        "SELECT system_identifier::text, pg_relation_filenode('calliope_projection')::text FROM pg_control_system()"
-    )
-    here = SAMPLE[shapes].replace("7724900174122648237", server).replace("114425", number)
+    ((number,),) = await shop.view.fetch("SELECT pg_relation_filenode('calliope_projection')::text")
+    here = SAMPLE[shapes].replace("114425", number)
     await shop.sql(f"UPDATE calliope_projection SET shapes = '{here}'")
     await shop.view.check_tables("items")
     assert "tables ['public.item'] of" in caplog.text
@@ -225,7 +204,7 @@ async def test_a_check_while_the_table_is_missing_hides_nothing(shop, caplog):
 
 
 async def test_a_handler_that_replaces_one_table_does_not_hide_another(shop, caplog):
-    shop.statements += ["DROP TABLE other", OTHER, "SELECT 1 AS cluster FROM item"]
+    shop.statements += ["DROP TABLE other", "CREATE TABLE other AS SELECT name FROM item", ITEM]
     await shop.run()
     async with shop.opened() as view, (items := shop.items(view)).running():
         for statements in ([], ["DROP TABLE item", ITEM]):
@@ -277,3 +256,22 @@ async def test_a_role_that_may_not_read_the_catalog_runs_with_a_warning(shop, pa
         sql(url, "GRANT SELECT ON pg_inherits TO PUBLIC")
     assert await shop.view.fetch("SELECT name FROM item") == [("x",)]
     assert ["may not read pg_class" in each.message for each in caplog.records] == [True]
+
+
+@on_postgres
+async def test_a_handler_may_truncate_in_a_block(shop, caplog):
+    shop.statements.append("DO $$ BEGIN IF true THEN EXECUTE 'TRUNCATE other'; END IF; END $$")
+    for _ in range(3):
+        await shop.run()
+    assert not caplog.text
+
+
+async def test_a_check_that_gets_no_answer_stops_no_batch(shop, monkeypatch):
+    monkeypatch.setattr(builds, "WATCH_SECONDS", 0.01)
+    is_asked = anyio.Event()
+    async with shop.opened() as view, (items := shop.items(view)).running():
+        monkeypatch.setattr(view, "check_tables", lambda name: is_asked.set() or anyio.sleep_forever())
+        await is_asked.wait()
+        await shop.buy()
+        await items.wait_for(await shop.journal.head(), timeout=PATIENCE_SECONDS)
+        assert await view.fetch("SELECT name FROM item") == [("x",)]

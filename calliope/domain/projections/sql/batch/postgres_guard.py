@@ -34,13 +34,12 @@ _MAY_SEE_LOCKS = text(
 # The action of a foreign key locks a table also if it changes no row.
 _LOCKED_TABLES = text("""
     WITH own AS (SELECT relation, mode, mode = 'RowExclusiveLock' AS writes FROM pg_locks WHERE pid = pg_backend_pid())
-    SELECT nspname, relname, relkind = 'm', own.mode IN ('AccessExclusiveLock', 'ExclusiveLock'),
-    own.writes AND NOT EXISTS (
+    SELECT nspname, relname, own.mode = 'AccessExclusiveLock', own.writes AND NOT EXISTS (
         SELECT FROM pg_constraint JOIN own parent ON parent.relation = confrelid AND parent.writes
         WHERE conrelid = own.relation AND confrelid <> conrelid
     )
     FROM own JOIN pg_class ON pg_class.oid = relation JOIN pg_namespace ON pg_namespace.oid = relnamespace
-    WHERE relkind IN ('r', 'p', 'm')""")
+    WHERE relkind IN ('r', 'p')""")
 
 _IN_USE = (
     "a handler, a trigger or a function has changed the table {!r} that is in use, and not that of the rebuild. Name it"
@@ -54,11 +53,6 @@ _OUTSIDE = (
     "the rebuild of projection %r has changed or locked the table {}, which is not among the definitions of its"
     " SqlView. That table keeps its rows, also those of forgotten people, and gets all events again. If the view alone"
     " fills it, pass its definition, and rebuild again"
-)
-_REFRESHED = (
-    "the rebuild of projection %r has refreshed the materialized view {} that is in use. It shows the old tables"
-    " until its next refresh. If it reads the view's tables, pass its definition to the SqlView, name it without a"
-    " schema, and rebuild again"
 )
 _UNCHECKED = (
     "the rebuild of projection %r cannot check that its handlers leave the tables in use alone, because its role may"
@@ -143,17 +137,15 @@ class PostgresGuard(BatchGuard):
             self._warn(_UNCHECKED)
             return
         connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # so deferred triggers run before the check
-        locked, has_refreshed = [], False
-        for schema, table, is_materialized, is_altered, is_changed in connection.execute(_LOCKED_TABLES):
+        locked = []
+        for schema, table, is_altered, is_changed in connection.execute(_LOCKED_TABLES):
             if table in self._tables and schema_beside(schema, self._name) == self._beside:
                 locked.append((table, is_changed))
             elif (is_changed or is_altered) and schema != self._beside and not schema.startswith("pg_"):
-                has_refreshed |= is_materialized
-                shown = repr(f"{schema}.{table}").replace("%", "%%")
-                self._warn((_REFRESHED if is_materialized else _OUTSIDE).format(shown))
+                self._warn(_OUTSIDE.format(repr(f"{schema}.{table}").replace("%", "%%")))
         if changed := [table for table, is_changed in locked if is_changed]:
             self._refusal = _IN_USE.format(changed[0])
-        elif locked and not has_refreshed:
+        elif locked:
             self._warn(_READS_IN_USE)
 
     def _has_lock(self, connection: Connection) -> bool:

@@ -1,9 +1,9 @@
-"""`TableCheck`: notices that some tables of a view were replaced without the others, as by `pg_restore --table`.
+"""`TableCheck`: notices that tables of a view were replaced, as by `pg_restore --table`.
 
-The offset then claims events that these tables lack. No row is read, so this cannot see `DELETE` or `INSERT`.
+The offset may then claim events that these tables lack. No row is read, so this cannot see `DELETE` or `INSERT`.
 
 PostgreSQL gives a table a new file when it is created or truncated. So the entry keeps the numbers of the files:
-`<server>,<CRC-32 of a table's name>:<number>,…`. A whole restore changes all of them, also that of the offsets.
+`<CRC-32 of a table's name>:<number>,…`. A whole restore warns too: an old entry that was restored alone looks the same.
 
 SQLite lists tables in the order of their creation, and `VACUUM` and dumps put them before all indexes. So each view has
 an empty index, its *witness*, that is newer than its tables.
@@ -24,19 +24,19 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from calliope.domain.projections.sql.batch.guard import COMMENTS
-from calliope.domain.projections.sql.definitions import Definition, table_places
+from calliope.domain.projections.sql.definitions import NAME, Definition, table_places
 from calliope.domain.projections.sql.engine import file_of, quoted, run_sql, translated
-from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, place_on_server
-from calliope.domain.projections.sql.places import lasting
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry
 from calliope.domain.projections.sql.postgres import is_denied, is_postgres
+from calliope.domain.projections.sql.postgres_shape import spellings
 from calliope.stores.postgres.client.outages import is_read_only
 
 MISSING_KEPT = 32
 """The numbers of this many dropped tables are kept, because a restore may bring them back."""
 
-_REPLACES = re.compile(
-    rf"(?is)(?:^|;|\$\s*BEGIN\b){COMMENTS}(?:TRUNCATE|CLUSTER|(?:DROP|ALTER|CREATE(?:\s+UNLOGGED)?)\s+TABLE)\b([^;(]*)"
+_MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:DROP|ALTER|CREATE|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
+_REPLACED_IN_SQLITE = re.compile(
+    rf"(?i)\b(?:DROP\s+TABLE(?:\s+IF\s+EXISTS)?|CREATE\s+TABLE|RENAME\s+TO)\s+(?:{NAME}\.)?({NAME})"
 ).findall
 
 # `age` counts from the id of the current transaction.
@@ -46,7 +46,7 @@ _FILES = text("""
         UNION SELECT inhrelid FROM pg_inherits JOIN tables ON tables.oid = inhparent
     )
     SELECT nspname::text || '.' || relname::text AS name, relfilenode::text AS number,
-        age(pg_class.xmin) <= 0 AS is_new, pg_postmaster_start_time()::text AS started
+        age(pg_class.xmin) <= 0 AS is_new
     FROM tables JOIN pg_class USING (oid) JOIN pg_namespace ON pg_namespace.oid = relnamespace
     WHERE relfilenode <> 0 AND relkind = 'r'
     """)
@@ -54,9 +54,9 @@ _FILES = text("""
 _ROWS_OF_VIRTUAL_TABLE = re.compile(r"_(?:data|segdir|node)$")  # for FTS5, FTS3 and FTS4, and R*Tree
 
 _REPLACED = (
-    "the tables %s of projection %r were replaced or emptied, and the rest of its database was not. After a restore,"
-    " DROP or TRUNCATE, the view can lack events, count them twice or have forgotten people: rebuild it. If the rows"
-    " were kept, as by a migration or VACUUM FULL, nothing is wrong. No worker repeats this warning"
+    "the tables %s of projection %r were replaced or emptied. Nothing is wrong if their rows were kept, as by a"
+    f" migration or VACUUM FULL, or if all its tables and {OFFSETS.name} come from one backup. Otherwise rebuild the"
+    " view: it can lack events, count them twice or have forgotten people. No worker repeats this warning"
 )
 _UNCHECKED = (
     "projection %r cannot notice that one of its tables is restored alone, because its role may not read pg_class and"
@@ -88,7 +88,6 @@ class TableCheck:
 
     def __init__(self, definitions: Sequence[Definition], *, is_on: bool) -> None:
         self._definitions, self._is_on = definitions, is_on
-        self._started = self._server = ""  # the id is empty if the role may not ask for it
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
@@ -119,8 +118,8 @@ class TableCheck:
 
     async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, sent: Collection[str]) -> Entry:
         """Accept the tables that the statements of a batch have replaced. Return the entry that it must save."""
-        named = {word for statement in sent for word in _names_after_replacing(statement)}
-        return await self._accept(connection, name, entry, named) if named and entry.owned else entry
+        replacing = list(filter(_may_replace, sent))
+        return await self._accept(connection, name, entry, replacing) if replacing and entry.owned else entry
 
     async def forget(self, connection: AsyncConnection, name: str) -> None:
         """Drop the witness, so that the next look accepts all tables. So does an entry without numbers."""
@@ -141,7 +140,7 @@ class TableCheck:
     async def _change(
         self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = ()
     ) -> _Change | None:
-        """Return None if nothing differs. In a batch, `own` has the names in its statements that replace tables."""
+        """Return None if nothing differs. In a batch, `own` has its statements that may replace tables."""
         if is_postgres(connection):
             return await self._change_of_files(connection, entry, is_batch=bool(own))
         if not await file_of(connection):
@@ -155,33 +154,29 @@ class TableCheck:
         virtual = {each.name.lower() for each in listed if each.type == "table" and not each.rootpage}
         newer |= virtual & {_ROWS_OF_VIRTUAL_TABLE.sub("", each) for each in newer}
         newer &= {table.removeprefix("main.") for table in entry.owned or ()}
-        return _Change(sorted(newer.difference(own))) if newer or not listed else None
+        named = {each.strip("\"'`[]").lower() for statement in own for each in _REPLACED_IN_SQLITE(statement)}
+        return _Change(sorted(newer - named)) if newer or not listed else None
 
     async def _change_of_files(self, connection: AsyncConnection, entry: Entry, *, is_batch: bool) -> _Change | None:
         places, schema = table_places(connection, self._definitions), translated(connection, None)
-        names = [".".join(map(quoted, filter(None, (schema, OFFSETS.name))))]
-        for place in (places.get(table, table) for table in entry.owned or ()):  # a dot may be a part of either name
-            names += {".".join(map(quoted, parts)) for parts in ([place], place.rsplit(".", 1), place.split(".", 1))}
+        names = spellings([places.get(table, table) for table in entry.owned or ()])
+        names.append(".".join(map(quoted, filter(None, (schema, OFFSETS.name)))))
         files = {_key(row.name): row for row in await connection.execute(_FILES, {"names": json.dumps(names)})}
-        if (started := next((row.started for row in files.values()), "")) != self._started:
-            self._server, self._started = lasting(await place_on_server(connection))[0], started
-        server, *pairs = entry.files.split(",")
-        before, now = dict(pair.partition(":")[::2] for pair in pairs), {key: row.number for key, row in files.items()}
-        if now.items() <= before.items() and self._server in ("", server):
+        before = dict(pair.partition(":")[::2] for pair in entry.files.split(",") if pair)
+        now = {key: row.number for key, row in files.items()}
+        if now.items() <= before.items():
             return None
-        known = [key for key, row in files.items() if key in before and not (is_batch and row.is_new)]
-        replaced = sorted(files[key].name for key in known if now[key] != before[key])
-        # Another server counts anew, so some of its numbers can be the same.
-        is_whole = len(replaced) == len(known) or len({server, self._server} - {""}) > 1
+        changed = [row for key, row in files.items() if before.get(key, row.number) != row.number]
         missing = [(key, number) for key, number in before.items() if key not in now][:MISSING_KEPT]
-        numbers = [f"{key}:{number}" for key, number in (*sorted(now.items()), *missing)]
-        return _Change([] if is_whole else replaced, ",".join([self._server or server, *numbers]))
+        return _Change(
+            sorted(row.name for row in changed if not (is_batch and row.is_new)),
+            ",".join(f"{key}:{number}" for key, number in (*sorted(now.items()), *missing)),
+        )
 
 
 @lru_cache(256)
-def _names_after_replacing(statement: str) -> frozenset[str]:
-    rest = " ".join(_REPLACES(statement)).lower()
-    return frozenset([*re.findall(r"[\w$]+", rest), *re.findall(r'"([^"]*)"', rest)])
+def _may_replace(statement: str) -> bool:
+    return _MAY_REPLACE(statement) is not None
 
 
 def _schema(connection: AsyncConnection) -> str:

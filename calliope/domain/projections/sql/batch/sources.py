@@ -8,7 +8,7 @@ import logging
 import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import lru_cache
 from math import inf
 from time import monotonic
@@ -35,6 +35,7 @@ _BEFORE_NO_READ = frozenset(
     ["distinct", "create", "temp", "temporary", "unlogged", "alter", "drop", "lock", "truncate"]
 )
 
+_TEXTS = re.compile("'[^']*'")
 _CALLED = re.compile(r"""(?<![\w$])([\w$]+)"?\s*\(""").findall
 _CHANGED = re.compile(rf"\b(?:into|update|delete\s+from)\s+(?:{NAME}\.)?({NAME})").findall
 
@@ -104,30 +105,41 @@ class Sources:
                 watch_statements(connection, sent)
             return connection
 
+        await self._look(set(), is_due=self._known_in is not IN_VIEWS.block)  # a cancellation could not wait for it
         try:
             yield watch
-        except Exception:
-            with suppress(Exception):  # the first error counts. The handler may catch it, and keep what it has read
-                await self._note(sent, _bare(tables) if sent else set(), set())
-            raise
-        await self._note(sent, _bare(tables), set())
+            await self._look(set(), is_due=not self._named(sent) <= self._owners.keys())
+        finally:  # a handler may catch an error, and keep what it has read
+            self._tell(sent, _bare(tables), set())
 
     async def note_batch(self, statements: Collection[str], tables: Collection[str]) -> None:
         """Tell the running handler's projection whose tables its batch has read. `tables` are its own."""
-        await self._note(statements, set(), _bare(tables))
+        own = _bare(tables)
+        named, is_known = self._named(statements) - own, self._known_in is IN_VIEWS.block
+        await self._look(own, is_due=bool(named) and not (is_known and named <= self._owners.keys()))
+        self._tell(statements, set(), own)
 
-    async def _note(self, statements: Collection[str], read: set[str], own: set[str]) -> None:
-        if not IN_VIEWS.are_watched:
-            return
-        if IN_VIEWS.are_likely or monotonic() > self._owners_until:
-            named = read.union(*map(_read_by, statements)) - own - {OFFSETS.name}
-            if named and (self._known_in is not IN_VIEWS.block or not named <= self._owners.keys()):
-                async with self._connecting() as connection:
-                    self.learn(await other_entries(connection, ""))
-                self._known_in = IN_VIEWS.block
-        if any(owner for table, owner in self._owners.items() if table not in own):
-            if monotonic() > self._routines_until:
-                await self._read_routines()
+    @property
+    def _is_doubtful(self) -> bool:
+        return IN_VIEWS.are_watched and (IN_VIEWS.are_likely or monotonic() > self._owners_until)
+
+    def _named(self, statements: Collection[str]) -> set[str]:
+        return set[str]().union(*map(_read_by, statements)) - {OFFSETS.name} if self._is_doubtful else set()
+
+    def _is_worth_following(self, own: set[str]) -> bool:
+        return IN_VIEWS.are_watched and any(owner for table, owner in self._owners.items() if table not in own)
+
+    async def _look(self, own: set[str], *, is_due: bool) -> None:
+        """Read the owners again if that `is_due`, and the routines if they are outdated."""
+        if is_due and self._is_doubtful:
+            async with self._connecting() as connection:
+                self.learn(await other_entries(connection, ""))
+            self._known_in = IN_VIEWS.block
+        if self._is_worth_following(own) and monotonic() > self._routines_until:
+            await self._read_routines()
+
+    def _tell(self, statements: Collection[str], read: set[str], own: set[str]) -> None:
+        if self._is_worth_following(own):
             used = read.union((_CHANGE + table for table in own), *map(_used_by, statements))
             for owner in filter(None, map(self._owners.get, sorted(self._reached_by(used) - own))):
                 IN_VIEWS.note(owner)
@@ -193,11 +205,11 @@ def _read_by(statement: str) -> frozenset[str]:
 @lru_cache(256)
 def _used_by(sql: str) -> frozenset[str]:
     """Return the tables that SQL reads, and what may start a routine."""
-    sql = sql.lower()
-    if re.search(r"\bexecute\b", sql):  # its texts may be SQL too
-        sql += "\n;" + sql.replace("'", " ")
-    called = _bare(_CALLED(re.sub("'[^']*'", "", sql)))
-    return _read_by(sql).union((_CALL + each for each in called), (_CHANGE + each for each in _bare(_CHANGED(sql))))
+    bare = _TEXTS.sub("''", sql := sql.lower())
+    if re.search(r"\bexecute\b", bare):  # its texts may be SQL too
+        sql = bare = bare + "\n;" + sql.replace("'", " ")
+    called, changed = _bare(_CALLED(bare)), _bare(_CHANGED(bare))
+    return _read_by(sql).union((_CALL + each for each in called), (_CHANGE + each for each in changed))
 
 
 def _bare(tables: Collection[str]) -> set[str]:

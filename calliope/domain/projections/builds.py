@@ -24,7 +24,10 @@ from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType, decode_plain, encode_plain
 
 WATCH_SECONDS = 15.0
-"""How often a worker checks the build of its view."""
+"""How often a worker checks the build and the tables of its view."""
+
+ANSWER_SECONDS = 30.0
+"""How long such a check may take. The next one may get a connection that is not silent."""
 
 _REPLACED = StoredType("calliope.replaced-build", 1)
 
@@ -89,8 +92,9 @@ class Builds:
             async with lane:  # an engine may have only one connection. But a silent one must not stop the batches
                 pass
             try:
-                await self.check(is_claimed=False)
-                await self._target.check_tables(self._name)
+                with anyio.fail_after(ANSWER_SECONDS):
+                    await self.check(is_claimed=False)
+                    await self._target.check_tables(self._name)
             except Exception as error:  # the feed deals with a view or a journal that is away or broken
                 _logger.debug("projection %r cannot look at its build: %s", self._name, type(error).__name__)
 

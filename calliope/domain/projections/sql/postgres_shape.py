@@ -41,26 +41,35 @@ _REFERENCES = text(
     "SELECT conrelid::regclass::text, confrelid::regclass::text FROM pg_constraint"
     " WHERE contype = 'f' AND connamespace = CAST(:schema AS regnamespace) AND conrelid <> confrelid"
 )
+# In the order of their creation, in which they can be refreshed.
 _MATERIALIZED = text(
-    "SELECT oid::regclass::text AS name, has_table_privilege('pg_depend', 'SELECT')"
-    " AND has_table_privilege('pg_rewrite', 'SELECT') AND has_table_privilege('pg_proc', 'SELECT') AS may_follow"
-    " FROM pg_class WHERE relkind = 'm' AND relispopulated ORDER BY 1"
+    """
+    SELECT oid::regclass::text AS name, (
+        SELECT bool_and(has_table_privilege(catalog, 'SELECT'))
+        FROM unnest(ARRAY['pg_depend', 'pg_inherits', 'pg_operator', 'pg_proc', 'pg_rewrite']) AS catalog
+    ) AS may_follow
+    FROM pg_class WHERE relkind = 'm' AND NOT starts_with(relnamespace::regnamespace::text, 'calliope_rebuild_')
+    ORDER BY oid"""
 )
-# The catalog does not know what the text of a function uses, so a name in that text counts.
+# The catalog does not know what a function reads, so each one of the users counts. Of the compiled ones, only
+# those count that take a query or a table as a text.
 _USERS = text(
     """
-    WITH RECURSIVE users (catalog, id, name) AS (
-        SELECT tableoid, oid, relname FROM pg_class
-        WHERE oid IN (SELECT to_regclass(json_array_elements_text(CAST(CAST(:names AS text) AS json))))
-        UNION SELECT further.* FROM users, LATERAL (
-            SELECT c.tableoid, c.oid, relname FROM pg_depend
-            JOIN pg_rewrite r ON classid = r.tableoid AND objid = r.oid JOIN pg_class c ON c.oid = ev_class
-            WHERE refclassid = catalog AND refobjid = id
-            UNION ALL SELECT p.tableoid, p.oid, proname FROM pg_depend
-            JOIN pg_proc p ON classid = p.tableoid AND objid = p.oid WHERE refclassid = catalog AND refobjid = id
-            UNION ALL SELECT tableoid, oid, proname FROM pg_proc
-            WHERE oid >= 16384 AND probin IS NULL AND strpos(lower(prosrc), lower(name::text)) > 0
-        ) AS further
+    WITH RECURSIVE relatives (id) AS (
+        SELECT to_regclass(json_array_elements_text(CAST(CAST(:names AS text) AS json)))::oid
+        UNION SELECT CASE id WHEN inhrelid THEN inhparent ELSE inhrelid END
+        FROM relatives JOIN pg_inherits ON id IN (inhrelid, inhparent)
+    ), functions AS (
+        SELECT tableoid AS catalog, oid AS id FROM pg_proc WHERE oid >= 16384 AND probin IS NULL
+    ), users (catalog, id) AS (
+        SELECT 'pg_class'::regclass::oid, id FROM relatives UNION SELECT * FROM functions
+        UNION SELECT tableoid, oid FROM pg_operator WHERE oprcode::oid IN (SELECT id FROM functions)
+        UNION SELECT 'pg_class'::regclass, ev_class FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ (
+            SELECT 'funcid (' || string_agg(oid::text, '|') || ') ' FROM pg_proc
+            WHERE proname ~ '_to_xml|^(dblink|crosstab|connectby|ts_stat)'
+        )
+        UNION SELECT 'pg_class'::regclass, ev_class FROM users JOIN pg_depend ON refclassid = catalog AND refobjid = id
+        JOIN pg_rewrite r ON classid = r.tableoid AND objid = r.oid
     )
     SELECT id::regclass::text FROM users WHERE catalog = 'pg_class'::regclass"""
 )

@@ -38,7 +38,9 @@ QUIET_ATTEMPTS = 5
 
 _LOCK_NOT_AVAILABLE = "55P03"
 
-_NOT_REFRESHED = "projection %r is rebuilt, but the materialized views %s may not show its new rows. Refresh them"
+_NOT_REFRESHED = (
+    "projection %r is rebuilt, but the materialized views %s may not show its new rows. Refresh them in this order"
+)
 
 _logger = logging.getLogger(__name__)
 

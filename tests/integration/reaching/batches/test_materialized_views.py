@@ -17,10 +17,13 @@ OUTSIDE = [
     "CREATE FUNCTION by_text() RETURNS text LANGUAGE sql AS 'SELECT max(email) FROM near'",
     "CREATE FUNCTION parsed() RETURNS text LANGUAGE sql RETURN by_text()",
     "CREATE MATERIALIZED VIEW far AS SELECT parsed()",
-    "CREATE MATERIALIZED VIEW unfilled AS SELECT * FROM person WITH NO DATA",
-    "CREATE MATERIALIZED VIEW unrelated AS SELECT 1",
+    "CREATE TABLE former () INHERITS (person)",
+    "CREATE MATERIALIZED VIEW aged AS SELECT * FROM former WITH NO DATA",
+    "CREATE MATERIALIZED VIEW exported AS SELECT query_to_xml('TABLE person', true, true, '')",
+    "CREATE MATERIALIZED VIEW through AS SELECT * FROM near",
+    "CREATE MATERIALIZED VIEW unrelated AS SELECT lower(version())",
 ]
-NAMED = """views ['"Mailing"', 'far']"""
+NAMED = """views ['"Mailing"', 'far', 'aged', 'exported', 'through']"""
 
 
 @pytest.fixture
@@ -68,4 +71,4 @@ async def test_a_role_that_cannot_follow_them_names_all(people, pair, caplog):
         await people.target.erase_deleted()
     finally:
         sql(url, "GRANT SELECT ON pg_rewrite TO PUBLIC")
-    assert "'far', 'unrelated'] may keep data" in caplog.text
+    assert "'through', 'unrelated'] may keep data" in caplog.text

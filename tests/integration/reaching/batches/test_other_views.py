@@ -1,5 +1,6 @@
 """A handler reads another view that has personal data. No erasure is sure to reach what it copies."""
 
+import asyncio
 from contextlib import suppress
 from unittest.mock import patch
 
@@ -10,7 +11,7 @@ from sqlalchemy import column, insert, select, table
 from calliope import Journal
 from calliope.domain import InMemory, Projection, SqlView
 from calliope.domain.projections.sql.batch import sources
-from calliope.domain.projections.sql.batch.sources import tables_read_by
+from calliope.domain.projections.sql.batch.sql_names import tables_read_by
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import sql
 from tests.unit.personal.people import ADA, Moved, Registered, opened
@@ -297,3 +298,20 @@ def test_the_view_in_memory_behaves_like_an_attribute():
     with patch.object(target, "view", [1]):
         assert target.view == vars(target)["view"] == [1]
     assert target.view == []
+
+
+@pytest.mark.parametrize("view", ["path", "asyncpg"], indirect=True)
+async def test_a_crowd_of_queries_shares_its_looks(journal, database, people, monkeypatch):
+    reads = []
+    for name in ("_read_owners", "_read_routines"):
+        read = getattr(sources.Sources, name)
+        monkeypatch.setattr(sources.Sources, name, lambda own, read=read: reads.append(None) or read(own))
+    async with SqlView(database, COUNTRY) as countries:
+        projection = Projection("labels", journal, InMemory(list))
+
+        @projection.on(Registered)
+        async def registered(record, labels):
+            await asyncio.gather(*[countries.fetch("SELECT code FROM country") for _ in range(50)])
+
+        await projection.catch_up()
+    assert 2 <= len(reads) <= 4

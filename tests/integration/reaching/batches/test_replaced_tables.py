@@ -275,3 +275,25 @@ async def test_a_check_that_gets_no_answer_stops_no_batch(shop, monkeypatch):
         await shop.buy()
         await items.wait_for(await shop.journal.head(), timeout=PATIENCE_SECONDS)
         assert await view.fetch("SELECT name FROM item") == [("x",)]
+
+
+async def test_a_check_that_gets_no_answer_is_repeated(shop, monkeypatch):
+    for name in ("WATCH_SECONDS", "ANSWER_SECONDS"):
+        monkeypatch.setattr(builds, name, 0.01)
+    monkeypatch.setattr(builds.Builds, "check", lambda *_, **__: anyio.lowlevel.checkpoint())
+    checks = []
+    async with shop.opened() as view, shop.items(view).running():
+        monkeypatch.setattr(view, "check_tables", lambda name: checks.append(name) or anyio.sleep_forever())
+        await until(lambda: len(checks) > 1)
+
+
+async def test_a_cancelled_check_leaves_a_database_in_memory_alone(journal):
+    engine = create_async_engine("sqlite+aiosqlite://")
+    async with SqlView(engine, ITEM) as view:
+        await (shop := Shop(journal, view)).buy()
+        await shop.items(view).catch_up()
+        with anyio.CancelScope() as scope:
+            event.listen(engine.sync_engine, "before_cursor_execute", lambda *_: scope.cancel(), once=True)
+            await view.check_tables("items")
+        assert await view.fetch("SELECT name FROM item") == [("x",)]
+    await engine.dispose()

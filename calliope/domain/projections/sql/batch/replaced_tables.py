@@ -36,7 +36,7 @@ MISSING_KEPT = 32
 
 _MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:DROP|ALTER|CREATE|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
 _REPLACED_IN_SQLITE = re.compile(
-    rf"(?i)\b(?:DROP\s+TABLE(?:\s+IF\s+EXISTS)?|CREATE\s+TABLE|RENAME\s+TO)\s+(?:{NAME}\.)?({NAME})"
+    rf"(?i)\b(?:DROP\s+TABLE(?:\s+IF\s+EXISTS)?|(?:ALTER|CREATE)\s+TABLE|RENAME\s+TO)\s+(?:{NAME}\.)?({NAME})"
 ).findall
 
 # `age` counts from the id of the current transaction.
@@ -101,7 +101,7 @@ class TableCheck:
         return False
 
     async def settle(self, locked: AbstractAsyncContextManager[AsyncConnection], name: str) -> None:
-        """Warn of tables that were replaced alone, and accept them. `locked` provides a transaction."""
+        """Warn of tables that were replaced, and accept them. `locked` provides a transaction."""
         try:
             async with locked as connection:
                 entry = await entry_of(connection, name, locked=True)

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import anyio
+from sqlalchemy import StaticPool
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
@@ -25,8 +26,11 @@ class EntryReads:
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[AsyncConnection]:
         """Provide a connection for short queries, which do not wait for those of the application."""
+        # A cancelled query closes its connection, and a SQLite database in memory would end with it.
+        is_fragile = not self._connections.on_postgres and isinstance(self._connections.reading().pool, StaticPool)
         async with self._connections.turn("offset"), self._connections.querying(is_select=True) as connection:
-            yield connection
+            with anyio.CancelScope(shield=is_fragile):
+                yield connection
 
     async def latest(self, name: str) -> Entry:
         """Return a projection's entry as of this call or later."""

@@ -41,7 +41,6 @@ _REFERENCES = text(
     "SELECT conrelid::regclass::text, confrelid::regclass::text FROM pg_constraint"
     " WHERE contype = 'f' AND connamespace = CAST(:schema AS regnamespace) AND conrelid <> confrelid"
 )
-# In the order of their creation, in which they can be refreshed.
 _MATERIALIZED = text(
     """
     SELECT oid::regclass::text AS name, (

@@ -39,7 +39,8 @@ QUIET_ATTEMPTS = 5
 _LOCK_NOT_AVAILABLE = "55P03"
 
 _NOT_REFRESHED = (
-    "projection %r is rebuilt, but the materialized views %s may not show its new rows. Refresh them in this order"
+    "projection %r is rebuilt, but the materialized views %s may not show its new rows. Refresh them, each after"
+    " those that it reads"
 )
 
 _logger = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from calliope.domain import InMemory, Projection, SqlView
 from calliope.domain.projections.sql.batch import sources
 from calliope.domain.projections.sql.batch.sql_names import tables_read_by
 from tests.integration.reaching.parts import DRIVERS
-from tests.integration.reaching.places import sql
+from tests.integration.reaching.places import PATIENCE_SECONDS, sql
 from tests.unit.personal.people import ADA, Moved, Registered, opened
 
 pytestmark = pytest.mark.anyio
@@ -315,3 +315,26 @@ async def test_a_crowd_of_queries_shares_its_looks(journal, database, people, mo
 
         await projection.catch_up()
     assert 2 <= len(reads) <= 4
+
+
+@pytest.mark.parametrize("view", ["path"], indirect=True)
+async def test_a_look_without_an_answer_stops_no_other_projection(journal, people, monkeypatch):
+    is_asked, read = anyio.Event(), sources.Sources._read_owners
+
+    async def silent_at_first(own):
+        if not is_asked.is_set():
+            is_asked.set()
+            await anyio.sleep_forever()
+        await read(own)
+
+    monkeypatch.setattr(sources.Sources, "_read_owners", silent_at_first)
+    first, second = (Projection(name, journal, InMemory(list)) for name in ("first", "second"))
+    for projection in (first, second):
+        projection.on(Registered)(lambda record, view: people.fetch("SELECT 1"))
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(first.catch_up)
+        await is_asked.wait()
+        with anyio.fail_after(PATIENCE_SECONDS):
+            await second.catch_up()
+        tasks.cancel_scope.cancel()
+    assert await second.target.offset("second") > await first.target.offset("first")

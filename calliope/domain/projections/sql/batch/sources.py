@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from math import inf
 from time import monotonic
+from weakref import WeakKeyDictionary
 
 from sqlalchemy import event
 from sqlalchemy.exc import DBAPIError
@@ -70,7 +71,7 @@ class Sources:
         self._known_in: object = None  # the batch in which they were read
         self._routines: Mapping[str, list[str]] = {}  # their SQL, by what starts them
         self._owners_until = self._routines_until = 0.0
-        self._owner_reads, self._routine_reads = SharedReads[None](), SharedReads[None]()
+        self._reads = WeakKeyDictionary[object, dict[object, SharedReads[None]]]()
 
     def learn(self, entries: Mapping[str, Entry]) -> None:
         """Take the owners from the entries of all projections."""
@@ -118,10 +119,16 @@ class Sources:
     async def _look(self, own: set[str], *, is_due: bool) -> None:
         """Read the owners again if that `is_due`, and the routines if they are outdated."""
         if is_due and self._is_doubtful:
-            await _shared(self._owner_reads, self._read_owners)
+            await self._shared(self._read_owners)
             self._known_in = IN_VIEWS.block
         if self._is_worth_following(own) and monotonic() > self._routines_until:
-            await _shared(self._routine_reads, self._read_routines)
+            await self._shared(self._read_routines)
+
+    def _shared(self, read: Callable[[], Awaitable[None]]) -> Awaitable[None]:
+        """Share a read among the tasks of one batch. Other projections must not wait for its connection."""
+        if has_turn():  # the other reader may be waiting for this task's connection
+            return read()
+        return self._reads.setdefault(IN_VIEWS.block, {}).setdefault(read, SharedReads()).latest(read)
 
     async def _read_owners(self) -> None:
         async with self._connecting() as connection:
@@ -154,10 +161,6 @@ class Sources:
                 waiting += (further := used_by(sql) - reached)
                 reached |= further
         return reached
-
-
-def _shared(reads: SharedReads[None], read: Callable[[], Awaitable[None]]) -> Awaitable[None]:
-    return read() if has_turn() else reads.latest(read)  # the other reader may be waiting for this task's connection
 
 
 def watch_statements(connection: AsyncConnection, sent: set[str]) -> None:

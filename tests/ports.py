@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def reserved_port() -> Iterator[int]:
-    """Yield a port on 127.0.0.1 that Linux gives to nobody else. A server with `SO_REUSEADDR` can listen on it."""
+    """Reserve a port on 127.0.0.1 during the block. On Linux, a server with `SO_REUSEADDR` can still listen on it."""
     with socket.socket() as reserved:
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))

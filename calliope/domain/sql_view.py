@@ -292,7 +292,7 @@ class SqlView:
         self._defined = Defined(is_complete=True)
 
     async def check_tables(self, name: str) -> None:
-        """Warn if some tables were replaced without the others; see `Claimable`."""
+        """Warn if tables of the view were replaced; see `Claimable`."""
         await self._checked_entry(name)
 
     @asynccontextmanager

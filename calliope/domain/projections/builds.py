@@ -86,10 +86,12 @@ class Builds:
             self._was_older = is_older
 
     async def watch(self, lane: anyio.Lock) -> None:
-        """Check the build and the tables until cancelled."""
+        """Check the build and the tables until cancelled. `lane` is locked during a batch."""
         while self._target is not None:
             await anyio.sleep(WATCH_SECONDS)
-            async with lane:  # an engine may have only one connection. But a silent one must not stop the batches
+            # Wait for a running batch, which may have the engine's only connection. Then release the lock, so that
+            # a check without an answer stops no batch.
+            async with lane:
                 pass
             try:
                 with anyio.fail_after(ANSWER_SECONDS):

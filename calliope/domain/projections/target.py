@@ -134,7 +134,10 @@ class Claimable(Protocol):
         ...
 
     async def check_tables(self, name: str) -> None:
-        """Log once that a part of the view was replaced without its offset. `claim` does that too."""
+        """Log once that tables of the view were replaced. `claim` does that too.
+
+        This changes no row of the view. After an error or a cancellation, the next check may log the same again.
+        """
         ...
 
     async def offset(self, name: str) -> int:

@@ -50,8 +50,8 @@ _MATERIALIZED = text(
     FROM pg_class WHERE relkind = 'm' AND NOT starts_with(relnamespace::regnamespace::text, 'calliope_rebuild_')
     ORDER BY oid"""
 )
-# The catalog does not know what a function reads, so each one of the users counts. Of the compiled ones, only
-# those count that take a query or a table as a text.
+# The catalog does not know what a function reads, so every function that a user has defined counts. A compiled
+# function counts only if it takes a query or a table as a text.
 _USERS = text(
     """
     WITH RECURSIVE relatives (id) AS (

@@ -378,7 +378,6 @@ class SqlView:
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
             tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
-            await self._check.forget(connection, name)
             return await claim.switch(connection, old, replace(new, tally=tally))
 
         if rebuilt.schema_beside is not None:

@@ -1,6 +1,8 @@
 """Some tables of a view are restored, dropped or emptied without the others."""
 
 import json
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import anyio
@@ -22,6 +24,9 @@ WARNING = "were replaced or emptied"
 
 ITEM = "CREATE TABLE IF NOT EXISTS item (name TEXT)"
 OTHER = "CREATE TABLE IF NOT EXISTS other (name TEXT)"
+WORDS = "CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (name)"
+
+TRIGGERS = "SELECT name, sql FROM sqlite_master WHERE type = 'trigger'"
 
 SAMPLE = json.loads((Path(__file__).parents[3] / "data/stored/table-files-1.json").read_text())
 
@@ -138,17 +143,87 @@ async def test_the_stored_numbers_are_read(shop, shapes, caplog):
 
 
 @on_sqlite
-async def test_the_stored_witness_is_read(shop, caplog):
+async def test_the_stored_witnesses_are_read(shop, caplog):
     await shop.run()
-    ((witness,),) = await shop.view.fetch("SELECT name FROM sqlite_master WHERE name LIKE 'calliope_witness%'")
-    await shop.sql(f"DROP INDEX {witness}", SAMPLE["witness"], "DROP TABLE item", ITEM)
-    await shop.run()
+    await shop.sql(*[f"DROP TRIGGER {name}" for name, _ in await shop.view.fetch(TRIGGERS)], *SAMPLE["witnesses"])
+    await shop.sql(f"UPDATE calliope_projection SET shapes = '{SAMPLE['shapes on SQLite']}'", "DROP TABLE item", ITEM)
+    await shop.view.check_tables("items")
     assert "['item'] of projection" in caplog.text
 
 
 @on_sqlite
+@pytest.mark.parametrize("vacuum", ["SELECT 1", "VACUUM"])
+@pytest.mark.parametrize("table", ["item", "words"])
+async def test_an_old_copy_that_takes_the_place_of_a_table_warns(shop, table, vacuum, caplog):
+    shop.definitions.append(WORDS)
+    await shop.run()
+    await shop.sql({"item": ITEM, "words": WORDS}[table].replace(table, "copy"), vacuum)
+    shop.definitions.append("CREATE TABLE IF NOT EXISTS later (name TEXT)")  # so the copy is older than the witnesses
+    await shop.run()
+    assert not caplog.text
+    await shop.sql(f"DROP TABLE {table}", f"ALTER TABLE copy RENAME TO {table}", vacuum)
+    await shop.run()
+    assert [each.args[0] for each in caplog.records] == [[table]]
+
+
+@on_sqlite
+@pytest.mark.parametrize("vacuum", ["SELECT 1", "VACUUM"])
+@pytest.mark.parametrize("kinds", [("table",), ("table", "trigger")], ids=["bare", "with triggers"])
+@pytest.mark.parametrize("table", ["item", "other", "calliope_projection"])
+async def test_a_table_that_is_restored_from_its_dump_warns(shop, table, kinds, vacuum, caplog):
+    await shop.run()
+    listed = await shop.view.fetch("SELECT type, sql FROM sqlite_master WHERE tbl_name = :table", table=table)
+    dump = [each.sql for each in listed if each.type in kinds]
+    await shop.sql(f"CREATE TABLE copy AS SELECT * FROM {table}", f"DROP TABLE {table}", *dump)
+    await shop.sql(f"INSERT INTO {table} SELECT * FROM copy", vacuum)
+    await shop.run()
+    await shop.run()
+    assert [each.args[0] for each in caplog.records] == [[table]]
+
+
+@on_sqlite
+async def test_migrations_that_keep_a_table_do_not_warn(shop, caplog):
+    shop.definitions[1] = "CREATE TABLE IF NOT EXISTS other (first TEXT, name TEXT)"
+    await shop.run()
+    await shop.sql("ALTER TABLE other DROP COLUMN first", "ALTER TABLE other ADD COLUMN first TEXT")
+    await shop.sql("ALTER TABLE item RENAME TO away", "VACUUM", "ALTER TABLE away RENAME TO item")
+    await shop.view.check_tables("items")
+    assert not caplog.text
+
+
+async def test_a_whole_dump_does_not_warn(journal, tmp_path, caplog):
+    async with SqlView(tmp_path / "view.db") as view:
+        await (shop := Shop(journal, view)).run()
+    with closing(sqlite3.connect(tmp_path / "view.db")) as database:
+        dump = "\n".join(database.iterdump())
+    (tmp_path / "view.db").unlink()
+    with closing(sqlite3.connect(tmp_path / "view.db")) as database:
+        database.executescript(dump)
+    await shop.run()
+    assert not caplog.text
+
+
+async def test_a_virtual_table_that_can_have_no_trigger_is_checked(journal, tmp_path, caplog):
+    def authorize(action, _, table, *__):  # as the defensive mode of recent versions
+        return sqlite3.SQLITE_DENY if (action, table) == (sqlite3.SQLITE_CREATE_TRIGGER, "words_data") else 0
+
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
+    event.listen(engine.sync_engine, "connect", lambda own, _: own.run_async(lambda it: it.set_authorizer(authorize)))
+    async with SqlView(engine, ITEM) as view:
+        (shop := Shop(journal, view)).definitions.append(WORDS)
+        await shop.run()
+        await shop.sql("VACUUM")
+        await shop.run()
+        assert not caplog.text
+        await shop.sql("DROP TABLE words", WORDS, "VACUUM")
+        await shop.run()
+    await engine.dispose()
+    assert [each.args[0] for each in caplog.records] == [["words"]]
+
+
+@on_sqlite
 async def test_a_full_text_index_counts_but_not_a_vacuum(shop, caplog):
-    shop.definitions.append("CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (name)")
+    shop.definitions.append(WORDS)
     await shop.run()
     await shop.sql("VACUUM", "CREATE TABLE words_settings (n)")
     await shop.run()
@@ -183,8 +258,7 @@ async def test_a_new_definition_and_the_statements_of_handlers_do_not_warn(shop,
 async def test_a_view_that_can_only_be_read_starts(journal, tmp_path):
     async with SqlView(tmp_path / "view.db") as view:
         await (shop := Shop(journal, view)).run()
-        ((witness,),) = await view.fetch("SELECT name FROM sqlite_master WHERE name LIKE 'calliope_witness%'")
-        await shop.sql(f"DROP INDEX {witness}")
+        await shop.sql("UPDATE calliope_projection SET shapes = substr(shapes, 1, instr(shapes, '&') - 2)")
     engine = create_async_engine(f"sqlite+aiosqlite:///file:{tmp_path}/view.db?mode=ro&uri=true")
     async with SqlView(engine, *shop.definitions) as view:
         await shop.items(view).catch_up()
@@ -244,6 +318,19 @@ async def test_a_view_in_an_attached_file_is_checked(journal, tmp_path, caplog):
         await shop.run()
     await engine.dispose()
     assert [WARNING in each.message for each in caplog.records] == [True]
+
+
+@pytest.mark.parametrize(("schema", "apart"), [("main", []), ("tenant", [["tenant.item"]])])
+async def test_tables_in_another_file_than_the_offsets_warn_once(journal, tmp_path, schema, apart, caplog):
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/main.db")
+    attach = f"ATTACH '{tmp_path}/tenant.db' AS tenant"
+    event.listen(engine.sync_engine, "connect", lambda driver, _: driver.cursor().execute(attach))
+    async with SqlView(engine, ITEM.replace("item", f"{schema}.item"), OTHER) as view:
+        await (shop := Shop(journal, view)).buy()
+        await shop.items(view).catch_up()
+        await view.check_tables("items")
+    await engine.dispose()
+    assert [each.args[0] for each in caplog.records] == apart
 
 
 @on_postgres

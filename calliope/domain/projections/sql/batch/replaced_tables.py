@@ -5,8 +5,7 @@ The offset may then claim events that these tables lack. No row is read, so this
 PostgreSQL gives a table a new file when it is created or truncated. So the entry keeps the numbers of the files:
 `<CRC-32 of a table's name>:<number>,…`. A whole restore warns too: an old entry that was restored alone looks the same.
 
-SQLite lists tables in the order of their creation, and `VACUUM` and dumps put them before all indexes. So each view has
-an empty index, its *witness*, that is newer than its tables.
+On SQLite the entry only says that the tables have their `Witnesses`. If it says nothing, all tables are accepted.
 """
 
 import json
@@ -16,7 +15,6 @@ from collections.abc import Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import lru_cache
-from hashlib import blake2s
 from typing import NamedTuple
 from zlib import crc32
 
@@ -24,8 +22,9 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.sql.batch.witnesses import Witnesses
 from calliope.domain.projections.sql.definitions import NAME, Definition, table_places
-from calliope.domain.projections.sql.engine import file_of, quoted, run_sql, translated
+from calliope.domain.projections.sql.engine import file_of, quoted, translated
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry
 from calliope.domain.projections.sql.postgres import is_denied, is_postgres
 from calliope.domain.projections.sql.postgres_shape import spellings
@@ -51,7 +50,7 @@ _FILES = text("""
     WHERE relfilenode <> 0 AND relkind = 'r'
     """)
 
-_ROWS_OF_VIRTUAL_TABLE = re.compile(r"_(?:data|segdir|node)$")  # for FTS5, FTS3 and FTS4, and R*Tree
+_WITNESSED = "witnessed"
 
 _REPLACED = (
     "the tables %s of projection %r were replaced or emptied. Nothing is wrong if their rows were kept, as by a"
@@ -61,6 +60,11 @@ _REPLACED = (
 _UNCHECKED = (
     "projection %r cannot notice that one of its tables is restored alone, because its role may not read pg_class and"
     " pg_inherits. Grant that, or rebuild the view after such a restore"
+)
+_IN_OTHER_FILES = (
+    f"the tables %s of projection %r are not in the file that has {OFFSETS.name}, so it cannot notice that one file is"
+    " restored alone. In WAL mode, a crash can also commit only one file. Rebuild the view after either, or give it an"
+    " engine whose main file has these tables"
 )
 
 _logger = logging.getLogger(__name__)
@@ -75,7 +79,7 @@ class _Change(NamedTuple):
     """
 
     replaced: list[str]
-    files: str = ""
+    files: str
 
 
 class TableCheck:
@@ -87,10 +91,15 @@ class TableCheck:
     """
 
     def __init__(self, definitions: Sequence[Definition], *, is_on: bool) -> None:
-        self._definitions, self._is_on = definitions, is_on
+        self._definitions, self._is_on, self._knows_files = definitions, is_on, False
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
+        if self._is_on and not self._knows_files and await file_of(connection):
+            places = table_places(connection, self._definitions).values()
+            if apart := await Witnesses(connection, name, places).in_other_files():
+                _logger.warning(_IN_OTHER_FILES, apart, name)
+            self._knows_files = True
         try:
             return self._is_on and await self._change(connection, name, entry) is not None and bool(entry.owned)
         except DBAPIError as error:
@@ -112,7 +121,6 @@ class TableCheck:
 
     async def after_claim(self, connection: AsyncConnection, name: str) -> None:
         """Accept the tables that this transaction has claimed, without a warning."""
-        await self.forget(connection, name)
         entry = replace(await entry_of(connection, name), files="")
         await keep_entry(connection, name, await self._accept(connection, name, entry))
 
@@ -121,20 +129,13 @@ class TableCheck:
         replacing = list(filter(_may_replace, sent))
         return await self._accept(connection, name, entry, replacing) if replacing and entry.owned else entry
 
-    async def forget(self, connection: AsyncConnection, name: str) -> None:
-        """Drop the witness, so that the next look accepts all tables. So does an entry without numbers."""
-        if self._is_on and await file_of(connection):
-            await run_sql(connection, f"DROP INDEX IF EXISTS {_schema(connection)}.{_witness(name)}")
-
     async def _accept(self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = ()) -> Entry:
         if not self._is_on or (change := await self._change(connection, name, entry, own)) is None:
             return entry
         if change.replaced and entry.position:
             _logger.warning(_REPLACED, change.replaced, name)
         if not is_postgres(connection):
-            await self.forget(connection, name)
-            index = f"{_schema(connection)}.{_witness(name)}"
-            await run_sql(connection, f"CREATE INDEX {index} ON {OFFSETS.name} (name) WHERE 0")
+            await Witnesses(connection, name, self._places(connection, entry)).renew()
         return replace(entry, files=change.files)
 
     async def _change(
@@ -145,21 +146,14 @@ class TableCheck:
             return await self._change_of_files(connection, entry, is_batch=bool(own))
         if not await file_of(connection):
             return None
-        master = f"{_schema(connection)}.sqlite_master"
-        witness = f"SELECT rowid FROM {master} WHERE name = '{_witness(name)}'"
-        # VACUUM moves virtual tables to the end, but not the tables that have their rows.
-        rows = await run_sql(connection, f"SELECT type, name, rootpage FROM {master} WHERE rowid >= ({witness})")
-        listed = rows.all()
-        newer = {each.name.lower() for each in listed if each.type == "table" and each.rootpage}
-        virtual = {each.name.lower() for each in listed if each.type == "table" and not each.rootpage}
-        newer |= virtual & {_ROWS_OF_VIRTUAL_TABLE.sub("", each) for each in newer}
-        newer &= {table.removeprefix("main.") for table in entry.owned or ()}
+        if not entry.files:
+            return _Change([], _WITNESSED)
+        replaced = await Witnesses(connection, name, self._places(connection, entry)).replaced()
         named = {each.strip("\"'`[]").lower() for statement in own for each in _REPLACED_IN_SQLITE(statement)}
-        return _Change(sorted(newer - named)) if newer or not listed else None
+        return _Change(sorted(replaced - named), _WITNESSED) if replaced else None
 
     async def _change_of_files(self, connection: AsyncConnection, entry: Entry, *, is_batch: bool) -> _Change | None:
-        places, schema = table_places(connection, self._definitions), translated(connection, None)
-        names = spellings([places.get(table, table) for table in entry.owned or ()])
+        names, schema = spellings(self._places(connection, entry)), translated(connection, None)
         names.append(".".join(map(quoted, filter(None, (schema, OFFSETS.name)))))
         files = {_key(row.name): row for row in await connection.execute(_FILES, {"names": json.dumps(names)})}
         before = dict(pair.partition(":")[::2] for pair in entry.files.split(",") if pair)
@@ -173,18 +167,14 @@ class TableCheck:
             ",".join(f"{key}:{number}" for key, number in (*sorted(now.items()), *missing)),
         )
 
+    def _places(self, connection: AsyncConnection, entry: Entry) -> list[str]:
+        places = table_places(connection, self._definitions)
+        return [places.get(table, table) for table in entry.owned or ()]
+
 
 @lru_cache(256)
 def _may_replace(statement: str) -> bool:
     return _MAY_REPLACE(statement) is not None
-
-
-def _schema(connection: AsyncConnection) -> str:
-    return quoted(translated(connection, None) or "main")
-
-
-def _witness(name: str) -> str:
-    return f"calliope_witness_{blake2s(name.encode(), digest_size=8).hexdigest()}"
 
 
 def _key(table: str) -> str:

@@ -17,6 +17,7 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.sql_names import CALL, CHANGE, bare_names, read_by, used_by
+from calliope.domain.projections.sql.batch.witnesses import IS_WITNESS
 from calliope.domain.projections.sql.engine import run_sql
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, other_entries
 from calliope.domain.projections.sql.one_connection import has_turn
@@ -31,7 +32,7 @@ TRUSTED_SECONDS = 15.0
 _ROUTINES = {
     "sqlite": f"""
         SELECT CASE type WHEN 'view' THEN '' ELSE '{CHANGE}' END AS start, tbl_name AS name, sql FROM sqlite_master
-        WHERE type IN ('view', 'trigger')""",
+        WHERE type IN ('view', 'trigger') AND NOT {IS_WITNESS}""",
     "postgresql": f"""
         WITH routines (classid, objid, start, name) AS (
             SELECT 'pg_rewrite'::regclass::oid, r.oid, CASE ev_type WHEN '1' THEN '' ELSE '{CHANGE}' END, relname

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from sqlalchemy import Connection
 
+from calliope.domain.projections.sql.batch.witnesses import IS_WITNESS
 from calliope.domain.projections.sql.definitions import NAME
 
 ANYTHING = "EXECUTE"
@@ -148,7 +149,8 @@ def _triggered(routine: Routine, columns: Sequence[str]) -> Iterator[Routine]:
 
 
 def _in_sqlite(connection: Connection) -> Iterator[Routine]:
-    for kind, table, sql in connection.exec_driver_sql("SELECT type, tbl_name, coalesce(sql, '') FROM sqlite_master"):
+    objects = f"SELECT type, tbl_name, coalesce(sql, '') FROM sqlite_master WHERE NOT {IS_WITNESS}"
+    for kind, table, sql in connection.exec_driver_sql(objects):
         if kind == "trigger":
             head, body = re.split(r"(?i)\bBEGIN\b", without_comments(sql), maxsplit=1)
             verbs = " ".join(re.findall(r"\b(?:INSERT|UPDATE|DELETE)\b", head.upper())) or _CHANGES

@@ -6,7 +6,7 @@ from typing import Any
 
 from sqlalchemy import Connection, FromClause, column, inspect, select, table
 
-from calliope.domain.projections.sql.definitions import table_names
+from calliope.domain.projections.sql.definitions import shadow_tables, table_names
 from calliope.domain.projections.sql.offsets import OFFSETS, owned_in
 from calliope.domain.projections.sql.orm.mapped import definitions_in
 
@@ -23,9 +23,6 @@ _STORES = {
     ("key", "secret"): ("format", "key"),
 }
 """The tables of a journal and of a store of keys, by a table and a column that identify them in any schema."""
-
-_OF_VIRTUAL_TABLES = ("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments")
-"""SQLite keeps the rows of a virtual table, such as a full-text index, in tables whose names end like this."""
 
 
 def alembic_filter(
@@ -56,7 +53,7 @@ def alembic_filter(
         if connection.dialect.name == "sqlite":
             virtual = "SELECT lower(name) FROM sqlite_master WHERE type = 'table' AND rootpage = 0"
             own = names & set(connection.exec_driver_sql(virtual).scalars())
-            names |= {f"{name}_{end}" for name in own for end in (*_OF_VIRTUAL_TABLES, "stat")}
+            names = names.union(*map(shadow_tables, own))
         return names
 
     @cache

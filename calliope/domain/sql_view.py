@@ -301,6 +301,8 @@ class SqlView:
 
         An error or a cancellation within the block rolls back. One after the block can follow the commit.
         """
+        if self._check.precedes_batches:
+            await self._checked_entry(name)
         async with transaction(self._connections.writing()) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)

@@ -141,15 +141,20 @@ class Claim:
     async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
         if not self.tables:
             _logger.warning(_NO_TABLES, self.name)
-        elif filled := [each for each in sorted(tables) if not await _is_empty(connection, each)]:
+        elif filled := await filled_tables(connection, tables):
             _logger.warning(_MAY_HAVE_ROWS, self.name, filled)
 
 
+async def filled_tables(connection: AsyncConnection, places: Collection[str]) -> list[str]:
+    """Return those tables that have rows, or cannot be read."""
+    return [each for each in sorted(places) if not await _is_empty(connection, each)]
+
+
 async def _is_empty(connection: AsyncConnection, place: str) -> bool:
-    schema, _, name = place.rpartition(".")
-    with suppress(DBAPIError):  # the role may only have the right to insert
-        async with connection.begin_nested() if is_postgres(connection) else nullcontext():
-            return not await _has_row(connection, name, schema or None)
+    for schema, _, name in dict.fromkeys([place.rpartition("."), ("", "", place)]):  # a name can have a dot
+        with suppress(DBAPIError):  # the role may only have the right to insert
+            async with connection.begin_nested() if is_postgres(connection) else nullcontext():
+                return not await _has_row(connection, name, schema or None)
     return False
 
 

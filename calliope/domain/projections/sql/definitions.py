@@ -140,6 +140,12 @@ def table_places(place: AsyncEngine | AsyncConnection, definitions: Sequence[Def
     return places
 
 
+def shadow_tables(table: str) -> set[str]:
+    """Return the tables in which SQLite may keep the rows of a virtual table, such as a full-text index."""
+    ends = ("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat")
+    return {f"{table}_{end}" for end in ends}
+
+
 def shape_of(definitions: Sequence[Definition]) -> str:
     """Return a fingerprint of definitions. It depends neither on their order nor on white space."""
     texts = [

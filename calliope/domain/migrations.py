@@ -51,9 +51,9 @@ def alembic_filter(
         prefix = f"{schema or connection.dialect.default_schema_name}."
         names |= {name.removeprefix(prefix) for name in usual if name.startswith(prefix)}
         if connection.dialect.name == "sqlite":
-            virtual = "SELECT lower(name) FROM sqlite_master WHERE type = 'table' AND rootpage = 0"
-            own = names & set(connection.exec_driver_sql(virtual).scalars())
-            names = names.union(*map(shadow_tables, own))
+            virtual = "SELECT lower(name), sql FROM sqlite_master WHERE type = 'table' AND rootpage = 0"
+            found = connection.exec_driver_sql(virtual)
+            names = names.union(*[shadow_tables(name, sql) for name, sql in found if name in names])
         return names
 
     @cache

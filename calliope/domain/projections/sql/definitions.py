@@ -30,6 +30,14 @@ NAME = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|'[^']+'|[\w$]+)"""
 """Matches a name in SQL, with its quotes."""
 
 _GAP = r"(?:\s|--[^\n]*\n|/\*.*?\*/)"
+_QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+
+_SHADOW_ENDS = {
+    ("fts5",): ("config", "content", "data", "docsize", "idx"),
+    ("fts3", "fts4"): ("content", "docsize", "segdir", "segments", "stat"),
+    ("rtree", "rtree_i32", "geopoly"): ("node", "parent", "rowid"),
+}
+
 _TABLE = re.compile(
     rf"(?:^|;){_GAP}*CREATE\s+(?:UNLOGGED\s+|VIRTUAL\s+)?TABLE{_GAP}*(?:IF\s+NOT\s+EXISTS{_GAP}*)?"
     rf"(?:({NAME})\s*\.\s*)?({NAME})",
@@ -140,10 +148,16 @@ def table_places(place: AsyncEngine | AsyncConnection, definitions: Sequence[Def
     return places
 
 
-def shadow_tables(table: str) -> set[str]:
-    """Return the tables in which SQLite may keep the rows of a virtual table, such as a full-text index."""
-    ends = ("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat")
-    return {f"{table}_{end}" for end in ends}
+def without_comments(sql: str) -> str:
+    """Return SQL with a space in place of each comment."""
+    return _QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql)
+
+
+def shadow_tables(table: str, sql: str) -> set[str]:
+    """Return the tables in which SQLite may keep the rows of a virtual table, given its `CREATE` statement."""
+    modules = re.findall(r"\busing\W+(\w+)", without_comments(sql).lower())
+    ends = [each for module in modules for names, each in _SHADOW_ENDS.items() if module in names]
+    return {f"{table}_{end}" for each in ends[:1] for end in each}
 
 
 def shape_of(definitions: Sequence[Definition]) -> str:

@@ -258,14 +258,19 @@ async def test_a_table_that_was_away_between_two_checks_warns(shop, caplog):
     "statements",
     [
         ["ALTER TABLE other ADD COLUMN {column} TEXT"],
+        [ITEM, "ALTER TABLE other ADD COLUMN {column} TEXT"],
+        ["DROP TABLE /* begin again */ other", OTHER],
         ["CREATE TABLE copy AS SELECT * FROM other", "DROP TABLE other", "ALTER TABLE copy RENAME TO other"],
     ],
-    ids=["alter", "copy"],
+    ids=["alter", "create and alter", "drop", "copy"],
 )
-async def test_a_handler_that_changes_a_restored_table_hides_nothing(shop, statements, caplog):
+@pytest.mark.parametrize("skipped", [0, 1], ids=["second time", "first time"])
+async def test_a_handler_that_changes_a_restored_table_hides_nothing(shop, statements, skipped, caplog):
     await shop.run()
     async with shop.opened() as view, (items := shop.items(view)).running():
-        for column, restore in [("first", []), ("second", ["DROP TABLE other", OTHER])]:
+        await shop.buy()
+        await items.wait_for(await shop.journal.head())  # so the check at the start is over
+        for column, restore in [("first", []), ("second", ["DROP TABLE other", OTHER])][skipped:]:
             assert not caplog.text
             shop.statements = [each.format(column=column) for each in statements]
             await shop.sql(*restore)
@@ -281,3 +286,13 @@ async def test_a_name_with_a_dot_does_not_warn(shop, caplog):
     await shop.run()
     await shop.run()
     assert not caplog.text
+
+
+@on_postgres
+async def test_a_partitioned_table_that_a_copy_replaces_warns(shop, caplog):
+    shop.definitions = [f"{ITEM} PARTITION BY LIST (name)"]
+    await shop.sql(*shop.definitions, "CREATE TABLE item_x PARTITION OF item FOR VALUES IN ('x')")
+    await shop.run()
+    await shop.sql("CREATE TABLE copy AS TABLE item", "DROP TABLE item", "ALTER TABLE copy RENAME TO item")
+    await shop.run()
+    assert "item'] of projection" in caplog.text

@@ -155,3 +155,13 @@ async def test_tables_in_another_file_than_the_offsets_warn_once(journal, tmp_pa
         await view.check_tables("items")
     await engine.dispose()
     assert [each.args[0] for each in caplog.records] == apart
+
+
+@on_sqlite
+async def test_tables_that_only_look_like_shadow_tables_are_left_alone(shop, caplog):
+    shop.definitions += [WORDS, "CREATE VIRTUAL TABLE IF NOT EXISTS words_stat USING fts5vocab (words, row)"]
+    await shop.run()
+    await shop.sql("CREATE TABLE words_node (first TEXT, second TEXT)")
+    await shop.run()
+    await shop.sql("ALTER TABLE words_node DROP COLUMN first")
+    assert not caplog.text

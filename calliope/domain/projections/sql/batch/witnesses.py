@@ -32,8 +32,9 @@ class Witnesses:
         self._connection, self._schema, self._prefix = connection, _schema(connection), prefix
         self._tables = {each.name.lower(): each for each in rows if each.type == "table"}
         self._found = {each.name.removeprefix(prefix): each for each in rows if each.type != "table"}
-        virtual = [name for name, table in self._tables.items() if not table.rootpage]
-        self._shadows = {name: shadow_tables(name) & self._tables.keys() for name in virtual}
+        virtual = {name: table.sql for name, table in self._tables.items() if not table.rootpage}
+        ordinary = self._tables.keys() - virtual.keys()
+        self._shadows = {name: shadow_tables(name, sql) & ordinary for name, sql in virtual.items()}
 
     @classmethod
     async def read(cls, connection: AsyncConnection, name: str) -> Self:

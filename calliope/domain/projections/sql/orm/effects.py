@@ -15,8 +15,8 @@ from sqlalchemy.orm import MANYTOONE, Mapper, RelationshipProperty
 from sqlalchemy.sql.functions import GenericFunction
 from sqlalchemy.sql.visitors import iterate
 
-from calliope.domain.projections.sql.definitions import NAME
-from calliope.domain.projections.sql.orm.routines import ANYTHING, Routine, Routines, without_comments
+from calliope.domain.projections.sql.definitions import NAME, without_comments
+from calliope.domain.projections.sql.orm.routines import ANYTHING, Routine, Routines
 
 _PATH = rf"(?:{NAME}\s*\.\s*)*{NAME}"
 # Looks ahead, because a match may take the next verb for its table, as in "FOR UPDATE DELETE FROM …".

@@ -13,13 +13,12 @@ from dataclasses import dataclass, replace
 from sqlalchemy import Connection
 
 from calliope.domain.projections.sql.batch.witnesses import IS_WITNESS
-from calliope.domain.projections.sql.definitions import NAME
+from calliope.domain.projections.sql.definitions import NAME, without_comments
 
 ANYTHING = "EXECUTE"
 """Stands for work that cannot be read, as dynamic SQL does."""
 
 _CHANGES = "INSERT UPDATE DELETE"
-_QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*|/\*.*?\*/""", re.DOTALL)
 _SETS_NEW_COLUMN = re.compile(
     rf"(?i)\bNEW\.({NAME})\s*(?:\[|:?=)|\bINTO\s+((?:STRICT\s+)?[\w.\"]+(?:\s*,\s*[\w.\"]+)*)"
 )
@@ -129,11 +128,6 @@ class Routines:
             dialect,
         )
         return Routines(version)
-
-
-def without_comments(sql: str) -> str:
-    """Return SQL with a space in place of each comment."""
-    return _QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql)
 
 
 def _views(connection: Connection) -> frozenset[str]:

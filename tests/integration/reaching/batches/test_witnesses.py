@@ -95,8 +95,11 @@ async def test_an_engine_that_forbids_triggers_runs_with_a_warning(journal, tmp_
     def authorize(action, *_):
         return sqlite3.SQLITE_DENY if action == sqlite3.SQLITE_CREATE_TRIGGER else sqlite3.SQLITE_OK
 
-    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db")
-    event.listen(engine.sync_engine, "connect", lambda own, _: own.run_async(lambda it: it.set_authorizer(authorize)))
+    def connect(*arguments, **options):
+        (connection := sqlite3.Connection(*arguments, **options)).set_authorizer(authorize)
+        return connection
+
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", connect_args={"factory": connect})
     async with SqlView(engine, ITEM) as view:
         await Shop(journal, view).run()
         assert await view.fetch("SELECT name FROM item") == [("x",)]

@@ -29,7 +29,7 @@ from calliope.domain.projections.errors import OffsetMovedError, ProjectionError
 from calliope.domain.projections.lineage import OLDER_BUILD
 from calliope.domain.projections.sql.batch.guard import BatchGuard
 from calliope.domain.projections.sql.batch.postgres_guard import PostgresGuard
-from calliope.domain.projections.sql.batch.replaced_tables import Replacements, TableCheck
+from calliope.domain.projections.sql.batch.replaced_tables import TableCheck
 from calliope.domain.projections.sql.batch.sources import Sources, watch_statements
 from calliope.domain.projections.sql.batch.sqlite_guard import SqliteGuard
 from calliope.domain.projections.sql.batch.tally import MIX_REMEDY, Tally, warn_of_mixed_file
@@ -301,6 +301,8 @@ class SqlView:
 
         An error or a cancellation within the block rolls back. One after the block can follow the commit.
         """
+        if self._check.precedes_batches:
+            await self._checked_entry(name)
         async with transaction(self._connections.writing()) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)
@@ -316,7 +318,6 @@ class SqlView:
                 batch.saved, batch.is_replaced = entry.lineage, is_replaced
                 task = asyncio.current_task()
                 watch_statements(connection, sent := set[str]())
-                own = self._check.watch(connection, name, entry)
                 _in_batch[task] = self._mapped_tables
                 try:
                     with holding_connection():
@@ -326,7 +327,7 @@ class SqlView:
                     _in_batch.pop(task, None)
                     rows._release()  # noqa: SLF001 - not for handlers
                 await guard.finish()
-                await self._keep(connection, name, guard.entry, batch, own)
+                await self._keep(connection, name, guard.entry, batch, sent)
         await self._tally.after_commit(self._connections.reading)
         await self._sources.note_batch(sent, self._tables)
 
@@ -430,12 +431,12 @@ class SqlView:
         return entry
 
     async def _keep(
-        self, connection: AsyncConnection, name: str, old: Entry, batch: Transaction[Any], own: Replacements
+        self, connection: AsyncConnection, name: str, old: Entry, batch: Transaction[Any], sent: set[str]
     ) -> None:
         """Save the offset of a batch. A view of an earlier release gets its build with its first event."""
         tally = "" if self._is_beside else await self._tally.count(connection, name, old.tally)
         new = replace(old, build=old.build or (OLDER_BUILD if batch.reached > old.position else ""), tally=tally)
-        new = await self._check.after_batch(connection, name, new, own)
+        new = await self._check.after_batch(connection, name, new, sent)
         if tally or (new.build, new.files) != (old.build, old.files):
             lineage = old.lineage if batch.lineage is None else batch.lineage
             await keep_entry(connection, name, replace(new, position=batch.reached, lineage=lineage))

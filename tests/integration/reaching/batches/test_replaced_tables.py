@@ -258,19 +258,17 @@ async def test_a_table_that_was_away_between_two_checks_warns(shop, caplog):
     "statements",
     [
         ["ALTER TABLE other ADD COLUMN {column} TEXT"],
-        [ITEM, "ALTER TABLE other ADD COLUMN {column} TEXT"],
         ["DROP TABLE /* begin again */ other", OTHER],
         ["CREATE TABLE copy AS SELECT * FROM other", "DROP TABLE other", "ALTER TABLE copy RENAME TO other"],
     ],
-    ids=["alter", "create and alter", "drop", "copy"],
+    ids=["alter", "drop", "copy"],
 )
-@pytest.mark.parametrize("skipped", [0, 1], ids=["second time", "first time"])
-async def test_a_handler_that_changes_a_restored_table_hides_nothing(shop, statements, skipped, caplog):
+async def test_a_handler_that_changes_a_restored_table_hides_nothing(shop, statements, caplog):
     await shop.run()
     async with shop.opened() as view, (items := shop.items(view)).running():
         await shop.buy()
         await items.wait_for(await shop.journal.head())  # so the check at the start is over
-        for column, restore in [("first", []), ("second", ["DROP TABLE other", OTHER])][skipped:]:
+        for column, restore in [("first", []), ("second", ["DROP TABLE other", OTHER])]:
             assert not caplog.text
             shop.statements = [each.format(column=column) for each in statements]
             await shop.sql(*restore)

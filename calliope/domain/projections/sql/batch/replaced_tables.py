@@ -12,17 +12,16 @@ alone looks the same. On SQLite the number is 1, and `Witnesses` tell whether th
 import json
 import logging
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 from zlib import crc32
 
-from sqlalchemy import event, text
+from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
-from sqlalchemy.util import await_only
 
 from calliope.domain.projections.sql.batch.witnesses import Witnesses, in_other_files
 from calliope.domain.projections.sql.claims import filled_tables
@@ -86,29 +85,20 @@ class _Change(NamedTuple):
     files: str
 
 
-@dataclass
-class Replacements:
-    """What a batch may have done to tables.
-
-    Attributes:
-        statements: those that may replace one.
-        earlier: the tables that others had replaced before the first of them.
-    """
-
-    statements: set[str] = field(default_factory=set)
-    earlier: set[str] = field(default_factory=set)
-
-
 class TableCheck:
     """The check of one open view.
 
     Args:
         definitions: those of the view.
         is_on: False for a view that is being rebuilt.
+
+    Attributes:
+        precedes_batches: whether to check before each batch. A handler has replaced a table, which can hide a restore.
     """
 
     def __init__(self, definitions: Sequence[Definition], *, is_on: bool) -> None:
         self._definitions, self._is_on, self._knows_files = definitions, is_on, False
+        self.precedes_batches = False
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
@@ -139,36 +129,17 @@ class TableCheck:
         entry = await entry_of(connection, name)
         await keep_entry(connection, name, await self._accept(connection, name, entry, is_quiet=True))
 
-    def watch(self, connection: AsyncConnection, name: str, entry: Entry) -> Replacements:
-        """Follow a batch. Look before its first statement that may replace a table, which could hide a restore."""
-        own = Replacements()
-
-        def note(_connection: object, _cursor: object, statement: str, *_: object) -> None:
-            if _may_replace(statement):
-                is_first = not own.statements
-                own.statements.add(statement)
-                if is_first and (change := await_only(self._change(connection, name, entry))):
-                    own.earlier.update(change.replaced)
-
-        if self._is_on and entry.owned:
-            event.listen(connection.sync_connection, "before_cursor_execute", note)
-        return own
-
-    async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, own: Replacements) -> Entry:
+    async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, sent: Collection[str]) -> Entry:
         """Accept the tables that the statements of a batch have replaced. Return the entry that it must save."""
-        return await self._accept(connection, name, entry, own) if own.statements else entry
+        replacing = list(filter(_may_replace, sent))
+        return await self._accept(connection, name, entry, replacing) if replacing and entry.owned else entry
 
     async def _accept(
-        self,
-        connection: AsyncConnection,
-        name: str,
-        entry: Entry,
-        own: Replacements | None = None,
-        *,
-        is_quiet: bool = False,
+        self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = (), *, is_quiet: bool = False
     ) -> Entry:
         if not self._is_on or (change := await self._change(connection, name, entry, own)) is None:
             return entry
+        self.precedes_batches |= bool(own)
         places = self._places(connection, entry)
         if change.replaced and not is_quiet and (entry.position or await filled_tables(connection, places)):
             _logger.warning(_REPLACED, change.replaced, name)
@@ -183,9 +154,9 @@ class TableCheck:
         return replace(entry, files=change.files)
 
     async def _change(
-        self, connection: AsyncConnection, name: str, entry: Entry, own: Replacements | None = None
+        self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = ()
     ) -> _Change | None:
-        """Return None if nothing differs. `own` is given at the end of a batch."""
+        """Return None if nothing differs. In a batch, `own` has its statements that may replace tables."""
         before = dict(pair.partition(":")[::2] for pair in entry.files.split(",") if pair)
         places = self._places(connection, entry)
         if is_postgres(connection):
@@ -198,13 +169,12 @@ class TableCheck:
             kept = (await Witnesses.read(connection, name)).kept(places)
             now = dict.fromkeys(map(_key, kept), "1")
             changed = {table for table, is_kept in kept.items() if not is_kept or _key(table) not in before}
-            sql = without_comments("\n;".join(own.statements)) if own else ""
-            by_batch = {each.strip("\"'`[]").lower() for each in _REPLACED_IN_SQLITE(sql)}
+            named = (each for statement in own for each in _REPLACED_IN_SQLITE(without_comments(statement)))
+            by_batch = {each.strip("\"'`[]").lower() for each in named}
         else:
             return None
         if not changed:
             return None
-        by_batch -= own.earlier if own else set()
         missing = [(key, number) for key, number in before.items() if key not in now][:MISSING_KEPT]
         return _Change(
             sorted(table for table in changed - by_batch if _key(table) in before),

@@ -155,9 +155,9 @@ def without_comments(sql: str) -> str:
 
 def shadow_tables(table: str, sql: str) -> set[str]:
     """Return the tables in which SQLite may keep the rows of a virtual table, given its `CREATE` statement."""
-    modules = re.findall(r"\busing\W+(\w+)", without_comments(sql).lower())
-    ends = [each for module in modules for names, each in _SHADOW_ENDS.items() if module in names]
-    return {f"{table}_{end}" for each in ends[:1] for end in each}
+    used = re.findall(r"\busing\W+(\w+)", without_comments(sql).lower())
+    ends = next((each for module in used for modules, each in _SHADOW_ENDS.items() if module in modules), ())
+    return {f"{table}_{end}" for end in ends}
 
 
 def shape_of(definitions: Sequence[Definition]) -> str:

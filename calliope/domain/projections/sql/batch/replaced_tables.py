@@ -78,7 +78,7 @@ class _Change(NamedTuple):
 
     Attributes:
         replaced: the tables of which to warn.
-        files: the next value of the entry's field.
+        files: the next value of `Entry.files`.
     """
 
     replaced: list[str]
@@ -97,16 +97,16 @@ class TableCheck:
     """
 
     def __init__(self, definitions: Sequence[Definition], *, is_on: bool) -> None:
-        self._definitions, self._is_on, self._knows_files = definitions, is_on, False
+        self._definitions, self._is_on, self._has_checked_places = definitions, is_on, False
         self.precedes_batches = False
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
         try:
-            if self._is_on and not self._knows_files and await file_of(connection):
+            if self._is_on and not self._has_checked_places and await file_of(connection):
                 if apart := await in_other_files(connection, table_places(connection, self._definitions).values()):
                     _logger.warning(_IN_OTHER_FILES, apart, name)
-                self._knows_files = True
+                self._has_checked_places = True
             return self._is_on and await self._change(connection, name, entry) is not None and bool(entry.owned)
         except DBAPIError as error:
             if not _is_forbidden(error):

@@ -116,6 +116,7 @@ def _schema(connection: AsyncConnection) -> str:
 
 
 def _on(table: str) -> str:
+    """Use backticks: `RENAME` writes double quotes, which then show even a table that got its name back."""
     return f"ON `{table.replace('`', '``')}`"
 
 

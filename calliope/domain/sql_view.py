@@ -125,7 +125,8 @@ class SqlView:
         self._mapped_tables = tables if mapped.mappers_in(definitions) else set()
         self._routines, self._connections = Routines(), ViewConnections(database, readers)
         self._entries = EntryReads(self._connections)
-        self._sources, self._check = Sources(self._entries.connection), TableCheck(self._definitions, is_on=False)
+        self._sources = Sources(self._entries.connection)
+        self._check = TableCheck(self._definitions, self._entries, is_on=False)
         sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
         self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
@@ -137,7 +138,7 @@ class SqlView:
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
         self.path, self._tally = self._connections.open(self._mapped_tables), Tally()
-        self._check = TableCheck(self._definitions, is_on=not self._is_beside)
+        self._check = TableCheck(self._definitions, self._entries, is_on=not self._is_beside)
         try:
             if not self._is_beside:
                 warn_of_listeners(self._definitions, self._connections.writing().dialect.name)
@@ -301,8 +302,6 @@ class SqlView:
 
         An error or a cancellation within the block rolls back. One after the block can follow the commit.
         """
-        if self._check.precedes_batches:
-            await self._checked_entry(name)
         async with transaction(self._connections.writing()) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)

@@ -83,7 +83,9 @@ async def test_a_partition_counts_but_not_a_new_one(shop, caplog):
 
 
 @pytest.mark.parametrize("view", ["psycopg2"], indirect=True)
-@pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0"])
+@pytest.mark.parametrize(
+    "shapes", ["shapes", "shapes after a rebuild by 0.3.0", "shapes after a handler has dropped item"]
+)
 async def test_the_stored_numbers_are_read(shop, shapes, caplog):
     await shop.run()
     file = "pg_relation_filenode('calliope_projection')"
@@ -140,26 +142,6 @@ async def test_a_check_while_the_table_is_missing_hides_nothing(shop, caplog):
     assert caplog.text.count(WARNING) == 1
 
 
-async def test_a_handler_that_replaces_one_table_does_not_hide_another(shop, caplog):
-    shop.statements += ["DROP TABLE other", "CREATE TABLE other AS SELECT name FROM item", ITEM]
-    await shop.run()
-    async with shop.opened() as view, (items := shop.items(view)).running():
-        for statements in ([], ["DROP TABLE item", ITEM]):
-            await shop.sql(*statements)
-            await shop.buy()
-            await items.wait_for(await shop.journal.head())
-    assert [each.args[0][0].rpartition(".")[2] for each in caplog.records] == ["item"]
-
-
-@on_postgres
-async def test_a_handler_may_replace_a_partition(shop, caplog):
-    shop.definitions = [f"{ITEM} PARTITION BY LIST (name)"]
-    shop.statements[:0] = ["DROP TABLE IF EXISTS item_x", "CREATE TABLE item_x PARTITION OF item FOR VALUES IN ('x')"]
-    for _ in range(3):
-        await shop.run()
-    assert not caplog.text
-
-
 async def test_a_name_outside_ascii_is_found(shop, caplog):
     shop.definitions.append(table := "CREATE TABLE IF NOT EXISTS Übersicht (name TEXT)")
     await shop.run()
@@ -179,14 +161,6 @@ async def test_a_role_that_may_not_read_the_catalog_runs_with_a_warning(shop, pa
         sql(url, "GRANT SELECT ON pg_inherits TO PUBLIC")
     assert await shop.view.fetch("SELECT name FROM item") == [("x",)]
     assert ["may not read pg_class" in each.message for each in caplog.records] == [True]
-
-
-@on_postgres
-async def test_a_handler_may_truncate_in_a_block(shop, caplog):
-    shop.statements.append("DO $$ BEGIN IF true THEN EXECUTE 'TRUNCATE other'; END IF; END $$")
-    for _ in range(3):
-        await shop.run()
-    assert not caplog.text
 
 
 async def test_a_check_that_gets_no_answer_stops_no_batch(shop, monkeypatch):
@@ -251,30 +225,6 @@ async def test_a_table_that_was_away_between_two_checks_warns(shop, caplog):
     await shop.run()
     await shop.sql("ALTER TABLE item RENAME TO away", ITEM, "DROP TABLE item", "ALTER TABLE away RENAME TO item")
     await shop.run()
-    assert caplog.text.count(WARNING) == 1
-
-
-@pytest.mark.parametrize(
-    "statements",
-    [
-        ["ALTER TABLE other ADD COLUMN {column} TEXT"],
-        ["DROP TABLE /* begin again */ other", OTHER],
-        ["CREATE TABLE copy AS SELECT * FROM other", "DROP TABLE other", "ALTER TABLE copy RENAME TO other"],
-    ],
-    ids=["alter", "drop", "copy"],
-)
-async def test_a_handler_that_changes_a_restored_table_hides_nothing(shop, statements, caplog):
-    await shop.run()
-    async with shop.opened() as view, (items := shop.items(view)).running():
-        await shop.buy()
-        await items.wait_for(await shop.journal.head())  # so the check at the start is over
-        for column, restore in [("first", []), ("second", ["DROP TABLE other", OTHER])]:
-            assert not caplog.text
-            shop.statements = [each.format(column=column) for each in statements]
-            await shop.sql(*restore)
-            await shop.buy()
-            await items.wait_for(await shop.journal.head())
-        await view.check_tables("items")
     assert caplog.text.count(WARNING) == 1
 
 

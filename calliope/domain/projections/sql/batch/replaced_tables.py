@@ -7,16 +7,19 @@ The entry keeps a number for each table: `<CRC-32 of its name>:<number>,…`. A 
 PostgreSQL gives a table a new file when it is created or truncated, and writes the row of its type again when it is
 renamed. So the number is `<file>.<transaction of that row>`. A whole restore warns too: an old entry that was restored
 alone looks the same. On SQLite the number is 1, and `Witnesses` tell whether the table is still the same.
+
+Handlers may replace tables too, and a table that one of them has dropped has the number 0. That would hide an earlier
+restore, so a second connection then looks at the tables before the batch commits. It sees all changes except those of
+the batch, and the batch's locks keep any further restore waiting.
 """
 
 import json
 import logging
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import lru_cache
-from typing import NamedTuple
 from zlib import crc32
 
 from sqlalchemy import text
@@ -25,7 +28,8 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.witnesses import Witnesses, in_other_files
 from calliope.domain.projections.sql.claims import filled_tables
-from calliope.domain.projections.sql.definitions import NAME, Definition, table_places, without_comments
+from calliope.domain.projections.sql.connecting.entry_reads import EntryReads
+from calliope.domain.projections.sql.definitions import Definition, table_places
 from calliope.domain.projections.sql.engine import file_of, quoted, translated
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry
 from calliope.domain.projections.sql.postgres import is_denied, is_postgres
@@ -35,20 +39,16 @@ from calliope.stores.postgres.client.outages import is_read_only
 MISSING_KEPT = 32
 """The numbers of this many dropped tables are kept, because a restore may bring them back."""
 
-_MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|RENAME\s+TO|(?:DROP|CREATE|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
-_REPLACED_IN_SQLITE = re.compile(
-    rf"(?i)\b(?:DROP\s+TABLE(?:\s+IF\s+EXISTS)?|CREATE\s+TABLE|ALTER\s+TABLE(?=[^;(]*\bRENAME\s+TO\b)|RENAME\s+TO)"
-    rf"\s+(?:{NAME}\.)?({NAME})"
-).findall
+_DROPPED = "0"
 
-# `age` counts from the id of the current transaction.
+_MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:ALTER|CREATE|DROP|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
+
 _FILES = text("""
     WITH RECURSIVE tables (oid) AS (
         SELECT to_regclass(name)::oid FROM json_array_elements_text(CAST(CAST(:names AS text) AS json)) AS name
         UNION SELECT inhrelid FROM pg_inherits JOIN tables ON tables.oid = inhparent
     )
-    SELECT nspname::text || '.' || relname::text AS name, relfilenode || '.' || pg_type.xmin::text AS number,
-        age(pg_class.xmin) <= 0 AS is_new
+    SELECT nspname::text || '.' || relname::text AS name, relfilenode || '.' || pg_type.xmin::text AS number
     FROM tables JOIN pg_class USING (oid) JOIN pg_namespace ON pg_namespace.oid = relnamespace
     JOIN pg_type ON pg_type.oid = reltype
     WHERE relkind IN ('r', 'p')
@@ -64,6 +64,11 @@ _UNCHECKED = (
     " rebuild the view after such a restore"
 )
 _NEEDED = {"postgresql": "read pg_class, pg_inherits and pg_type", "sqlite": "list, create and drop triggers"}
+_NO_SECOND = (
+    "projection %r may not notice that one of its tables is restored alone. Its handlers replace tables, and the check"
+    " then needs a second connection, which failed: %s. Make the pool or the pooler larger, or give a SQLite view its"
+    " path, and restart the worker. Until then, rebuild the view after such a restore"
+)
 _IN_OTHER_FILES = (
     f"the tables %s of projection %r are not in the file that has {OFFSETS.name}, so it cannot notice that one file is"
     " restored alone. In WAL mode, a crash can also commit only one file. Rebuild the view after either, or give it an"
@@ -73,32 +78,18 @@ _IN_OTHER_FILES = (
 _logger = logging.getLogger(__name__)
 
 
-class _Change(NamedTuple):
-    """What differs from the last look.
-
-    Attributes:
-        replaced: the tables of which to warn.
-        files: the next value of `Entry.files`.
-    """
-
-    replaced: list[str]
-    files: str
-
-
 class TableCheck:
     """The check of one open view.
 
     Args:
         definitions: those of the view.
+        reads: provides the second connection.
         is_on: False for a view that is being rebuilt.
-
-    Attributes:
-        precedes_batches: whether to check before each batch. A handler has replaced a table, which can hide a restore.
     """
 
-    def __init__(self, definitions: Sequence[Definition], *, is_on: bool) -> None:
-        self._definitions, self._is_on, self._has_checked_places = definitions, is_on, False
-        self.precedes_batches = False
+    def __init__(self, definitions: Sequence[Definition], reads: EntryReads, *, is_on: bool) -> None:
+        self._definitions, self._reads, self._is_on = definitions, reads, is_on
+        self._has_checked_places, self._has_second_connection = False, True
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
@@ -107,7 +98,7 @@ class TableCheck:
                 if apart := await in_other_files(connection, table_places(connection, self._definitions).values()):
                     _logger.warning(_IN_OTHER_FILES, apart, name)
                 self._has_checked_places = True
-            return self._is_on and await self._change(connection, name, entry) is not None and bool(entry.owned)
+            return _has_changed(entry, await self._numbers(connection, name, entry)) and bool(entry.owned)
         except DBAPIError as error:
             if not _is_forbidden(error):
                 raise
@@ -118,68 +109,75 @@ class TableCheck:
         """Warn of tables that were replaced, and accept them. `locked` provides a transaction."""
         try:
             async with locked as connection:
-                entry = await entry_of(connection, name, locked=True)
-                await keep_entry(connection, name, await self._accept(connection, name, entry))
+                await self._settle(connection, name, await entry_of(connection, name, locked=True))
         except DBAPIError as error:  # a view that is up to date may be read-only here. Its writer then checks it
             if not (is_read_only(error) or is_denied(error) or "readonly database" in str(error.orig)):
                 raise
 
     async def after_claim(self, connection: AsyncConnection, name: str) -> None:
         """Accept the tables that this transaction has claimed, without a warning."""
-        entry = await entry_of(connection, name)
-        await keep_entry(connection, name, await self._accept(connection, name, entry, is_quiet=True))
+        await self._settle(connection, name, await entry_of(connection, name), is_quiet=True)
 
     async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, sent: Collection[str]) -> Entry:
-        """Accept the tables that the statements of a batch have replaced. Return the entry that it must save."""
-        replacing = list(filter(_may_replace, sent))
-        return await self._accept(connection, name, entry, replacing) if replacing and entry.owned else entry
-
-    async def _accept(
-        self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = (), *, is_quiet: bool = False
-    ) -> Entry:
-        if not self._is_on or (change := await self._change(connection, name, entry, own)) is None:
+        """Accept the tables that a batch has replaced, and warn if others did so. Return the entry to save."""
+        if not (entry.owned and any(map(_may_replace, sent)) and (now := await self._numbers(connection, name, entry))):
             return entry
-        self.precedes_batches |= bool(own)
-        places = self._places(connection, entry)
-        if change.replaced and not is_quiet and (entry.position or await filled_tables(connection, places)):
-            _logger.warning(_REPLACED, change.replaced, name)
+        found = _by_key(now)
+        if all(found.get(key, _DROPPED) == number for key, number in _saved(entry).items()):
+            return await self._accept(connection, name, entry, now) if _has_changed(entry, now) else entry
+        if (committed := await self._committed_numbers(name, entry)) is not None:
+            await self._warn_of(connection, name, entry, {**dict.fromkeys(now, _DROPPED), **committed})
+        dropped = dict.fromkeys((committed or {}).keys() - now.keys(), _DROPPED)
+        if dropped or _has_changed(entry, now):
+            return await self._accept(connection, name, entry, now | dropped)
+        return entry
+
+    async def _settle(self, connection: AsyncConnection, name: str, entry: Entry, *, is_quiet: bool = False) -> None:
+        if _has_changed(entry, now := await self._numbers(connection, name, entry)):
+            if not is_quiet:
+                await self._warn_of(connection, name, entry, now)
+            await keep_entry(connection, name, await self._accept(connection, name, entry, now))
+
+    async def _warn_of(self, connection: AsyncConnection, name: str, entry: Entry, numbers: Mapping[str, str]) -> None:
+        saved = _saved(entry)
+        replaced = sorted(table for table, number in numbers.items() if saved.get(_key(table), number) != number)
+        if replaced and (entry.position or await filled_tables(connection, self._places(connection, entry))):
+            _logger.warning(_REPLACED, replaced, name)
+
+    async def _accept(self, connection: AsyncConnection, name: str, entry: Entry, numbers: Mapping[str, str]) -> Entry:
         if not is_postgres(connection):
             try:
-                await (await Witnesses.read(connection, name)).renew(places)
+                await (await Witnesses.read(connection, name)).renew(self._places(connection, entry))
             except DBAPIError as error:
                 if not _is_forbidden(error):
                     raise
                 self._give_up(connection, name)
                 return entry
-        return replace(entry, files=change.files)
+        found = _by_key(numbers)
+        missing = [(key, number) for key, number in _saved(entry).items() if key not in found][:MISSING_KEPT]
+        return replace(entry, files=",".join(f"{key}:{each or 1}" for key, each in (*sorted(found.items()), *missing)))
 
-    async def _change(
-        self, connection: AsyncConnection, name: str, entry: Entry, own: Collection[str] = ()
-    ) -> _Change | None:
-        """Return None if nothing differs. In a batch, `own` has its statements that may replace tables."""
-        before = dict(pair.partition(":")[::2] for pair in entry.files.split(",") if pair)
+    async def _numbers(self, connection: AsyncConnection, name: str, entry: Entry) -> dict[str, str]:
+        """Return the number of each table that exists and can be checked. It is empty if SQLite's witness is gone."""
+        if not self._is_on:
+            return {}
         places = self._places(connection, entry)
         if is_postgres(connection):
             offsets = ".".join(map(quoted, filter(None, (translated(connection, None), OFFSETS.name))))
-            rows = (await connection.execute(_FILES, {"names": json.dumps([*spellings(places), offsets])})).all()
-            now = {_key(row.name): row.number for row in rows}
-            changed = {row.name for row in rows if before.get(_key(row.name)) != row.number}
-            by_batch = {row.name for row in rows if own and row.is_new}
-        elif await file_of(connection):
-            kept = (await Witnesses.read(connection, name)).kept(places)
-            now = dict.fromkeys(map(_key, kept), "1")
-            changed = {table for table, is_kept in kept.items() if not is_kept or _key(table) not in before}
-            named = (each for statement in own for each in _REPLACED_IN_SQLITE(without_comments(statement)))
-            by_batch = {each.strip("\"'`[]").lower() for each in named}
-        else:
-            return None
-        if not changed:
-            return None
-        missing = [(key, number) for key, number in before.items() if key not in now][:MISSING_KEPT]
-        return _Change(
-            sorted(table for table in changed - by_batch if _key(table) in before),
-            ",".join(f"{key}:{number}" for key, number in (*sorted(now.items()), *missing)),
-        )
+            rows = await connection.execute(_FILES, {"names": json.dumps([*spellings(places), offsets])})
+            return {row.name: row.number for row in rows}
+        kept = (await Witnesses.read(connection, name)).kept(places) if await file_of(connection) else {}
+        return {table: "1" if is_kept else "" for table, is_kept in kept.items()}
+
+    async def _committed_numbers(self, name: str, entry: Entry) -> dict[str, str] | None:
+        """Return None without a second connection. Wait for that only once, because the batch keeps readers waiting."""
+        if self._has_second_connection:
+            try:
+                return await self._reads.beside_batch(lambda second: self._numbers(second, name, entry))
+            except Exception as error:  # the batch must go on, and each driver has its own errors when it connects
+                self._has_second_connection = False
+                _logger.warning(_NO_SECOND, name, str(error).partition("\n")[0] or repr(error))
+        return None
 
     def _places(self, connection: AsyncConnection, entry: Entry) -> list[str]:
         """Return its own tables too, because a worker with fewer definitions may have made the last claim."""
@@ -189,6 +187,18 @@ class TableCheck:
     def _give_up(self, connection: AsyncConnection, name: str) -> None:
         self._is_on = False
         _logger.warning(_UNCHECKED, name, _NEEDED[connection.dialect.name])
+
+
+def _saved(entry: Entry) -> dict[str, str]:
+    return dict(pair.partition(":")[::2] for pair in entry.files.split(",") if pair)
+
+
+def _has_changed(entry: Entry, numbers: Mapping[str, str]) -> bool:
+    return not _by_key(numbers).items() <= _saved(entry).items()
+
+
+def _by_key(numbers: Mapping[str, str]) -> dict[str, str]:
+    return {_key(table): number for table, number in numbers.items()}
 
 
 def _is_forbidden(error: DBAPIError) -> bool:

@@ -1,8 +1,10 @@
 """`EntryReads`: reads the entries of projections outside of batches. A crowd of callers shares one read."""
 
+import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from typing import Any, TypeVar
 
 import anyio
 from sqlalchemy import StaticPool
@@ -12,8 +14,14 @@ from calliope.domain.projections.sql.connecting.connections import ViewConnectio
 from calliope.domain.projections.sql.engine import SILENT_SECONDS
 from calliope.domain.projections.sql.offsets import Entry, entry_of
 from calliope.domain.projections.sql.one_connection import connection_in_turn
-from calliope.domain.projections.sql.postgres_pool import is_holding_connection
+from calliope.domain.projections.sql.postgres_pool import holding_connection, is_holding_connection
+from calliope.errors import StorageError
 from calliope.runtime.waking import SharedReads
+
+BESIDE_SECONDS = 5.0
+"""How long a batch waits for a read on a second connection. A pooler may have none, and never say so."""
+
+T = TypeVar("T")
 
 
 class EntryReads:
@@ -22,6 +30,7 @@ class EntryReads:
     def __init__(self, connections: ViewConnections) -> None:
         self._connections = connections
         self._shared = defaultdict[str, SharedReads[Entry]](SharedReads)
+        self._beside: set[asyncio.Task[Any]] = set()
 
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[AsyncConnection]:
@@ -43,8 +52,40 @@ class EntryReads:
         has_connection = is_holding_connection() or connection_in_turn(self._connections.reading())
         return await (read() if has_connection else self._shared[name].latest(read))
 
+    async def beside_batch(self, read: Callable[[AsyncConnection], Awaitable[T]]) -> T:
+        """Return the result of a read on another connection than that of the caller's batch.
+
+        The read goes on after a timeout or a cancellation. It may be waiting for the batch, and not every driver can
+        interrupt that.
+
+        Raises:
+            StorageError: the engine has a single connection, or the read took too long.
+        """
+        if isinstance(self._connections.reading().pool, StaticPool):
+            raise StorageError("the engine has a single connection (StaticPool)")
+
+        async def run() -> T:
+            with holding_connection():
+                async with self.connection() as connection:
+                    return await read(connection)
+
+        self._beside.add(task := asyncio.create_task(run()))
+        task.add_done_callback(self._forget)
+        if not (await asyncio.wait([task], timeout=BESIDE_SECONDS))[0]:
+            raise StorageError(f"it gave no answer within {BESIDE_SECONDS:g} seconds")
+        return task.result()
+
     async def wait_until_idle(self) -> None:
         """Wait for a limited time, also after a cancellation. A waiter may have left its read running."""
         with anyio.move_on_after(SILENT_SECONDS, shield=True):
             while self._shared:
                 await self._shared.popitem()[1].wait_until_idle()
+            if self._beside:
+                await asyncio.wait(self._beside)
+        for task in self._beside:
+            task.cancel()
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
+        self._beside.remove(task)
+        if not task.cancelled():
+            task.exception()  # otherwise asyncio logs an error for which nobody waits any more

@@ -126,7 +126,7 @@ class SqlView:
         self._routines, self._connections = Routines(), ViewConnections(database, readers)
         self._entries = EntryReads(self._connections)
         self._sources = Sources(self._entries.connection)
-        self._check = TableCheck(self._definitions, self._entries, is_on=False)
+        self._check = TableCheck(self._definitions, self._entries.beside_batch, is_on=False)
         sqlite, on_postgres = self._connections.sqlite, self._connections.on_postgres
         self.path = None if sqlite is None else sqlite.path
         self.schema_beside: str | None = None
@@ -138,7 +138,7 @@ class SqlView:
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
         self.path, self._tally = self._connections.open(self._mapped_tables), Tally()
-        self._check = TableCheck(self._definitions, self._entries, is_on=not self._is_beside)
+        self._check = TableCheck(self._definitions, self._entries.beside_batch, is_on=not self._is_beside)
         try:
             if not self._is_beside:
                 warn_of_listeners(self._definitions, self._connections.writing().dialect.name)

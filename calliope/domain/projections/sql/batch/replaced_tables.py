@@ -16,7 +16,7 @@ the batch, and the batch's locks keep any further restore waiting.
 import json
 import logging
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import lru_cache
@@ -28,7 +28,6 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.sql.batch.witnesses import Witnesses, in_other_files
 from calliope.domain.projections.sql.claims import filled_tables
-from calliope.domain.projections.sql.connecting.entry_reads import EntryReads
 from calliope.domain.projections.sql.definitions import Definition, table_places
 from calliope.domain.projections.sql.engine import file_of, quoted, translated
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry
@@ -40,6 +39,8 @@ MISSING_KEPT = 32
 """The numbers of this many dropped tables are kept, because a restore may bring them back."""
 
 _DROPPED = "0"
+
+_Look = Callable[[AsyncConnection], Awaitable[dict[str, str]]]
 
 _MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:ALTER|CREATE|DROP|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
 
@@ -83,12 +84,18 @@ class TableCheck:
 
     Args:
         definitions: those of the view.
-        reads: provides the second connection.
+        beside_batch: runs a function with the second connection.
         is_on: False for a view that is being rebuilt.
     """
 
-    def __init__(self, definitions: Sequence[Definition], reads: EntryReads, *, is_on: bool) -> None:
-        self._definitions, self._reads, self._is_on = definitions, reads, is_on
+    def __init__(
+        self,
+        definitions: Sequence[Definition],
+        beside_batch: Callable[[_Look], Awaitable[dict[str, str]]],
+        *,
+        is_on: bool,
+    ) -> None:
+        self._definitions, self._beside_batch, self._is_on = definitions, beside_batch, is_on
         self._has_checked_places, self._has_second_connection = False, True
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
@@ -173,7 +180,7 @@ class TableCheck:
         """Return None without a second connection. Wait for that only once, because the batch keeps readers waiting."""
         if self._has_second_connection:
             try:
-                return await self._reads.beside_batch(lambda second: self._numbers(second, name, entry))
+                return await self._beside_batch(lambda second: self._numbers(second, name, entry))
             except Exception as error:  # the batch must go on, and each driver has its own errors when it connects
                 self._has_second_connection = False
                 _logger.warning(_NO_SECOND, name, str(error).partition("\n")[0] or repr(error))

@@ -58,6 +58,7 @@ from calliope.domain.projections.sql.offsets import (
     other_entries,
     place_on_server,
 )
+from calliope.domain.projections.sql.one_connection import note_exclusive_locking
 from calliope.domain.projections.sql.orm import mapped
 from calliope.domain.projections.sql.orm.creation import warn_of_listeners
 from calliope.domain.projections.sql.orm.guards import reading_session
@@ -148,6 +149,7 @@ class SqlView:
             async with transaction(self._connections.writing()) as connection:
                 self._defined = await define(connection, self._definitions, may_differ=self.can_rebuild)
                 if connection.dialect.name == "sqlite" and not self._is_beside:
+                    await note_exclusive_locking(connection)
                     await warn_of_ignored_actions(connection, self._tables)
                     await warn_of_mixed_file(connection, self._tables)
             if self.path is not None:
@@ -302,6 +304,8 @@ class SqlView:
 
         An error or a cancellation within the block rolls back. One after the block can follow the commit.
         """
+        if not self._check.has_second_connection:
+            await self._checked_entry(name)
         async with transaction(self._connections.writing()) as connection:
             entry = await entry_of(connection, name, locked=True)
             is_replaced = self._claim(name).is_replaced_in(entry)

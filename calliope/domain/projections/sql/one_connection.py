@@ -1,6 +1,7 @@
 """Lets the transactions of views take turns on an engine with a single connection, such as SQLite's in memory.
 
-`StaticPool` lends its connection to all callers at once, so a reader would commit or roll back a part of a batch.
+`StaticPool` lends its connection to all callers at once, so a reader would commit or roll back a part of a batch. With
+`PRAGMA locking_mode=EXCLUSIVE`, the first connection keeps the file locked, so a pool must never open a second one.
 """
 
 import logging
@@ -10,7 +11,7 @@ from contextvars import ContextVar
 from weakref import WeakKeyDictionary
 
 import anyio
-from sqlalchemy import Pool, StaticPool
+from sqlalchemy import Pool, StaticPool, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.errors import StorageError
@@ -38,6 +39,17 @@ def warn_of_one_connection(engine: AsyncEngine) -> None:
         )
 
 
+async def note_exclusive_locking(connection: AsyncConnection) -> None:
+    """Let transactions take turns from now on, if this connection to SQLite keeps all others out of its file."""
+    if await connection.scalar(text("PRAGMA main.locking_mode")) == "exclusive":
+        _turns.setdefault(connection.engine.pool, anyio.Semaphore(1))
+
+
+def has_one_connection(engine: AsyncEngine) -> bool:
+    """Return whether views can use only one connection of an engine."""
+    return isinstance(engine.pool, StaticPool) or engine.pool in _turns
+
+
 def connection_in_turn(engine: AsyncEngine) -> AsyncConnection | None:
     """Return the connection of the surrounding transaction, if that has the turn on this engine."""
     return next((each for turn in _entered.get() for each in turn if each.engine.pool is engine.pool), None)
@@ -57,7 +69,7 @@ async def in_turn(engine: AsyncEngine) -> AsyncIterator[AsyncConnection]:
     """
     connection = engine.connect()
     # On PostgreSQL, a rebuild keeps a transaction open from its start to its end.
-    if not isinstance(engine.pool, StaticPool) or engine.dialect.name != "sqlite" or connection_in_turn(engine):
+    if not has_one_connection(engine) or engine.dialect.name != "sqlite" or connection_in_turn(engine):
         yield connection
         return
     free, turn = _turns.setdefault(engine.pool, anyio.Semaphore(1)), [connection]

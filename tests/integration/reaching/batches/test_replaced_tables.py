@@ -82,6 +82,27 @@ async def test_a_partition_counts_but_not_a_new_one(shop, caplog):
     assert "item_y'] of projection" in caplog.text
 
 
+@on_postgres
+@pytest.mark.parametrize(
+    ("statements", "warnings"),
+    [
+        (["ALTER TABLE item DETACH PARTITION item_y"], 0),
+        (["DROP TABLE item_y"], 0),
+        (["DROP TABLE item_y", "CREATE TABLE item_y (name TEXT)"], 1),  # as `pg_restore --clean --table` does it
+    ],
+)
+async def test_a_partition_that_is_restored_without_its_parent_warns(shop, statements, warnings, caplog):
+    shop.definitions = [f"{ITEM} PARTITION BY LIST (name)"]
+    parts = [f"CREATE TABLE item_{each} PARTITION OF item FOR VALUES IN ('{each}')" for each in "xy"]
+    await shop.sql(*shop.definitions, *parts)
+    await shop.run()
+    for statement in statements:
+        await shop.sql(statement)
+        await shop.run()
+    await shop.run()
+    assert [each.args[0] for each in caplog.records] == [["public.item_y"]] * warnings
+
+
 @pytest.mark.parametrize("view", ["psycopg2"], indirect=True)
 @pytest.mark.parametrize(
     "shapes", ["shapes", "shapes after a rebuild by 0.3.0", "shapes after a handler has dropped item"]

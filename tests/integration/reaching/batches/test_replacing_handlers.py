@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 
+import anyio
 import pytest
 from sqlalchemy import AsyncAdaptedQueuePool, StaticPool, event, make_url
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -105,6 +106,30 @@ async def test_a_table_that_a_handler_has_dropped_warns_only_if_others_bring_it_
     assert warned(caplog) == ["other"] * is_restored
 
 
+async def test_a_table_that_is_restored_under_another_name_warns_when_it_is_back(shop, caplog):
+    async with worker(shop) as handle:
+        await handle("ALTER TABLE other RENAME TO away")
+        await shop.sql("DROP TABLE away", OTHER.replace("other", "away"))
+        await handle("ALTER TABLE away RENAME TO other")
+    assert warned(caplog) == ["other"]
+
+
+@on_postgres
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["CREATE TEMP TABLE item (name TEXT) ON COMMIT DROP"],
+        ["CREATE SCHEMA IF NOT EXISTS first", "SET LOCAL search_path = first, public", OTHER],
+    ],
+    ids=["temporary", "search path"],
+)
+async def test_a_table_that_hides_one_of_the_view_does_not_warn(shop, statements, caplog):
+    async with worker(shop) as handle:
+        for _ in range(2):
+            await handle("TRUNCATE other", *statements)
+    assert not caplog.text
+
+
 @on_postgres
 @pytest.mark.parametrize("statement", ["TRUNCATE other", "ALTER TABLE other ALTER name TYPE bytea USING name::bytea"])
 async def test_a_new_file_warns_only_after_that_of_a_restore(shop, statement, caplog):
@@ -154,11 +179,11 @@ async def assert_one_warning_and_all_rows(journal, database, caplog):
             await shop.items(view).catch_up()
         await view.check_tables("items")
         assert await view.fetch("SELECT count(*) FROM item") == [(3,)]
+        assert WARNING not in caplog.text
     assert caplog.text.count("needs a second connection") == 1
-    assert WARNING not in caplog.text
 
 
-@pytest.mark.parametrize("kind", ["pool of one", "static pool", "every transaction locks"])
+@pytest.mark.parametrize("kind", ["pool of one", "static pool", "every transaction locks", "exclusive"])
 async def test_an_engine_without_a_second_connection_warns_once(journal, tmp_path, kind, monkeypatch, caplog):
     monkeypatch.setattr(entry_reads, "BESIDE_SECONDS", 0.05)
     pool = {"poolclass": StaticPool if kind == "static pool" else AsyncAdaptedQueuePool}
@@ -166,8 +191,42 @@ async def test_an_engine_without_a_second_connection_warns_once(journal, tmp_pat
     engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **pool, **size)
     if kind == "every transaction locks":
         event.listen(engine.sync_engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN IMMEDIATE"))
+    if kind == "exclusive":
+        event.listen(engine.sync_engine, "connect", lock_exclusively)
     await assert_one_warning_and_all_rows(journal, engine, caplog)
     await engine.dispose()
+
+
+def lock_exclusively(connection, _record):
+    connection.cursor().execute("PRAGMA locking_mode=EXCLUSIVE")
+
+
+async def test_an_engine_that_keeps_its_file_locked_opens_one_connection(journal, tmp_path, caplog):
+    engine, opened = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", poolclass=AsyncAdaptedQueuePool), []
+    event.listen(engine.sync_engine, "connect", lambda *arguments: opened.append(lock_exclusively(*arguments)))
+    async with SqlView(engine, ITEM) as view, (items := (shop := Shop(journal, view)).items(view)).running():
+        async with anyio.create_task_group() as tasks:
+            for _ in range(5):
+                await shop.buy()
+                tasks.start_soon(view.check_tables, "items")
+                tasks.start_soon(view.fetch, "SELECT * FROM item")
+        await items.wait_for(await journal.head())
+        assert await view.fetch("SELECT count(*) FROM item") == [(5,)]
+        assert len(opened) == 1
+    await engine.dispose()
+    assert not caplog.text
+
+
+async def test_without_a_second_connection_a_restore_between_batches_warns(journal, tmp_path, caplog):
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", poolclass=StaticPool)
+    async with SqlView(engine) as view, SqlView(tmp_path / "view.db") as other, worker(Shop(journal, view)) as handle:
+        await handle(*COPY)
+        assert "needs a second connection" in caplog.text
+        caplog.clear()
+        await Shop(journal, other).sql("DROP TABLE item", ITEM)
+        await handle(*COPY)
+    await engine.dispose()
+    assert warned(caplog) == ["item"]
 
 
 @pytest.mark.parametrize("driver", DRIVERS)

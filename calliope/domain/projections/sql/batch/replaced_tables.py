@@ -43,17 +43,23 @@ _DROPPED = "0"
 _Look = Callable[[AsyncConnection], Awaitable[dict[str, str]]]
 
 _MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:ALTER|CREATE|DROP|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
+_RENAMES = re.compile(r"(?i)\b(?:RENAME\s+TO|SET\s+SCHEMA)\b").search
 
-_FILES = text("""
+_NUMBERS = """
+    SELECT nspname::text, relname::text, nspname::text || '.' || relname::text AS name,
+        relfilenode || '.' || pg_type.xmin::text AS number
+    FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace JOIN pg_type ON pg_type.oid = reltype
+    WHERE relkind IN ('r', 'p') AND relpersistence <> 't'
+    """
+_NAMES = "json_array_elements_text(CAST(CAST(:names AS text) AS json))"
+_OF_TABLES = text(f"""
     WITH RECURSIVE tables (oid) AS (
-        SELECT to_regclass(name)::oid FROM json_array_elements_text(CAST(CAST(:names AS text) AS json)) AS name
+        SELECT to_regclass(name)::oid FROM {_NAMES} AS name
         UNION SELECT inhrelid FROM pg_inherits JOIN tables ON tables.oid = inhparent
     )
-    SELECT nspname::text || '.' || relname::text AS name, relfilenode || '.' || pg_type.xmin::text AS number
-    FROM tables JOIN pg_class USING (oid) JOIN pg_namespace ON pg_namespace.oid = relnamespace
-    JOIN pg_type ON pg_type.oid = reltype
-    WHERE relkind IN ('r', 'p')
+    {_NUMBERS} AND pg_class.oid = ANY (ARRAY(TABLE tables))
     """)
+_OF_SCHEMAS = text(f"{_NUMBERS} AND nspname::text IN (SELECT {_NAMES})")
 
 _REPLACED = (
     "the tables %s of projection %r were replaced or emptied. Nothing is wrong if their rows were kept, as by a"
@@ -66,9 +72,9 @@ _UNCHECKED = (
 )
 _NEEDED = {"postgresql": "read pg_class, pg_inherits and pg_type", "sqlite": "list, create and drop triggers"}
 _NO_SECOND = (
-    "projection %r may not notice that one of its tables is restored alone. Its handlers replace tables, and the check"
-    " then needs a second connection, which failed: %s. Make the pool or the pooler larger, or give a SQLite view its"
-    " path, and restart the worker. Until then, rebuild the view after such a restore"
+    "projection %r can miss that any of its tables is restored alone. Its handlers replace tables, and the check then"
+    " needs a second connection, which failed: %s. Give the view a path or a URL in place of an engine, or make the"
+    " pool or the pooler larger, and restart the worker. Until then, rebuild the view after such a restore"
 )
 _IN_OTHER_FILES = (
     f"the tables %s of projection %r are not in the file that has {OFFSETS.name}, so it cannot notice that one file is"
@@ -86,6 +92,9 @@ class TableCheck:
         definitions: those of the view.
         beside_batch: runs a function with the second connection.
         is_on: False for a view that is being rebuilt.
+
+    Attributes:
+        has_second_connection: False once that has failed. A batch can then hide a restore, so check before each one.
     """
 
     def __init__(
@@ -96,7 +105,7 @@ class TableCheck:
         is_on: bool,
     ) -> None:
         self._definitions, self._beside_batch, self._is_on = definitions, beside_batch, is_on
-        self._has_checked_places, self._has_second_connection = False, True
+        self._has_checked_places, self.has_second_connection = False, True
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
@@ -134,7 +143,9 @@ class TableCheck:
             return await self._accept(connection, name, entry, now) if _has_changed(entry, now) else entry
         if (committed := await self._committed_numbers(name, entry)) is not None:
             await self._warn_of(connection, name, entry, {**dict.fromkeys(now, _DROPPED), **committed})
-        dropped = dict.fromkeys((committed or {}).keys() - now.keys(), _DROPPED)
+        # A table that was renamed cannot be checked until it is back, so its return must warn.
+        gone = () if committed is None or any(map(_RENAMES, sent)) else committed.keys() - now.keys()
+        dropped = dict.fromkeys(gone, _DROPPED)
         if dropped or _has_changed(entry, now):
             return await self._accept(connection, name, entry, now | dropped)
         return entry
@@ -170,19 +181,17 @@ class TableCheck:
             return {}
         places = self._places(connection, entry)
         if is_postgres(connection):
-            offsets = ".".join(map(quoted, filter(None, (translated(connection, None), OFFSETS.name))))
-            rows = await connection.execute(_FILES, {"names": json.dumps([*spellings(places), offsets])})
-            return {row.name: row.number for row in rows}
+            return await _numbers_on_server(connection, places, entry)
         kept = (await Witnesses.read(connection, name)).kept(places) if await file_of(connection) else {}
         return {table: "1" if is_kept else "" for table, is_kept in kept.items()}
 
     async def _committed_numbers(self, name: str, entry: Entry) -> dict[str, str] | None:
         """Return None without a second connection. Wait for that only once, because the batch keeps readers waiting."""
-        if self._has_second_connection:
+        if self.has_second_connection:
             try:
                 return await self._beside_batch(lambda second: self._numbers(second, name, entry))
             except Exception as error:  # the batch must go on, and each driver has its own errors when it connects
-                self._has_second_connection = False
+                self.has_second_connection = False
                 _logger.warning(_NO_SECOND, name, str(error).partition("\n")[0] or repr(error))
         return None
 
@@ -194,6 +203,23 @@ class TableCheck:
     def _give_up(self, connection: AsyncConnection, name: str) -> None:
         self._is_on = False
         _logger.warning(_UNCHECKED, name, _NEEDED[connection.dialect.name])
+
+
+async def _numbers_on_server(connection: AsyncConnection, places: Collection[str], entry: Entry) -> dict[str, str]:
+    """Look for missing tables in the schemas of the others.
+
+    `pg_restore --table` does not attach a partition again. And a handler's search path can put another table with the
+    same name first, which is not one of the view.
+    """
+    offsets = ".".join(map(quoted, filter(None, (translated(connection, None), OFFSETS.name))))
+    rows = (await connection.execute(_OF_TABLES, {"names": json.dumps([*spellings(places), offsets])})).all()
+    saved = _saved(entry)
+    if missing := {key for key, number in saved.items() if number != _DROPPED} - {_key(row.name) for row in rows}:
+        others = await connection.execute(_OF_SCHEMAS, {"names": json.dumps(list({row.nspname for row in rows}))})
+        found = [row for row in others if _key(row.name) in missing]
+        hidden = {row.relname for row in found}
+        rows = [*found, *(row for row in rows if row.relname not in hidden or _key(row.name) in saved)]
+    return {row.name: row.number for row in rows}
 
 
 def _saved(entry: Entry) -> dict[str, str]:

@@ -13,7 +13,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.sql.connecting.connections import ViewConnections
 from calliope.domain.projections.sql.engine import SILENT_SECONDS
 from calliope.domain.projections.sql.offsets import Entry, entry_of
-from calliope.domain.projections.sql.one_connection import connection_in_turn
+from calliope.domain.projections.sql.one_connection import connection_in_turn, has_one_connection
 from calliope.domain.projections.sql.postgres_pool import holding_connection, is_holding_connection
 from calliope.errors import StorageError
 from calliope.runtime.waking import SharedReads
@@ -61,8 +61,8 @@ class EntryReads:
         Raises:
             StorageError: the engine has a single connection, or the read took too long.
         """
-        if isinstance(self._connections.reading().pool, StaticPool):
-            raise StorageError("the engine has a single connection (StaticPool)")
+        if has_one_connection(self._connections.reading()):
+            raise StorageError("the engine can use only one")
 
         async def run() -> T:
             with holding_connection():

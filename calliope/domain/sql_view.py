@@ -139,7 +139,8 @@ class SqlView:
     async def __aenter__(self) -> Self:
         check_asyncio("SqlView")
         self.path, self._tally = self._connections.open(self._mapped_tables), Tally()
-        self._check = TableCheck(self._definitions, self._entries.beside_batch, is_on=not self._is_beside)
+        is_checked = self._connections.on_postgres or not self._is_beside
+        self._check = TableCheck(self._definitions, self._entries.beside_batch, is_on=is_checked)
         try:
             if not self._is_beside:
                 warn_of_listeners(self._definitions, self._connections.writing().dialect.name)
@@ -379,11 +380,12 @@ class SqlView:
                 await check_spare_session(engine, name)
             if not await finish(old.position):
                 return None
+            await rebuilt.check_tables(name)
             async with rebuilt._connections.querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
             tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
-            return await claim.switch(connection, old, replace(new, tally=tally))
+            return await claim.switch(connection, old, replace(new, tally=tally, files=""))
 
         if rebuilt.schema_beside is not None:
             unlogged, places = rebuilt._unlogged, table_places(engine, self._definitions).values()  # noqa: SLF001

@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from weakref import WeakKeyDictionary
 
 import anyio
-from sqlalchemy import Pool, StaticPool, text
+from sqlalchemy import Pool, QueuePool, StaticPool, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.errors import StorageError
@@ -40,9 +40,10 @@ def warn_of_one_connection(engine: AsyncEngine) -> None:
 
 
 async def note_exclusive_locking(connection: AsyncConnection) -> None:
-    """Let transactions take turns from now on, if this connection to SQLite keeps all others out of its file."""
-    if await connection.scalar(text("PRAGMA main.locking_mode")) == "exclusive":
-        _turns.setdefault(connection.engine.pool, anyio.Semaphore(1))
+    """Let transactions take turns from now on, if this connection to SQLite keeps its file locked in the pool."""
+    pool = connection.engine.pool
+    if isinstance(pool, QueuePool) and await connection.scalar(text("PRAGMA main.locking_mode")) == "exclusive":
+        _turns.setdefault(pool, anyio.Semaphore(1))
 
 
 def has_one_connection(engine: AsyncEngine) -> bool:

@@ -86,21 +86,32 @@ async def test_a_partition_counts_but_not_a_new_one(shop, caplog):
 @pytest.mark.parametrize(
     ("statements", "warnings"),
     [
-        (["ALTER TABLE item DETACH PARTITION item_y"], 0),
-        (["DROP TABLE item_y"], 0),
-        (["DROP TABLE item_y", "CREATE TABLE item_y (name TEXT)"], 1),  # as `pg_restore --clean --table` does it
+        (["ALTER TABLE item DETACH PARTITION {part}", "TRUNCATE {part}"], 0),
+        (["DROP TABLE {part}"], 0),
+        (["DROP TABLE {part}", "CREATE TABLE {part} (name TEXT)"], 1),  # as `pg_restore --clean --table` does it
     ],
 )
-async def test_a_partition_that_is_restored_without_its_parent_warns(shop, statements, warnings, caplog):
+@pytest.mark.parametrize("part", ["public.item_y", "orders.item_y"])
+async def test_a_partition_that_is_restored_without_its_parent_warns(shop, statements, warnings, part, caplog):
     shop.definitions = [f"{ITEM} PARTITION BY LIST (name)"]
-    parts = [f"CREATE TABLE item_{each} PARTITION OF item FOR VALUES IN ('{each}')" for each in "xy"]
-    await shop.sql(*shop.definitions, *parts)
+    await shop.sql(*shop.definitions, "CREATE SCHEMA orders", "CREATE TABLE item_x PARTITION OF item DEFAULT")
+    await shop.sql(f"CREATE TABLE {part} PARTITION OF item FOR VALUES IN ('y')")
     await shop.run()
     for statement in statements:
-        await shop.sql(statement)
+        await shop.sql(statement.format(part=part))
         await shop.run()
     await shop.run()
-    assert [each.args[0] for each in caplog.records] == [["public.item_y"]] * warnings
+    assert [each.args[0] for each in caplog.records] == [[part]] * warnings
+
+
+@on_postgres
+async def test_a_restore_of_a_table_that_a_rebuild_is_filling_warns(shop, caplog):
+    await shop.run()
+    async with shop.opened() as view, view.rebuilding("items") as beside:
+        await shop.items(beside).catch_up()
+        await shop.sql(f"TRUNCATE {beside.schema_beside}.item")
+        assert await view.switch("items", beside)
+    assert [each.args[0] for each in caplog.records] == [[f"{beside.schema_beside}.item"]]
 
 
 @pytest.mark.parametrize("view", ["psycopg2"], indirect=True)
@@ -111,9 +122,9 @@ async def test_the_stored_numbers_are_read(shop, shapes, caplog):
     await shop.run()
     file = "pg_relation_filenode('calliope_projection')"
     ((number,),) = await shop.view.fetch(
-        f"SELECT {file} || '.' || xmin FROM pg_type WHERE typname = 'calliope_projection'"
+        f"SELECT {file} || '.' || xmin || '.' || typnamespace FROM pg_type WHERE typname = 'calliope_projection'"
     )
-    here = SAMPLE[shapes].replace("114425.901", number)
+    here = SAMPLE[shapes].replace("114425.901.2200", number)
     await shop.sql(f"UPDATE calliope_projection SET shapes = '{here}'")
     await shop.view.check_tables("items")
     assert "tables ['public.item'] of" in caplog.text

@@ -7,7 +7,7 @@ import pytest
 from sqlalchemy import AsyncAdaptedQueuePool, StaticPool, event, make_url
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from calliope.domain import SqlView
+from calliope.domain import Projection, SqlView
 from calliope.domain.projections import builds
 from calliope.domain.projections.sql.connecting import entry_reads
 from tests.integration.postgres.test_settings import database
@@ -119,7 +119,7 @@ async def test_a_table_that_is_restored_under_another_name_warns_when_it_is_back
     "statements",
     [
         ["CREATE TEMP TABLE item (name TEXT) ON COMMIT DROP"],
-        ["CREATE SCHEMA IF NOT EXISTS first", "SET LOCAL search_path = first, public", OTHER],
+        ["CREATE SCHEMA IF NOT EXISTS orders", "SET LOCAL search_path = orders, public", OTHER],
     ],
     ids=["temporary", "search path"],
 )
@@ -167,6 +167,16 @@ async def test_a_handler_may_truncate_in_a_block(shop, caplog):
     shop.statements.append("DO $$ BEGIN IF true THEN EXECUTE 'TRUNCATE other'; END IF; END $$")
     for _ in range(3):
         await shop.run()
+    assert not caplog.text
+
+
+@pytest.mark.parametrize("view", ["path", *DRIVERS], indirect=True)
+async def test_a_handler_may_replace_a_table_during_a_rebuild(shop, caplog):
+    shop.statements += COPY
+    await shop.run()
+    await shop.run(Projection.rebuild, batch=1)
+    await shop.run()
+    assert await shop.view.fetch("SELECT count(*) FROM item") == [(3,)]
     assert not caplog.text
 
 

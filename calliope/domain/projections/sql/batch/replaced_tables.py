@@ -5,8 +5,8 @@ The offset may then claim events that these tables lack. No row is read, so this
 The entry keeps a number for each table: `<CRC-32 of its name>:<number>,…`. A table that it does not list is accepted.
 
 PostgreSQL gives a table a new file when it is created or truncated, and writes the row of its type again when it is
-renamed. So the number is `<file>.<transaction of that row>`. A whole restore warns too: an old entry that was restored
-alone looks the same. On SQLite the number is 1, and `Witnesses` tell whether the table is still the same.
+renamed. So the number is `<file>.<transaction of that row>.<oid of its schema>`. A whole restore warns too: an old
+entry that was restored alone looks the same. On SQLite the number is 1, and `Witnesses` tell if it is the same table.
 
 Handlers may replace tables too, and a table that one of them has dropped has the number 0. That would hide an earlier
 restore, so a second connection then looks at the tables before the batch commits. It sees all changes except those of
@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import lru_cache
+from operator import ne
 from zlib import crc32
 
 from sqlalchemy import text
@@ -46,10 +47,10 @@ _MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:ALTER|CREATE|DROP|UNLOGGED)\s+T
 _RENAMES = re.compile(r"(?i)\b(?:RENAME\s+TO|SET\s+SCHEMA)\b").search
 
 _NUMBERS = """
-    SELECT nspname::text, relname::text, nspname::text || '.' || relname::text AS name,
-        relfilenode || '.' || pg_type.xmin::text AS number
+    SELECT relname::text, nspname::text || '.' || relname::text AS name, relpersistence = 't' AS is_temporary,
+        concat_ws('.', relfilenode, pg_type.xmin, relnamespace) AS number
     FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace JOIN pg_type ON pg_type.oid = reltype
-    WHERE relkind IN ('r', 'p') AND relpersistence <> 't'
+    WHERE relkind IN ('r', 'p')
     """
 _NAMES = "json_array_elements_text(CAST(CAST(:names AS text) AS json))"
 _OF_TABLES = text(f"""
@@ -59,7 +60,7 @@ _OF_TABLES = text(f"""
     )
     {_NUMBERS} AND pg_class.oid = ANY (ARRAY(TABLE tables))
     """)
-_OF_SCHEMAS = text(f"{_NUMBERS} AND nspname::text IN (SELECT {_NAMES})")
+_OF_SCHEMAS = text(f"{_NUMBERS} AND relnamespace::text IN (SELECT {_NAMES})")
 
 _REPLACED = (
     "the tables %s of projection %r were replaced or emptied. Nothing is wrong if their rows were kept, as by a"
@@ -72,9 +73,9 @@ _UNCHECKED = (
 )
 _NEEDED = {"postgresql": "read pg_class, pg_inherits and pg_type", "sqlite": "list, create and drop triggers"}
 _NO_SECOND = (
-    "projection %r can miss that any of its tables is restored alone. Its handlers replace tables, and the check then"
-    " needs a second connection, which failed: %s. Give the view a path or a URL in place of an engine, or make the"
-    " pool or the pooler larger, and restart the worker. Until then, rebuild the view after such a restore"
+    "projection %r can miss that one of its tables is restored alone, or was just now. Its handlers replace tables, and"
+    " the check then needs a second connection, which failed: %s. Give the view a path or a URL in place of an engine,"
+    " or make the pool or the pooler larger, and restart the worker. Until then, rebuild the view after such a restore"
 )
 _IN_OTHER_FILES = (
     f"the tables %s of projection %r are not in the file that has {OFFSETS.name}, so it cannot notice that one file is"
@@ -91,7 +92,7 @@ class TableCheck:
     Args:
         definitions: those of the view.
         beside_batch: runs a function with the second connection.
-        is_on: False for a view that is being rebuilt.
+        is_on: False for the SQLite file of a rebuild, which no restore of the view reaches.
 
     Attributes:
         has_second_connection: False once that has failed. A batch can then hide a restore, so check before each one.
@@ -206,20 +207,23 @@ class TableCheck:
 
 
 async def _numbers_on_server(connection: AsyncConnection, places: Collection[str], entry: Entry) -> dict[str, str]:
-    """Look for missing tables in the schemas of the others.
+    """Look for each missing table in its schema too.
 
-    `pg_restore --table` does not attach a partition again. And a handler's search path can put another table with the
-    same name first, which is not one of the view.
+    A handler's search path can hide it behind another table of that name, which is not one of the view. Or it is a
+    partition, which `pg_restore --table` does not attach again. One that was only detached keeps its file or its row.
     """
     offsets = ".".join(map(quoted, filter(None, (translated(connection, None), OFFSETS.name))))
     rows = (await connection.execute(_OF_TABLES, {"names": json.dumps([*spellings(places), offsets])})).all()
-    saved = _saved(entry)
-    if missing := {key for key, number in saved.items() if number != _DROPPED} - {_key(row.name) for row in rows}:
-        others = await connection.execute(_OF_SCHEMAS, {"names": json.dumps(list({row.nspname for row in rows}))})
-        found = [row for row in others if _key(row.name) in missing]
-        hidden = {row.relname for row in found}
-        rows = [*found, *(row for row in rows if row.relname not in hidden or _key(row.name) in saved)]
-    return {row.name: row.number for row in rows}
+    numbers, saved = {row.name: row.number for row in rows if not row.is_temporary}, _saved(entry)
+    missing = {key: saved[key].split(".") for key in saved.keys() - _by_key(numbers).keys() if saved[key] != _DROPPED}
+    schemas = json.dumps(list({number[-1] for number in missing.values()}))
+    for table in await connection.execute(_OF_SCHEMAS, {"names": schemas}) if missing else ():
+        if before := missing.get(_key(table.name)):
+            hiding = [row.name for row in rows if row.relname == table.relname and _key(row.name) not in saved]
+            if hiding or all(map(ne, before[:2], table.number.split("."))):
+                numbers = {name: each for name, each in numbers.items() if name not in hiding}
+                numbers[table.name] = table.number
+    return numbers
 
 
 def _saved(entry: Entry) -> dict[str, str]:

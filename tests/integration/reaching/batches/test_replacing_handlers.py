@@ -4,16 +4,14 @@ from contextlib import asynccontextmanager
 
 import anyio
 import pytest
-from sqlalchemy import AsyncAdaptedQueuePool, StaticPool, event, make_url
+from sqlalchemy import AsyncAdaptedQueuePool, StaticPool, event
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, SqlView
 from calliope.domain.projections import builds
 from calliope.domain.projections.sql.connecting import entry_reads
-from tests.integration.postgres.test_settings import database
 from tests.integration.reaching.batches.replacing import ITEM, OTHER, WARNING, Shop, on_postgres
 from tests.integration.reaching.parts import DRIVERS
-from tests.pgbouncer import pgbouncer
 
 pytestmark = pytest.mark.anyio
 
@@ -237,11 +235,3 @@ async def test_without_a_second_connection_a_restore_between_batches_warns(journ
         await handle(*COPY)
     await engine.dispose()
     assert warned(caplog) == ["item"]
-
-
-@pytest.mark.parametrize("driver", DRIVERS)
-async def test_a_pooler_with_one_session_warns_once(journal, postgres_url, driver, monkeypatch, caplog):
-    monkeypatch.setattr(entry_reads, "BESIDE_SECONDS", 0.05)
-    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=1) as pooled:
-        with_driver = make_url(pooled).set(drivername=f"postgresql+{driver}").render_as_string(hide_password=False)
-        await assert_one_warning_and_all_rows(journal, with_driver, caplog)

@@ -88,4 +88,4 @@ class EntryReads:
     def _forget(self, task: asyncio.Task[Any]) -> None:
         self._beside.remove(task)
         if not task.cancelled():
-            task.exception()  # otherwise asyncio logs an error for which nobody waits any more
+            task.exception()  # or asyncio would log the error of a read that came too late

@@ -131,7 +131,7 @@ class NatsMark:
         self._logs = logs
         self._notes = notes
         self._subjects = subjects
-        self._checking = asyncio.Lock()
+        self._checking, self._writing = asyncio.Lock(), asyncio.Lock()
         self._setbacks = 0
         self._checked = (0, 0)
         self.noted_commits: int | None = None
@@ -176,10 +176,8 @@ class NatsMark:
             self._due = self._thread.loop.call_later(MARK_SECONDS, self._write_soon)
 
     async def finish(self) -> None:
-        """Write a scheduled note now, if a server answers quickly."""
-        if self._due is not None:
-            self._due.cancel()
-            self._due = None
+        """Write the note now if it is scheduled or being written, and a server answers quickly."""
+        if self._due is not None or self._writing.locked():
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLOSING_SECONDS):
                     await self.write()
@@ -302,11 +300,17 @@ class NatsMark:
             _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, "its backup")
 
     def _write_soon(self) -> None:
-        self._due = None
         self._thread.spawn(self.write())
 
     async def write(self) -> None:
         """Write the note now, if a server answers. Call this before messages of the log are deleted."""
+        async with self._writing:  # or an older note could overtake this one
+            if self._due is not None:
+                self._due.cancel()
+                self._due = None
+            await self._write()
+
+    async def _write(self) -> None:
         with suppress(CalliopeError, NoAnswerError):  # with an older note only less is detected
             number = self._connection.number
             await self.check_writable()

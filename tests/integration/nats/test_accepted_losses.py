@@ -1,7 +1,9 @@
 """Only the stream of events goes back, and an operator follows the remedy to its end, or half of the way."""
 
 import asyncio
+import threading
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from secrets import token_hex
 
@@ -15,10 +17,13 @@ from calliope.domain import Projection, SqlView
 from calliope.domain.projections.erasures.reports import database_reports, erasure_reports
 from calliope.inspection import remains_of
 from calliope.stores.nats.client.address import NatsAddress
+from calliope.stores.nats.client.connection import NatsConnection
+from calliope.stores.nats.mark import NatsMark
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.testing.log_entries import operations
 from tests.integration.backups.shop import Bought, buy, mails
+from tests.integration.nats.server_requests import PATIENCE_SECONDS
 from tests.integration.nats.test_losses import asked
 from tests.integration.setbacks.test_in_place import saved_streams
 from tests.integration.setbacks.test_personal_data import Enrolled, enrol
@@ -30,6 +35,11 @@ pytestmark = pytest.mark.anyio
 @pytest.fixture
 def name(url):
     return NatsAddress.parse(url).name
+
+
+@pytest.fixture(autouse=True)
+def patient_closing(monkeypatch):
+    monkeypatch.setattr("calliope.stores.nats.mark.CLOSING_SECONDS", PATIENCE_SECONDS)
 
 
 async def purge(running, name, note="m"):
@@ -65,6 +75,28 @@ async def test_after_the_purge_only_a_renumbered_copy_goes_on(running, name, url
         await copy_journal(journal, copy, renumber=True)
         await buy(copy, "jam")
         assert await mails(copy) == ["tea", "jam"]
+
+
+async def test_a_journal_that_closes_while_it_writes_its_mark_completes_that(running, name, url, monkeypatch):
+    async def publish_late(*arguments):
+        has_begun.set()
+        await is_closing.wait()
+        await publish(*arguments)
+
+    async def finish_and_tell(mark):
+        is_closing.set()
+        await finish(mark)
+
+    has_begun, is_closing = threading.Event(), asyncio.Event()
+    publish, finish = NatsConnection.publish_unrepeated, NatsMark.finish
+    with monkeypatch.context() as patch:
+        patch.setattr(NatsConnection, "publish_unrepeated", publish_late)
+        patch.setattr(NatsMark, "finish", finish_and_tell)
+        async with Journal.open(url) as journal:
+            await buy(journal, "tea")
+            await until(has_begun.is_set)
+    last = partial(asked, running, f"STREAM.MSG.GET.{name}_notes")
+    assert ["message" in await last(last_by_subj=f"calliope.{name}.n.{note}") for note in "mw"] == [True, True]
 
 
 async def test_a_journal_without_snapshots_goes_on_in_place(running, name, url):

@@ -14,6 +14,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
@@ -72,8 +73,7 @@ from calliope.domain.projections.sql.postgres import (
     until_planned_anew,
 )
 from calliope.domain.projections.sql.postgres_pool import READERS, holding_connection
-from calliope.domain.projections.sql.postgres_switch import switch_schema
-from calliope.domain.projections.sql.published import unpublish
+from calliope.domain.projections.sql.postgres_switch import begin_rebuild, switch_schema
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_place import DjangoConnection, path_beside
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
@@ -286,13 +286,13 @@ class SqlView:
         claim, entry = self._claim(name), await self._checked_entry(name)
         if not self._defined.is_complete or not claim.is_recorded_in(entry):
             async with self._locked(name) as connection:
-                created = set(self._defined.created)
+                seeded = set(self._defined.seeded)
                 if not self._defined.is_complete:  # the tables were those of another version when the view was opened
-                    created.update((await define(connection, self._definitions, may_differ=False)).created)
+                    seeded.update((await define(connection, self._definitions, may_differ=False)).seeded)
                 places = table_places(connection, self._definitions)
-                older = [places[each] for each in places.keys() - created]
+                older = [places[each] for each in places.keys() - seeded]
                 if await claim.record(connection, None if self._is_beside else older):
-                    await self._check.after_claim(connection, name)
+                    await self._check.settle_in(connection, name)
         self._defined = Defined(is_complete=True)
 
     async def check_tables(self, name: str) -> None:
@@ -373,6 +373,7 @@ class SqlView:
         if not isinstance(rebuilt, SqlView):
             raise TypeError(f"{rebuilt!r} is not a rebuilt view")
         claim, engine = self._claim(name), self._connections.writing()
+        await self.check_tables(name)  # outside the transaction, which a missing privilege would end
 
         async def prepare(connection: AsyncConnection) -> Exchange | None:
             old = await entry_of(connection, name, locked=True)
@@ -380,12 +381,13 @@ class SqlView:
                 await check_spare_session(engine, name)
             if not await finish(old.position):
                 return None
-            await rebuilt.check_tables(name)
             async with rebuilt._connections.querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
+            await self._check.before_switch(connection, name, old, new, rebuilt.schema_beside)
             tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
-            return await claim.switch(connection, old, replace(new, tally=tally, files=""))
+            accept = partial(self._check.settle_in, connection, name)
+            return await claim.switch(connection, old, replace(new, tally=tally, files=""), accept)
 
         if rebuilt.schema_beside is not None:
             unlogged, places = rebuilt._unlogged, table_places(engine, self._definitions).values()  # noqa: SLF001
@@ -485,9 +487,7 @@ class SqlView:
             view = SqlView(beside, *self._given)
             view._is_beside, view._sources = True, self._sources
             async with view:
-                view.schema_beside = schema
-                async with transaction(engine) as connection:
-                    view._unlogged = await unpublish(connection, schema)
+                view.schema_beside, view._unlogged = schema, await begin_rebuild(engine, schema)
                 yield view
 
     async def _dispose(self) -> None:

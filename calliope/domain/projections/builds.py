@@ -112,7 +112,6 @@ class Builds:
             self._newest = await outages.through(partial(target.renew_build, self._name))
             await outages.through(partial(self._note, build, await outages.through(target.locate)))
             self._has_warned = False
-        await outages.through(partial(target.check_tables, self._name))  # so that the next check knows the new tables
 
     async def _note(self, build: str, place: str) -> None:
         """Note that a build is replaced. So are its earlier successors in this place, which a restore has undone."""

@@ -44,10 +44,12 @@ class Exchange:
     Attributes:
         dropped: the tables that only the former version of the projection had.
         is_erasure: whether the old rows have data of forgotten people.
+        conclude: runs last in the transaction, when the tables are in place.
     """
 
     dropped: frozenset[str]
     is_erasure: bool
+    conclude: Callable[[], Awaitable[None]]
 
 
 Prepare = Callable[[AsyncConnection], Awaitable[Exchange | None]]
@@ -81,7 +83,7 @@ class Claim:
 
         Args:
             connection: a connection with an open transaction.
-            older_tables: the names in the database of those tables that this process has not just created; None in
+            older_tables: the names in the database of those tables that the definitions have not just filled; None in
                 a rebuild.
 
         Raises:
@@ -122,7 +124,9 @@ class Claim:
                     f" Run {unclaimed[0]!r} once, so that it claims its tables. {_RETIRE}",
                 )
 
-    async def switch(self, connection: AsyncConnection, old: Entry, new: Entry) -> Exchange:
+    async def switch(
+        self, connection: AsyncConnection, old: Entry, new: Entry, conclude: Callable[[], Awaitable[None]]
+    ) -> Exchange:
         """Replace the locked entry of the current view with that of a rebuilt one."""
         await self.check_sole(connection, "cannot be rebuilt")
         shapes = old.shapes
@@ -136,7 +140,7 @@ class Claim:
         dropped = (old.owned or frozenset()) - self.tables if after.version > before.version else frozenset()
         for entry in (await other_entries(connection, self.name)).values():
             dropped = frozenset() if entry.owned is None else dropped - entry.owned
-        return Exchange(dropped, after.erasures > before.erasures)
+        return Exchange(dropped, after.erasures > before.erasures, conclude)
 
     async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
         if not self.tables:

@@ -12,6 +12,7 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.schema import CreateIndex, CreateTable
 
+from calliope.domain.projections.sql.claims import filled_tables
 from calliope.domain.projections.sql.engine import run_sql, schema_map, translated
 from calliope.domain.projections.sql.foreign_keys import late_actions
 from calliope.domain.projections.sql.lost_tables import disown_views_of, missing_tables
@@ -69,11 +70,11 @@ class Defined(NamedTuple):
 
     Attributes:
         is_complete: whether nothing was left out because of `may_differ`.
-        created: the names of tables that it has created. It may lack those that a projection has claimed.
+        seeded: the names of tables that it has created with rows. It may lack those that a projection has claimed.
     """
 
     is_complete: bool
-    created: Collection[str] = ()
+    seeded: Collection[str] = ()
 
 
 async def define(connection: AsyncConnection, definitions: Sequence[Definition], *, may_differ: bool) -> Defined:
@@ -122,7 +123,8 @@ async def define(connection: AsyncConnection, definitions: Sequence[Definition],
         await disown_views_of(connection, created)
     if is_postgres(connection):
         await warn_of_missing_identities(connection, places.values())
-    return Defined(is_complete, created)
+    seeded = [each for each in created if await filled_tables(connection, [places.get(each, each)])]
+    return Defined(is_complete, seeded)
 
 
 def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> frozenset[str]:

@@ -24,7 +24,8 @@ from calliope.domain.projections.sql.foreign_keys import check_unreferenced
 from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres import allow_any_time
 from calliope.domain.projections.sql.postgres_shape import are_alike, materialized_over, tables_of
-from calliope.domain.projections.sql.published import check_not_emptied, published_among, warn_of_new_tables
+from calliope.domain.projections.sql.published import published_among, unpublish, warn_of_new_tables
+from calliope.errors import StorageError
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 WAIT_MILLISECONDS = 200
@@ -106,6 +107,14 @@ _GRANTS = text(
 )
 
 
+async def begin_rebuild(engine: AsyncEngine, schema: str) -> list[str]:
+    """Prepare the new tables in the schema of a rebuild. Return those that are unlogged until the switch."""
+    async with transaction(engine) as connection:
+        # No projection has this name. If the row is missing later, the table was emptied.
+        await run_sql(connection, f"INSERT INTO {schema}.{OFFSETS.name} (name, position) VALUES ('', 0)")
+        return await unpublish(connection, schema)
+
+
 async def switch_schema(
     engine: AsyncEngine, name: str, schema: str, prepare: Prepare, unlogged: Sequence[str], tables: Collection[str]
 ) -> bool:
@@ -116,7 +125,7 @@ async def switch_schema(
         name: the projection.
         schema: the other schema. No other session may write there.
         prepare: runs first in each attempt, and locks the projection's row.
-        unlogged: what `unpublish` has returned.
+        unlogged: what `begin_rebuild` has returned.
         tables: the names of the view's tables.
 
     If this is cancelled while it waits for readers, the old tables stay.
@@ -129,9 +138,9 @@ async def switch_schema(
                 exchange = await prepare(connection)
                 if exchange is None:
                     return False
-                if unlogged:
-                    await check_not_emptied(connection, schema)
+                await _check_not_emptied(connection, schema)
                 published = await _exchange(connection, name, schema, exchange, unlogged)
+                await exchange.conclude()
                 outdated = [] if exchange.is_erasure else await materialized_over(connection, tables)  # the purge warns
         except DBAPIError as error:
             if sqlstate_of(error) != _LOCK_NOT_AVAILABLE:
@@ -145,6 +154,14 @@ async def switch_schema(
         if attempts == QUIET_ATTEMPTS:
             _logger.warning("the view in schema %s is rebuilt, and waits for a long transaction on the old one", schema)
         await anyio.sleep(PAUSE_SECONDS)
+
+
+async def _check_not_emptied(connection: AsyncConnection, schema: str) -> None:
+    if not (await run_sql(connection, f"SELECT 1 FROM {schema}.{OFFSETS.name} WHERE name = ''")).first():
+        raise StorageError(
+            f"a crash, a failover or a restore has emptied the rebuild in schema {schema}; the old view stays. Rebuild"
+            " it again"
+        )
 
 
 async def _exchange(

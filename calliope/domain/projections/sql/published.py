@@ -15,7 +15,6 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.sql.engine import run_sql
 from calliope.domain.projections.sql.offsets import OFFSETS
 from calliope.domain.projections.sql.postgres_shape import referred_first
-from calliope.errors import StorageError
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 _WITHOUT_IDENTITY = text("""
@@ -78,17 +77,7 @@ async def unpublish(connection: AsyncConnection, schema: str) -> list[str]:
             OFFSETS.name,
         )
         return []
-    # No projection has this name. If the row is missing later, PostgreSQL has emptied the tables.
-    await run_sql(connection, f"INSERT INTO {schema}.{OFFSETS.name} (name, position) VALUES ('', 0)")
     return tables
-
-
-async def check_not_emptied(connection: AsyncConnection, schema: str) -> None:
-    """Raise `StorageError` if a crash or a failover has emptied the tables since `unpublish`."""
-    if not (await run_sql(connection, f"SELECT 1 FROM {schema}.{OFFSETS.name} WHERE name = ''")).first():
-        raise StorageError(
-            f"a crash or a failover has emptied the rebuild in schema {schema}; the old view stays. Rebuild it again"
-        )
 
 
 async def published_among(connection: AsyncConnection, tables: Sequence[str]) -> Sequence[str]:

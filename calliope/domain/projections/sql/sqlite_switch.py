@@ -61,6 +61,7 @@ async def switch_tables(serving: Path, rebuilt: Path, prepare: Prepare) -> bool:
                     await connection.exec_driver_sql(f"DROP TABLE IF EXISTS main.{quoted(table)}")
                 await _copy(connection)
                 await pin_row_numbers(connection)  # another projection of this file may be about to run VACUUM
+                await exchange.conclude()
     finally:
         with anyio.CancelScope(shield=True):
             await engine.dispose()

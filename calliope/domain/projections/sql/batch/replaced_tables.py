@@ -10,7 +10,8 @@ entry that was restored alone looks the same. On SQLite the number is 1, and `Wi
 
 Handlers may replace tables too, and a table that one of them has dropped has the number 0. That would hide an earlier
 restore, so a second connection then looks at the tables before the batch commits. It sees all changes except those of
-the batch, and the batch's locks keep any further restore waiting.
+the batch, and the batch's locks keep any further restore waiting. The switch of a rebuild replaces tables as well. It
+locks and checks both views, and saves the new numbers in its own transaction.
 """
 
 import json
@@ -30,7 +31,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.sql.batch.witnesses import Witnesses, in_other_files
 from calliope.domain.projections.sql.claims import filled_tables
 from calliope.domain.projections.sql.definitions import Definition, table_places
-from calliope.domain.projections.sql.engine import file_of, quoted, translated
+from calliope.domain.projections.sql.engine import file_of, quoted, run_sql, translated
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry
 from calliope.domain.projections.sql.postgres import is_denied, is_postgres
 from calliope.domain.projections.sql.postgres_shape import spellings
@@ -61,6 +62,13 @@ _OF_TABLES = text(f"""
     {_NUMBERS} AND pg_class.oid = ANY (ARRAY(TABLE tables))
     """)
 _OF_SCHEMAS = text(f"{_NUMBERS} AND relnamespace::text IN (SELECT {_NAMES})")
+_TO_LOCK = text("""
+    SELECT DISTINCT either.oid::regclass::text
+    FROM pg_class AS new JOIN pg_class AS either ON either.oid IN (new.oid, to_regclass(quote_ident(new.relname)))
+    WHERE new.relnamespace = CAST(:schema AS regnamespace) AND new.relkind IN ('r', 'p')
+        AND either.relkind IN ('r', 'p')
+    ORDER BY 1
+    """)
 
 _REPLACED = (
     "the tables %s of projection %r were replaced or emptied. Nothing is wrong if their rows were kept, as by a"
@@ -107,6 +115,7 @@ class TableCheck:
     ) -> None:
         self._definitions, self._beside_batch, self._is_on = definitions, beside_batch, is_on
         self._has_checked_places, self.has_second_connection = False, True
+        self._at_switch: dict[str, str] = {}
 
     async def is_due(self, connection: AsyncConnection, name: str, entry: Entry) -> bool:
         """Return whether `settle` has something to do. Call this before the other methods; it needs no lock."""
@@ -126,14 +135,38 @@ class TableCheck:
         """Warn of tables that were replaced, and accept them. `locked` provides a transaction."""
         try:
             async with locked as connection:
-                await self._settle(connection, name, await entry_of(connection, name, locked=True))
+                await self.settle_in(connection, name)
         except DBAPIError as error:  # a view that is up to date may be read-only here. Its writer then checks it
             if not (is_read_only(error) or is_denied(error) or "readonly database" in str(error.orig)):
                 raise
 
-    async def after_claim(self, connection: AsyncConnection, name: str) -> None:
-        """Accept the tables that this transaction has claimed, without a warning."""
-        await self._settle(connection, name, await entry_of(connection, name), is_quiet=True)
+    async def settle_in(self, connection: AsyncConnection, name: str) -> None:
+        """Do what `settle` does, in the caller's transaction."""
+        entry = await entry_of(connection, name, locked=True)
+        if _has_changed(entry, now := await self._numbers(connection, name, entry)):
+            await self._warn_of(connection, name, entry, now)
+            await keep_entry(connection, name, await self._accept(connection, name, entry, now))
+
+    async def before_switch(
+        self, connection: AsyncConnection, name: str, old: Entry, new: Entry, schema: str | None
+    ) -> None:
+        """Warn of replaced tables in the old view, and in the `schema` of its rebuild. Keep further restores waiting.
+
+        The old tables count too, because their restore may copy its rows after the switch. Until it commits, the caller
+        must not query on another connection: that could wait behind a restore, which waits for the caller.
+        """
+        if schema is None or not self._is_on:
+            await self._warn_of(connection, name, old, await self._numbers(connection, name, old))
+            return
+        tables = await connection.scalars(_TO_LOCK, {"schema": schema})
+        await run_sql(connection, f"LOCK TABLE {', '.join(tables)} IN ROW EXCLUSIVE MODE")
+        rebuilt = [f"{schema}.{each}" for each in (*self._places(connection, new), OFFSETS.name)]
+        numbers = dict.fromkeys(rebuilt, _DROPPED) | await _numbers_on_server(connection, rebuilt, new)
+        numbers |= await self._numbers(connection, name, old)
+        if numbers != self._at_switch:  # a switch that waits for readers tries again and again
+            self._at_switch = numbers
+            both = replace(old, files=f"{old.files},{new.files}", position=max(old.position, new.position))
+            await self._warn_of(connection, name, both, numbers)
 
     async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, sent: Collection[str]) -> Entry:
         """Accept the tables that a batch has replaced, and warn if others did so. Return the entry to save."""
@@ -150,12 +183,6 @@ class TableCheck:
         if dropped or _has_changed(entry, now):
             return await self._accept(connection, name, entry, now | dropped)
         return entry
-
-    async def _settle(self, connection: AsyncConnection, name: str, entry: Entry, *, is_quiet: bool = False) -> None:
-        if _has_changed(entry, now := await self._numbers(connection, name, entry)):
-            if not is_quiet:
-                await self._warn_of(connection, name, entry, now)
-            await keep_entry(connection, name, await self._accept(connection, name, entry, now))
 
     async def _warn_of(self, connection: AsyncConnection, name: str, entry: Entry, numbers: Mapping[str, str]) -> None:
         saved = _saved(entry)

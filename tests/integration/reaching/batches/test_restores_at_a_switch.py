@@ -1,0 +1,152 @@
+"""A table is replaced at the moments when a view accepts its tables: at a claim, and at the switch of a rebuild."""
+
+import asyncio
+
+import pytest
+
+from calliope import StorageError
+from calliope.domain import Projection, SqlView, sql_view
+from calliope.domain.projections.sql import postgres_switch
+from calliope.domain.projections.sql.claims import Claim
+from tests.integration.reaching.batches.replacing import ITEM, OTHER, WARNING, Shop, on_postgres
+from tests.integration.reaching.parts import DRIVERS
+
+pytestmark = pytest.mark.anyio
+
+everywhere = pytest.mark.parametrize("view", ["path", *DRIVERS], indirect=True)
+
+
+@pytest.fixture(params=[OTHER, OTHER.replace("name", "label")], ids=["rows are exchanged", "tables are exchanged"])
+async def shop(journal, view, request):
+    await (shop := Shop(journal, view)).run()
+    shop.definitions = [ITEM, request.param]
+    return shop
+
+
+def before(monkeypatch, owner, name, step):
+    real = getattr(owner, name)
+
+    async def patched(*arguments, **options):
+        await step(*arguments)
+        return await real(*arguments, **options)
+
+    monkeypatch.setattr(owner, name, patched)
+
+
+def warned_tables(caplog):
+    return [each.args[0] for each in caplog.records if WARNING in each.message]
+
+
+@everywhere
+async def test_a_table_that_is_replaced_just_after_the_switch_warns(shop, monkeypatch, caplog):
+    name = "switch_tables" if shop.view.path else "switch_schema"
+    real = getattr(sql_view, name)
+
+    async def switch(*arguments):
+        assert await real(*arguments)
+        await shop.sql("DROP TABLE item", ITEM)
+        return True
+
+    monkeypatch.setattr(sql_view, name, switch)
+    await shop.run(Projection.rebuild, version=2)
+    await shop.run(version=2)
+    assert [[name.removeprefix("public.") for name in each] for each in warned_tables(caplog)] == [["item"]]
+
+
+@everywhere
+async def test_a_restore_that_copies_its_rows_after_the_switch_warns(shop, monkeypatch, caplog):
+    async def begin_restore(*_):
+        await shop.sql("DROP TABLE item", ITEM)
+
+    async with shop.opened() as view, view.rebuilding("items") as beside:
+        await shop.items(beside).catch_up()
+        before(monkeypatch, sql_view, "switch_tables" if view.path else "switch_schema", begin_restore)
+        assert await view.switch("items", beside)
+    assert len(warned_tables(caplog)) == 1
+
+
+@on_postgres
+@pytest.mark.parametrize("statement", ["TRUNCATE {}.item", "DROP TABLE {}.item"])
+async def test_a_rebuilt_table_that_is_replaced_at_the_last_moment_warns(shop, monkeypatch, caplog, statement):
+    async with shop.opened() as view, view.rebuilding("items") as beside:
+        await shop.items(beside).catch_up()
+        before(monkeypatch, Claim, "check_unclaimed", lambda *_: shop.sql(statement.format(beside.schema_beside)))
+        assert await view.switch("items", beside)
+    assert warned_tables(caplog) == [[f"{beside.schema_beside}.item"]]
+
+
+@on_postgres
+@pytest.mark.parametrize("is_rebuilt", [False, True], ids=["the old table", "the rebuilt table"])
+async def test_no_table_can_be_replaced_between_its_check_and_the_exchange(shop, monkeypatch, caplog, is_rebuilt):
+    async def restore(connection, name, schema, *_):
+        with pytest.raises(Exception, match="lock timeout"):
+            await shop.sql(
+                f"DO $$ BEGIN SET LOCAL lock_timeout = 1; TRUNCATE {schema if is_rebuilt else 'public'}.item; END $$"
+            )
+        tried.append(name)
+
+    tried = []
+    before(monkeypatch, postgres_switch, "_exchange", restore)
+    await shop.run(Projection.rebuild, version=2)
+    assert (tried, caplog.text) == (["items"], "")
+    assert await shop.view.fetch("SELECT count(*) FROM item") == [(2,)]
+
+
+@on_postgres
+async def test_a_switch_that_waits_for_a_reader_warns_once(journal, view, monkeypatch, caplog):
+    async def count(*_):
+        attempts.append(None)
+        if len(attempts) == 3:
+            third.set()
+
+    await (shop := Shop(journal, view)).run()
+    shop.definitions, attempts, third = [ITEM, OTHER.replace("name", "label")], [], asyncio.Event()
+    before(monkeypatch, postgres_switch, "_exchange", count)
+    async with shop.opened() as changed, changed.rebuilding("items") as beside:
+        await shop.items(beside).catch_up()
+        await shop.sql(f"TRUNCATE {beside.schema_beside}.item")
+        async with view.reading() as reader:
+            await reader.exec_driver_sql("SELECT * FROM other")
+            switch = asyncio.create_task(changed.switch("items", beside))
+            await asyncio.wait([switch, asyncio.create_task(third.wait())], return_when=asyncio.FIRST_COMPLETED)
+        assert await switch
+    assert len(attempts) >= 3
+    assert len(warned_tables(caplog)) == 1
+
+
+@on_postgres
+async def test_a_rebuild_that_has_lost_its_offset_is_not_switched(shop):
+    async with shop.opened() as view, view.rebuilding("items") as beside:
+        await shop.items(beside).catch_up()
+        await shop.sql(f"TRUNCATE {beside.schema_beside}.calliope_projection")
+        await shop.items(beside).catch_up()
+        assert await beside.fetch("SELECT count(*) FROM item") == [(2,)]
+        with pytest.raises(StorageError, match="the old view stays"):
+            await view.switch("items", beside)
+    assert await shop.view.fetch("SELECT count(*) FROM item") == [(1,)]
+
+
+@everywhere
+async def test_a_table_that_is_replaced_just_before_a_new_claim_warns(journal, view, monkeypatch, caplog):
+    await (shop := Shop(journal, view)).run()
+    shop.definitions.append("CREATE TABLE IF NOT EXISTS later (name TEXT)")
+    real = SqlView._checked_entry
+
+    async def checked(*arguments):
+        monkeypatch.undo()
+        entry = await real(*arguments)
+        await shop.sql("DROP TABLE item", ITEM)
+        return entry
+
+    monkeypatch.setattr(SqlView, "_checked_entry", checked)
+    await shop.run()
+    assert len(warned_tables(caplog)) == 1
+
+
+@everywhere
+async def test_a_table_that_is_restored_between_its_creation_and_the_first_claim_warns(journal, view, caplog):
+    await (shop := Shop(journal, view)).buy()
+    async with shop.opened() as opened:
+        await shop.sql("DROP TABLE item", ITEM, "INSERT INTO item VALUES ('x')")
+        await shop.items(opened).catch_up()
+    assert caplog.text.count("its tables ['item'] have rows") == 1

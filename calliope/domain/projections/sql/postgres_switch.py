@@ -110,9 +110,10 @@ _GRANTS = text(
 async def begin_rebuild(engine: AsyncEngine, schema: str) -> list[str]:
     """Prepare the new tables in the schema of a rebuild. Return those that are unlogged until the switch."""
     async with transaction(engine) as connection:
+        unlogged = await unpublish(connection, schema)  # first, or subscribers would get the row
         # No projection has this name. If the row is missing later, the table was emptied.
         await run_sql(connection, f"INSERT INTO {schema}.{OFFSETS.name} (name, position) VALUES ('', 0)")
-        return await unpublish(connection, schema)
+    return unlogged
 
 
 async def switch_schema(

@@ -73,7 +73,7 @@ from calliope.domain.projections.sql.postgres import (
     until_planned_anew,
 )
 from calliope.domain.projections.sql.postgres_pool import READERS, holding_connection
-from calliope.domain.projections.sql.postgres_switch import begin_rebuild, switch_schema
+from calliope.domain.projections.sql.postgres_switch import begin_rebuild, lock_both_views, switch_schema
 from calliope.domain.projections.sql.purging import purge_file, purge_tables
 from calliope.domain.projections.sql.sqlite_place import DjangoConnection, path_beside
 from calliope.domain.projections.sql.sqlite_switch import remove_file, switch_tables
@@ -379,11 +379,14 @@ class SqlView:
             old = await entry_of(connection, name, locked=True)
             if is_postgres(connection):  # after the query, because a pooler lends its session only then
                 await check_spare_session(engine, name)
-            if not await finish(old.position):
-                return None
+            with self._entries.answering(name, old):
+                if not await finish(old.position):
+                    return None
             async with rebuilt._connections.querying() as beside:  # noqa: SLF001
                 await claim.check_unclaimed(connection, beside)
                 new = await entry_of(beside, name)
+            if rebuilt.schema_beside is not None:
+                await lock_both_views(connection, rebuilt.schema_beside)
             await self._check.before_switch(connection, name, old, new, rebuilt.schema_beside)
             tally = await self._tally.count(connection, name, old.tally, is_rebuilt=True)
             accept = partial(self._check.settle_in, connection, name)

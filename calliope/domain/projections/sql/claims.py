@@ -18,7 +18,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.lineage import OLDER_BUILD, Lineage
-from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry, other_entries
+from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, has_key, keep_entry, other_entries
 from calliope.domain.projections.sql.postgres import is_postgres, lock_definitions
 
 SHAPES_MAX = 32
@@ -32,6 +32,10 @@ _MAY_HAVE_ROWS = (
 _NO_TABLES = (
     "projection %r begins at its first event, and its SqlView defines no tables. So it can neither check that they are"
     " empty, nor rebuild them. Pass their definitions, with CREATE TABLE IF NOT EXISTS"
+)
+_NO_KEY = (
+    f"projection %r begins at its first event, but {OFFSETS.name} has no primary key, as in the middle of a restore."
+    " Events then count twice. Stop the workers, and begin that restore again. If there is none, add the key"
 )
 
 _logger = logging.getLogger(__name__)
@@ -143,6 +147,8 @@ class Claim:
         return Exchange(dropped, after.erasures > before.erasures, conclude)
 
     async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
+        if is_postgres(connection) and not await has_key(connection):
+            _logger.warning(_NO_KEY, self.name)
         if not self.tables:
             _logger.warning(_NO_TABLES, self.name)
         elif filled := await filled_tables(connection, tables):

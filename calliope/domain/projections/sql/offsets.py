@@ -57,6 +57,9 @@ _PLACE = text(
     " FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
     " WHERE pg_class.oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
 )
+_HAS_INDEX = text(
+    "SELECT relhasindex FROM pg_class WHERE oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
+)
 _SERVER = text("SELECT system_identifier::text FROM pg_control_system()")
 _HAS_DATABASE = text("SELECT true FROM pg_database WHERE datname = :name")
 _HAS_TABLE = text("SELECT true FROM pg_tables WHERE schemaname = :name AND tablename = 'calliope_projection'")
@@ -106,6 +109,11 @@ async def upgrade(connection: AsyncConnection) -> None:
             kind = column.type.compile(connection.dialect)
             addition = DDL(f"ALTER TABLE %(fullname)s ADD COLUMN {column.name} {kind}")  # type: ignore[no-untyped-call]
             await connection.execute(addition.against(OFFSETS))
+
+
+async def has_key(connection: AsyncConnection) -> bool:
+    """Return whether the table has its key in PostgreSQL. The restore of a dump adds keys after all rows."""
+    return bool(await connection.scalar(_HAS_INDEX, {"schema": translated(connection, None)}))
 
 
 async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = False) -> Entry:

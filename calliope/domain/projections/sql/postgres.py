@@ -124,6 +124,8 @@ async def _rebuilding_alone(engine: AsyncEngine, name: str) -> AsyncIterator[tup
             serving, path = (await holding.execute(_SERVING)).one()
             schema = schema_beside(serving, name)
             if (await holding.execute(_TRY_REBUILD, {"schema": schema})).scalar_one():
+                # A query keeps its snapshot until the next statement. CREATE INDEX CONCURRENTLY would wait for that.
+                await run_sql(holding, "SHOW search_path")
                 yield schema, path
                 return
         await anyio.sleep(TRY_SECONDS)

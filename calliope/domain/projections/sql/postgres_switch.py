@@ -46,6 +46,12 @@ _NOT_REFRESHED = (
 
 _logger = logging.getLogger(__name__)
 
+_OF_BOTH_VIEWS = text(  # a lock on a table covers its partitions, on which the role may have no rights
+    "SELECT DISTINCT either.oid::regclass::text, current_setting('lock_timeout')"
+    " FROM pg_class AS new JOIN pg_class AS either ON either.oid IN (new.oid, to_regclass(quote_ident(new.relname)))"
+    " WHERE new.relnamespace = CAST(:schema AS regnamespace) AND new.relkind IN ('r', 'p')"
+    " AND either.relkind IN ('r', 'p') AND NOT either.relispartition ORDER BY 1"
+)
 _COLUMNS = text(
     "SELECT quote_ident(new.attname), quote_ident(new.attname) || CASE WHEN new.atttypid = old.atttypid THEN ''"
     " ELSE concat('::text::', format_type(old.atttypid, old.atttypmod)) END"
@@ -114,6 +120,18 @@ async def begin_rebuild(engine: AsyncEngine, schema: str) -> list[str]:
         # No projection has this name. If the row is missing later, the table was emptied.
         await run_sql(connection, f"INSERT INTO {schema}.{OFFSETS.name} (name, position) VALUES ('', 0)")
     return unlogged
+
+
+async def lock_both_views(connection: AsyncConnection, schema: str) -> None:
+    """Keep others from replacing the tables of a rebuild, and the old ones. Readers do not wait.
+
+    Call this in `prepare`. The attempt is repeated if the locks are not free. Afterwards, do not query these tables on
+    another connection: that could wait behind a restore, which waits for this one.
+    """
+    tables, timeouts = zip(*await connection.execute(_OF_BOTH_VIEWS, {"schema": schema}), strict=True)
+    await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
+    await run_sql(connection, f"LOCK TABLE {', '.join(tables)} IN ROW EXCLUSIVE MODE")
+    await run_sql(connection, f"SET LOCAL lock_timeout = '{timeouts[0]}'")
 
 
 async def switch_schema(

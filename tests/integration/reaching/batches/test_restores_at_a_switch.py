@@ -2,6 +2,7 @@
 
 import asyncio
 
+import anyio
 import pytest
 
 from calliope import StorageError
@@ -10,6 +11,8 @@ from calliope.domain.projections.sql import postgres_switch
 from calliope.domain.projections.sql.claims import Claim
 from tests.integration.reaching.batches.replacing import ITEM, OTHER, WARNING, Shop, on_postgres
 from tests.integration.reaching.parts import DRIVERS
+from tests.integration.reaching.places import PATIENCE_SECONDS
+from tests.outboxes import until
 
 pytestmark = pytest.mark.anyio
 
@@ -54,9 +57,10 @@ async def test_a_table_that_is_replaced_just_after_the_switch_warns(shop, monkey
 
 
 @everywhere
-async def test_a_restore_that_copies_its_rows_after_the_switch_warns(shop, monkeypatch, caplog):
+@pytest.mark.parametrize("steps", [["DROP TABLE item"], ["DROP TABLE item", ITEM]], ids=["dropped", "created"])
+async def test_a_restore_that_copies_its_rows_after_the_switch_warns(shop, monkeypatch, caplog, steps):
     async def begin_restore(*_):
-        await shop.sql("DROP TABLE item", ITEM)
+        await shop.sql(*steps)
 
     async with shop.opened() as view, view.rebuilding("items") as beside:
         await shop.items(beside).catch_up()
@@ -150,3 +154,63 @@ async def test_a_table_that_is_restored_between_its_creation_and_the_first_claim
         await shop.sql("DROP TABLE item", ITEM, "INSERT INTO item VALUES ('x')")
         await shop.items(opened).catch_up()
     assert caplog.text.count("its tables ['item'] have rows") == 1
+
+
+@on_postgres
+async def test_a_first_start_in_the_middle_of_a_whole_restore_warns(journal, view, caplog):
+    shop = Shop(journal, view)
+    await shop.sql(ITEM, OTHER, "ALTER TABLE calliope_projection RENAME TO dumped")
+    await shop.sql("CREATE TABLE calliope_projection (LIKE dumped)", "DROP TABLE dumped")
+    try:
+        await shop.run()
+    finally:
+        await shop.sql("DROP TABLE calliope_projection")
+    assert caplog.text.count("calliope_projection has no primary key") == 1
+
+
+@on_postgres
+async def test_a_switch_gives_up_its_attempt_while_a_migration_has_a_lock(shop, monkeypatch):
+    async def count(*_):
+        attempts.append(None)
+
+    attempts = []
+    before(monkeypatch, sql_view, "lock_both_views", count)
+    async with shop.opened() as view, view.rebuilding("items") as beside:
+        await shop.items(beside).catch_up()
+        async with shop.view._connections.writing().begin() as migration:
+            await migration.exec_driver_sql("LOCK TABLE other IN SHARE MODE")
+            switch = asyncio.create_task(view.switch("items", beside))
+            await until(lambda: len(attempts) > 1)
+        assert await switch
+
+
+@on_postgres
+async def test_a_switch_reads_its_entry_although_a_restore_waits_for_it(shop):
+    async def finish(offset):
+        tasks.start_soon(shop.sql, "DO $$ BEGIN LOCK TABLE calliope_projection; END $$")
+        await until(lambda: shop.view.fetch("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        with anyio.fail_after(PATIENCE_SECONDS):
+            return await view.offset("items") == offset
+
+    async with shop.opened() as view, view.rebuilding("items") as beside, anyio.create_task_group() as tasks:
+        await shop.items(beside).catch_up()
+        assert await view.switch_after("items", beside, finish)
+
+
+@on_postgres
+async def test_an_index_can_be_built_concurrently_during_a_rebuild(shop):
+    async with shop.opened() as view, view.rebuilding("items"):
+        held = "SELECT backend_xmin FROM pg_stat_activity JOIN pg_locks USING (pid) WHERE locktype = 'advisory'"
+        assert await view.fetch(f"{held} AND datname = current_database()") == [(None,)]
+        await shop.sql("CREATE INDEX CONCURRENTLY ON item (name)")
+
+
+@on_postgres
+async def test_a_switch_needs_no_rights_on_partitions(journal, view):
+    shop = Shop(journal, view)
+    shop.definitions = [f"{ITEM} PARTITION BY LIST (name)", "CREATE TABLE IF NOT EXISTS rest PARTITION OF item DEFAULT"]
+    await shop.run()
+    await shop.sql("REVOKE ALL ON rest FROM current_user")
+    assert await view.fetch("SELECT has_table_privilege('rest', 'INSERT')") == [(False,)]
+    await shop.run(Projection.rebuild)
+    assert await view.fetch("SELECT count(*) FROM item") == [(2,)]

@@ -31,7 +31,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.sql.batch.witnesses import Witnesses, in_other_files
 from calliope.domain.projections.sql.claims import filled_tables
 from calliope.domain.projections.sql.definitions import Definition, table_places
-from calliope.domain.projections.sql.engine import file_of, quoted, run_sql, translated
+from calliope.domain.projections.sql.engine import file_of, quoted, translated
 from calliope.domain.projections.sql.offsets import OFFSETS, Entry, entry_of, keep_entry
 from calliope.domain.projections.sql.postgres import is_denied, is_postgres
 from calliope.domain.projections.sql.postgres_shape import spellings
@@ -62,13 +62,7 @@ _OF_TABLES = text(f"""
     {_NUMBERS} AND pg_class.oid = ANY (ARRAY(TABLE tables))
     """)
 _OF_SCHEMAS = text(f"{_NUMBERS} AND relnamespace::text IN (SELECT {_NAMES})")
-_TO_LOCK = text("""
-    SELECT DISTINCT either.oid::regclass::text
-    FROM pg_class AS new JOIN pg_class AS either ON either.oid IN (new.oid, to_regclass(quote_ident(new.relname)))
-    WHERE new.relnamespace = CAST(:schema AS regnamespace) AND new.relkind IN ('r', 'p')
-        AND either.relkind IN ('r', 'p')
-    ORDER BY 1
-    """)
+_SEARCHED = text("SELECT unnest(current_schemas(false))::text")
 
 _REPLACED = (
     "the tables %s of projection %r were replaced or emptied. Nothing is wrong if their rows were kept, as by a"
@@ -150,23 +144,25 @@ class TableCheck:
     async def before_switch(
         self, connection: AsyncConnection, name: str, old: Entry, new: Entry, schema: str | None
     ) -> None:
-        """Warn of replaced tables in the old view, and in the `schema` of its rebuild. Keep further restores waiting.
+        """Warn of replaced or missing tables in the old view, and in the `schema` of its rebuild. They must be locked.
 
-        The old tables count too, because their restore may copy its rows after the switch. Until it commits, the caller
-        must not query on another connection: that could wait behind a restore, which waits for the caller.
+        The old tables count too, because their restore may copy its rows after the switch.
         """
-        if schema is None or not self._is_on:
-            await self._warn_of(connection, name, old, await self._numbers(connection, name, old))
+        if not self._is_on:
             return
-        tables = await connection.scalars(_TO_LOCK, {"schema": schema})
-        await run_sql(connection, f"LOCK TABLE {', '.join(tables)} IN ROW EXCLUSIVE MODE")
-        rebuilt = [f"{schema}.{each}" for each in (*self._places(connection, new), OFFSETS.name)]
-        numbers = dict.fromkeys(rebuilt, _DROPPED) | await _numbers_on_server(connection, rebuilt, new)
-        numbers |= await self._numbers(connection, name, old)
-        if numbers != self._at_switch:  # a switch that waits for readers tries again and again
+        numbers, places = await self._numbers(connection, name, old), self._places(connection, new)
+        if schema is None:
+            expected = [each.removeprefix("main.") for each in places]
+        else:
+            rebuilt = [f"{schema}.{each}" for each in (*places, OFFSETS.name)]
+            numbers |= await _numbers_on_server(connection, rebuilt, new)
+            searched = await connection.scalars(_SEARCHED)
+            expected = rebuilt + [f"{each}.{table}" for each in searched for table in places]
+            if numbers == self._at_switch:  # a switch that waits for readers tries again and again
+                return
             self._at_switch = numbers
-            both = replace(old, files=f"{old.files},{new.files}", position=max(old.position, new.position))
-            await self._warn_of(connection, name, both, numbers)
+        both = replace(old, files=f"{old.files},{new.files}", position=max(old.position, new.position))
+        await self._warn_of(connection, name, both, dict.fromkeys(expected, _DROPPED) | numbers)
 
     async def after_batch(self, connection: AsyncConnection, name: str, entry: Entry, sent: Collection[str]) -> Entry:
         """Accept the tables that a batch has replaced, and warn if others did so. Return the entry to save."""

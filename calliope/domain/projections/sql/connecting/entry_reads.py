@@ -2,8 +2,8 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, TypeVar
 
 import anyio
@@ -31,6 +31,7 @@ class EntryReads:
         self._connections = connections
         self._shared = defaultdict[str, SharedReads[Entry]](SharedReads)
         self._beside: set[asyncio.Task[Any]] = set()
+        self._locked: dict[str, Entry] = {}
 
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[AsyncConnection]:
@@ -41,8 +42,19 @@ class EntryReads:
             with anyio.CancelScope(shield=is_fragile):
                 yield connection
 
+    @contextmanager
+    def answering(self, name: str, entry: Entry) -> Iterator[None]:
+        """Answer with an entry that the caller has locked. A read could wait behind a restore, which waits for it."""
+        self._locked[name] = entry
+        try:
+            yield
+        finally:
+            del self._locked[name]
+
     async def latest(self, name: str) -> Entry:
         """Return a projection's entry as of this call or later."""
+        if name in self._locked:
+            return self._locked[name]
 
         async def read() -> Entry:
             async with self.connection() as connection:

@@ -131,7 +131,7 @@ class NatsMark:
         self._logs = logs
         self._notes = notes
         self._subjects = subjects
-        self._checking, self._writing = asyncio.Lock(), asyncio.Lock()
+        self._checking = asyncio.Lock()
         self._setbacks = 0
         self._checked = (0, 0)
         self.noted_commits: int | None = None
@@ -140,6 +140,7 @@ class NatsMark:
         self._has_accepted_loss = self._has_warned = False
         self._losses: dict[str, CorruptJournalError] = {}
         self._due: asyncio.TimerHandle | None = None
+        self._acknowledgements = self._sent = self._stored = 0  # how many there were, and how many the notes cover
         for log in logs:
             log.confirm = partial(self._confirm, log.stream)
 
@@ -172,12 +173,16 @@ class NatsMark:
 
     def acknowledged(self) -> None:
         """Schedule a note, because messages were acknowledged."""
+        self._acknowledgements += 1
         if self._due is None:
             self._due = self._thread.loop.call_later(MARK_SECONDS, self._write_soon)
 
     async def finish(self) -> None:
-        """Write the note now if it is scheduled or being written, and a server answers quickly."""
-        if self._due is not None or self._writing.locked():
+        """Write the note now, unless it covers all acknowledgements or no server answers quickly."""
+        if self._due is not None:
+            self._due.cancel()
+            self._due = None
+        if self._stored < self._acknowledgements:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLOSING_SECONDS):
                     await self.write()
@@ -300,19 +305,13 @@ class NatsMark:
             _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, "its backup")
 
     def _write_soon(self) -> None:
+        self._due = None
         self._thread.spawn(self.write())
 
     async def write(self) -> None:
         """Write the note now, if a server answers. Call this before messages of the log are deleted."""
-        async with self._writing:  # or an older note could overtake this one
-            if self._due is not None:
-                self._due.cancel()
-                self._due = None
-            await self._write()
-
-    async def _write(self) -> None:
+        number, covered = self._connection.number, self._acknowledgements
         with suppress(CalliopeError, NoAnswerError):  # with an older note only less is detected
-            number = self._connection.number
             await self.check_writable()
             places = dict[str, Place]()
             for log in self._logs:
@@ -320,5 +319,12 @@ class NatsMark:
                 places[log.stream] = end_of((await log.info()).state)
             await self._warn_of_fewer_notes(number)
             for subject in (self._subjects.mark, self._subjects.witness):
-                if number == self._connection.number:
-                    await self._connection.publish_unrepeated(subject, _encode(places))
+                if number != self._connection.number or covered < self._sent:  # a newer note may have overtaken it
+                    break
+                self._sent = covered
+                if not await self._connection.publish_unrepeated(subject, _encode(places)):
+                    break
+            else:
+                self._stored = max(self._stored, covered)
+        if number != self._connection.number and self._stored < covered:
+            self.acknowledged()  # a new note, with what the server reports now

@@ -81,7 +81,7 @@ async def test_a_journal_that_closes_while_it_writes_its_mark_completes_that(run
     async def publish_late(*arguments):
         has_begun.set()
         await is_closing.wait()
-        await publish(*arguments)
+        return await publish(*arguments)
 
     async def finish_and_tell(mark):
         is_closing.set()
@@ -97,6 +97,25 @@ async def test_a_journal_that_closes_while_it_writes_its_mark_completes_that(run
             await until(has_begun.is_set)
     last = partial(asked, running, f"STREAM.MSG.GET.{name}_notes")
     assert ["message" in await last(last_by_subj=f"calliope.{name}.n.{note}") for note in "mw"] == [True, True]
+
+
+@pytest.mark.parametrize("failure", ["no answer", "a new connection"])
+async def test_a_mark_that_fails_is_written_again(running, name, url, monkeypatch, failure):
+    async def fail(connection, *_):
+        monkeypatch.setattr(NatsConnection, "publish_unrepeated", publish)
+        connection.number += failure == "a new connection"
+        has_failed.set()
+        return False
+
+    async def has_witness():
+        return "message" in await asked(running, f"STREAM.MSG.GET.{name}_notes", last_by_subj=f"calliope.{name}.n.w")
+
+    has_failed, publish = threading.Event(), NatsConnection.publish_unrepeated
+    monkeypatch.setattr(NatsConnection, "publish_unrepeated", fail)
+    async with Journal.open(url) as journal:
+        await buy(journal, "tea")
+        await until(has_failed.is_set if failure == "no answer" else has_witness)
+    assert await has_witness()
 
 
 async def test_a_journal_without_snapshots_goes_on_in_place(running, name, url):

@@ -224,11 +224,11 @@ class NatsConnection:
         if client is not None:
             asyncio.get_running_loop().call_later(ATTEMPT_SECONDS, self._look_after, client, tokens)
 
-    async def publish_unrepeated(self, subject: str, payload: bytes) -> None:
-        """Publish a message once; return when it is acknowledged, or when no answer arrives in time."""
-        answered = asyncio.Event()
-        await self.publish_once([((subject, payload, None), lambda _: answered.set())])
-        await answered.wait()
+    async def publish_unrepeated(self, subject: str, payload: bytes) -> bool:
+        """Publish a message once; return whether an answer has arrived in time."""
+        answers = asyncio.Queue[object]()
+        await self.publish_once([((subject, payload, None), answers.put_nowait)])
+        return await answers.get() is not None
 
     def _expire(self, tokens: Sequence[str]) -> None:
         for token in tokens:

@@ -286,12 +286,12 @@ class SqlView:
         claim, entry = self._claim(name), await self._checked_entry(name)
         if not self._defined.is_complete or not claim.is_recorded_in(entry):
             async with self._locked(name) as connection:
-                seeded = set(self._defined.seeded)
+                new = await self._defined.untouched(connection)
                 if not self._defined.is_complete:  # the tables were those of another version when the view was opened
-                    seeded.update((await define(connection, self._definitions, may_differ=False)).seeded)
-                places = table_places(connection, self._definitions)
-                older = [places[each] for each in places.keys() - seeded]
-                if await claim.record(connection, None if self._is_beside else older):
+                    new.update((await define(connection, self._definitions, may_differ=False)).digests)
+                places = table_places(connection, self._definitions).values()
+                older = set(self._defined.digests if self._is_beside else places) - new
+                if await claim.record(connection, None if self._is_beside and not older else older):
                     await self._check.settle_in(connection, name)
         self._defined = Defined(is_complete=True)
 

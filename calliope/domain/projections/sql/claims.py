@@ -11,8 +11,9 @@ import logging
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
-from sqlalchemy import literal, select, table
+from sqlalchemy import literal, select, table, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection
 
@@ -24,6 +25,11 @@ from calliope.domain.projections.sql.postgres import is_postgres, lock_definitio
 SHAPES_MAX = 32
 """How many fingerprints of definitions an entry keeps."""
 
+COMPARED_ROWS = 10_000
+"""How many rows of a new table tell whether it is still as its definitions have left it."""
+
+T = TypeVar("T")
+
 _MAY_HAVE_ROWS = (
     "projection %r has no offset, but its tables %s have rows, or cannot be read. If a projection has filled them, as"
     " before a restore or under another name, events now count twice, and forgotten people can stay. Then call"
@@ -34,7 +40,7 @@ _NO_TABLES = (
     " empty, nor rebuild them. Pass their definitions, with CREATE TABLE IF NOT EXISTS"
 )
 _NO_KEY = (
-    f"projection %r begins at its first event, but {OFFSETS.name} has no primary key, as in the middle of a restore."
+    f"projection %r has no offset, and {OFFSETS.name} has no primary key, as in the middle of a restore."
     " Events then count twice. Stop the workers, and begin that restore again. If there is none, add the key"
 )
 
@@ -87,8 +93,8 @@ class Claim:
 
         Args:
             connection: a connection with an open transaction.
-            older_tables: the names in the database of those tables that the definitions have not just filled; None in
-                a rebuild.
+            older_tables: the names in the database of its tables, except those that this process has just created and
+                that have not changed since. None: do not warn.
 
         Raises:
             ProjectionError: the projection is new, and another one owns one of the tables.
@@ -133,6 +139,8 @@ class Claim:
     ) -> Exchange:
         """Replace the locked entry of the current view with that of a rebuilt one."""
         await self.check_sole(connection, "cannot be rebuilt")
+        if old.owned is None:
+            await self._warn_of_missing_key(connection)
         shapes = old.shapes
         if self.shape not in shapes:
             shapes = (*[shape for shape in shapes if shape != f"-{self.shape}"], self.shape)
@@ -146,9 +154,12 @@ class Claim:
             dropped = frozenset() if entry.owned is None else dropped - entry.owned
         return Exchange(dropped, after.erasures > before.erasures, conclude)
 
-    async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
+    async def _warn_of_missing_key(self, connection: AsyncConnection) -> None:
         if is_postgres(connection) and not await has_key(connection):
             _logger.warning(_NO_KEY, self.name)
+
+    async def _warn_of_rows(self, connection: AsyncConnection, tables: Collection[str]) -> None:
+        await self._warn_of_missing_key(connection)
         if not self.tables:
             _logger.warning(_NO_TABLES, self.name)
         elif filled := await filled_tables(connection, tables):
@@ -157,15 +168,28 @@ class Claim:
 
 async def filled_tables(connection: AsyncConnection, places: Collection[str]) -> list[str]:
     """Return those tables that have rows, or cannot be read."""
-    return [each for each in sorted(places) if not await _is_empty(connection, each)]
+    return [each for each in sorted(places) if await _read(connection, each, _has_row) is not False]
 
 
-async def _is_empty(connection: AsyncConnection, place: str) -> bool:
+async def digest_of(connection: AsyncConnection, place: str) -> int | None:
+    """Return a hash of the first rows of a table, for this process only; None if it cannot be read."""
+    return await _read(connection, place, _digest)
+
+
+async def _read(
+    connection: AsyncConnection, place: str, read: Callable[[AsyncConnection, str, str | None], Awaitable[T]]
+) -> T | None:
     for schema, _, name in dict.fromkeys([place.rpartition("."), ("", "", place)]):  # a name can have a dot
         with suppress(DBAPIError):  # the role may only have the right to insert
             async with connection.begin_nested() if is_postgres(connection) else nullcontext():
-                return not await _has_row(connection, name, schema or None)
-    return False
+                return await read(connection, name, schema or None)
+    return None
+
+
+async def _digest(connection: AsyncConnection, name: str, schema: str | None) -> int:
+    values = "CAST(calliope_row AS text)" if is_postgres(connection) else "*"  # some values print their address
+    rows = select(text(values)).select_from(table(name, schema=schema).alias("calliope_row"))
+    return sum(hash(repr(tuple(row))) for row in await connection.execute(rows.limit(COMPARED_ROWS)))
 
 
 async def _has_row(connection: AsyncConnection, name: str, schema: str | None = None) -> bool:

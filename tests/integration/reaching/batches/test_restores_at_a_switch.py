@@ -148,8 +148,10 @@ async def test_a_table_that_is_replaced_just_before_a_new_claim_warns(journal, v
 
 
 @everywhere
-async def test_a_table_that_is_restored_between_its_creation_and_the_first_claim_warns(journal, view, caplog):
+@pytest.mark.parametrize("seeds", [[], ["INSERT INTO item VALUES ('seed')"]])
+async def test_a_table_that_is_restored_between_its_creation_and_the_first_claim_warns(journal, view, caplog, seeds):
     await (shop := Shop(journal, view)).buy()
+    shop.definitions += seeds
     async with shop.opened() as opened:
         await shop.sql("DROP TABLE item", ITEM, "INSERT INTO item VALUES ('x')")
         await shop.items(opened).catch_up()
@@ -157,14 +159,30 @@ async def test_a_table_that_is_restored_between_its_creation_and_the_first_claim
 
 
 @on_postgres
-async def test_a_first_start_in_the_middle_of_a_whole_restore_warns(journal, view, caplog):
+async def test_a_table_that_is_restored_into_a_rebuild_before_its_claim_warns(shop, caplog):
+    async with shop.opened() as view, view.rebuilding("items") as beside:
+        item = f"{beside.schema_beside}.item"
+        await shop.sql(f"DROP TABLE {item}", f"CREATE TABLE {item} AS TABLE item")
+        await shop.items(beside).catch_up()
+    assert caplog.text.count("its tables ['item'] have rows") == 1
+
+
+@on_postgres
+async def test_seeds_of_any_type_do_not_warn(journal, view, caplog):
+    shop = Shop(journal, view)
+    shop.definitions.append("CREATE TABLE IF NOT EXISTS seed AS SELECT bytea 'x' AS a, float 'NaN' AS b, now() AS c")
+    await shop.run()
+    await shop.run(Projection.rebuild)
+    assert not caplog.text
+
+
+@on_postgres
+@pytest.mark.parametrize("step", [Projection.catch_up, Projection.rebuild])
+async def test_a_start_in_the_middle_of_a_whole_restore_warns(journal, view, caplog, step):
     shop = Shop(journal, view)
     await shop.sql(ITEM, OTHER, "ALTER TABLE calliope_projection RENAME TO dumped")
     await shop.sql("CREATE TABLE calliope_projection (LIKE dumped)", "DROP TABLE dumped")
-    try:
-        await shop.run()
-    finally:
-        await shop.sql("DROP TABLE calliope_projection")
+    await shop.run(step)
     assert caplog.text.count("calliope_projection has no primary key") == 1
 
 

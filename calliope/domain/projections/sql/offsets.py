@@ -58,7 +58,8 @@ _PLACE = text(
     " WHERE pg_class.oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
 )
 _HAS_INDEX = text(
-    "SELECT relhasindex FROM pg_class WHERE oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
+    "SELECT relhasindex OR relkind = 'v' FROM pg_class"
+    " WHERE oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
 )
 _SERVER = text("SELECT system_identifier::text FROM pg_control_system()")
 _HAS_DATABASE = text("SELECT true FROM pg_database WHERE datname = :name")

@@ -29,7 +29,7 @@ from calliope.errors import StorageError
 from calliope.stores.postgres.client.outages import sqlstate_of
 
 WAIT_MILLISECONDS = 200
-"""How long one attempt to replace tables may block readers."""
+"""How long an attempt waits for a lock, and so may block readers."""
 
 PAUSE_SECONDS = 0.5
 """The pause between two attempts, in which readers are not blocked."""
@@ -47,7 +47,7 @@ _NOT_REFRESHED = (
 _logger = logging.getLogger(__name__)
 
 _OF_BOTH_VIEWS = text(  # a lock on a table covers its partitions, on which the role may have no rights
-    "SELECT DISTINCT either.oid::regclass::text, current_setting('lock_timeout')"
+    "SELECT DISTINCT either.oid::regclass::text"
     " FROM pg_class AS new JOIN pg_class AS either ON either.oid IN (new.oid, to_regclass(quote_ident(new.relname)))"
     " WHERE new.relnamespace = CAST(:schema AS regnamespace) AND new.relkind IN ('r', 'p')"
     " AND either.relkind IN ('r', 'p') AND NOT either.relispartition ORDER BY 1"
@@ -125,13 +125,12 @@ async def begin_rebuild(engine: AsyncEngine, schema: str) -> list[str]:
 async def lock_both_views(connection: AsyncConnection, schema: str) -> None:
     """Keep others from replacing the tables of a rebuild, and the old ones. Readers do not wait.
 
-    Call this in `prepare`. The attempt is repeated if the locks are not free. Afterwards, do not query these tables on
-    another connection: that could wait behind a restore, which waits for this one.
+    From now on, the attempt ends if any lock is not free soon, because its holder may be waiting for these. Do not
+    query these tables on another connection meanwhile: that could wait behind a restore, which waits for this one.
     """
-    tables, timeouts = zip(*await connection.execute(_OF_BOTH_VIEWS, {"schema": schema}), strict=True)
+    tables = await connection.scalars(_OF_BOTH_VIEWS, {"schema": schema})
     await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     await run_sql(connection, f"LOCK TABLE {', '.join(tables)} IN ROW EXCLUSIVE MODE")
-    await run_sql(connection, f"SET LOCAL lock_timeout = '{timeouts[0]}'")
 
 
 async def switch_schema(
@@ -143,7 +142,7 @@ async def switch_schema(
         engine: the engine of the current view, with its search path.
         name: the projection.
         schema: the other schema. No other session may write there.
-        prepare: runs first in each attempt, and locks the projection's row.
+        prepare: runs first in each attempt. It locks the projection's row, and calls `lock_both_views`.
         unlogged: what `begin_rebuild` has returned.
         tables: the names of the view's tables.
 
@@ -187,8 +186,6 @@ async def _exchange(
     connection: AsyncConnection, name: str, schema: str, exchange: Exchange, unlogged: Sequence[str]
 ) -> Sequence[str]:
     """Return the published tables that were replaced, and not only their rows."""
-    if exchange.dropped or exchange.is_erasure:
-        await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     if exchange.dropped:  # a SQL view that the new version replaces may still use them
         dropped = [quoted(table) for table in sorted(exchange.dropped)]
         return await _exchange_tables(connection, schema, dropped, unlogged)
@@ -236,7 +233,6 @@ async def _exchange_tables(
 ) -> Sequence[str]:
     for table in unlogged:  # this copies the table, so it comes before the locks that make readers wait
         await run_sql(connection, f"ALTER TABLE {table} SET LOGGED")
-    await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
     of_schema = {"schema": schema, "offsets": OFFSETS.name}
     objects = (await connection.execute(_OBJECTS, of_schema)).all()
     grants = (await connection.execute(_GRANTS, of_schema)).scalars().all()

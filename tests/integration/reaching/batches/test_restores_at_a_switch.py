@@ -186,8 +186,21 @@ async def test_a_start_in_the_middle_of_a_whole_restore_warns(journal, view, cap
     assert caplog.text.count("calliope_projection has no primary key") == 1
 
 
+@everywhere
+@pytest.mark.parametrize("table", ['"Sales"', '"Ärger"', "long" + "ä" * 40])
+async def test_a_table_with_any_name_that_is_missing_at_the_switch_warns(journal, view, monkeypatch, caplog, table):
+    shop = Shop(journal, view)
+    shop.definitions.append(f"CREATE TABLE IF NOT EXISTS {table} (name TEXT)")
+    await shop.run()
+    switch = "switch_tables" if view.path else "switch_schema"
+    before(monkeypatch, sql_view, switch, lambda *_: shop.sql(f"DROP TABLE {table}"))
+    await shop.run(Projection.rebuild)
+    assert len(warned_tables(caplog)) == 1
+
+
 @on_postgres
-async def test_a_switch_gives_up_its_attempt_while_a_migration_has_a_lock(shop, monkeypatch):
+@pytest.mark.parametrize("statement", ["LOCK TABLE other IN SHARE MODE", "UPDATE item SET name = name"])
+async def test_a_switch_gives_up_its_attempt_while_a_migration_has_a_lock(shop, monkeypatch, statement):
     async def count(*_):
         attempts.append(None)
 
@@ -196,7 +209,7 @@ async def test_a_switch_gives_up_its_attempt_while_a_migration_has_a_lock(shop, 
     async with shop.opened() as view, view.rebuilding("items") as beside:
         await shop.items(beside).catch_up()
         async with shop.view._connections.writing().begin() as migration:
-            await migration.exec_driver_sql("LOCK TABLE other IN SHARE MODE")
+            await migration.exec_driver_sql(statement)
             switch = asyncio.create_task(view.switch("items", beside))
             await until(lambda: len(attempts) > 1)
         assert await switch

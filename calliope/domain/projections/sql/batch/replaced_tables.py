@@ -42,6 +42,9 @@ MISSING_KEPT = 32
 
 _DROPPED = "0"
 
+_NAME_BYTES = 63
+"""PostgreSQL cuts longer names."""
+
 _Look = Callable[[AsyncConnection], Awaitable[dict[str, str]]]
 
 _MAY_REPLACE = re.compile(r"(?i)\b(?:TRUNCATE|(?:ALTER|CREATE|DROP|UNLOGGED)\s+TABLE)\b|^\s*CLUSTER\b").search
@@ -152,8 +155,9 @@ class TableCheck:
             return
         numbers, places = await self._numbers(connection, name, old), self._places(connection, new)
         if schema is None:
-            expected = [each.removeprefix("main.") for each in places]
+            expected = [each.lower().removeprefix("main.") for each in places]
         else:
+            places = [each.encode()[:_NAME_BYTES].decode(errors="ignore") for each in places]
             rebuilt = [f"{schema}.{each}" for each in (*places, OFFSETS.name)]
             numbers |= await _numbers_on_server(connection, rebuilt, new)
             searched = await connection.scalars(_SEARCHED)

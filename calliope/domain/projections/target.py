@@ -176,6 +176,8 @@ class Claimable(Protocol):
         """Keep all workers from changing the view, call `finish` with its offset, and switch if that returns True.
 
         Without the lock, a worker that handles a steady flow of events would always be ahead of the rebuilt view.
+
+        An error or a cancellation leaves the whole old view or, if it comes late, the whole new one.
         """
         ...
 

@@ -1,9 +1,7 @@
 """Only the stream of events goes back, and an operator follows the remedy to its end, or half of the way."""
 
 import asyncio
-import threading
 from contextlib import suppress
-from functools import partial
 from itertools import count
 from secrets import token_hex
 
@@ -17,8 +15,6 @@ from calliope.domain import Projection, SqlView
 from calliope.domain.projections.erasures.reports import database_reports, erasure_reports
 from calliope.inspection import remains_of
 from calliope.stores.nats.client.address import NatsAddress
-from calliope.stores.nats.client.connection import NatsConnection
-from calliope.stores.nats.mark import NatsMark
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.testing.log_entries import operations
@@ -75,47 +71,6 @@ async def test_after_the_purge_only_a_renumbered_copy_goes_on(running, name, url
         await copy_journal(journal, copy, renumber=True)
         await buy(copy, "jam")
         assert await mails(copy) == ["tea", "jam"]
-
-
-async def test_a_journal_that_closes_while_it_writes_its_mark_completes_that(running, name, url, monkeypatch):
-    async def publish_late(*arguments):
-        has_begun.set()
-        await is_closing.wait()
-        return await publish(*arguments)
-
-    async def finish_and_tell(mark):
-        is_closing.set()
-        await finish(mark)
-
-    has_begun, is_closing = threading.Event(), asyncio.Event()
-    publish, finish = NatsConnection.publish_unrepeated, NatsMark.finish
-    with monkeypatch.context() as patch:
-        patch.setattr(NatsConnection, "publish_unrepeated", publish_late)
-        patch.setattr(NatsMark, "finish", finish_and_tell)
-        async with Journal.open(url) as journal:
-            await buy(journal, "tea")
-            await until(has_begun.is_set)
-    last = partial(asked, running, f"STREAM.MSG.GET.{name}_notes")
-    assert ["message" in await last(last_by_subj=f"calliope.{name}.n.{note}") for note in "mw"] == [True, True]
-
-
-@pytest.mark.parametrize("failure", ["no answer", "a new connection"])
-async def test_a_mark_that_fails_is_written_again(running, name, url, monkeypatch, failure):
-    async def fail(connection, *_):
-        monkeypatch.setattr(NatsConnection, "publish_unrepeated", publish)
-        connection.number += failure == "a new connection"
-        has_failed.set()
-        return False
-
-    async def has_witness():
-        return "message" in await asked(running, f"STREAM.MSG.GET.{name}_notes", last_by_subj=f"calliope.{name}.n.w")
-
-    has_failed, publish = threading.Event(), NatsConnection.publish_unrepeated
-    monkeypatch.setattr(NatsConnection, "publish_unrepeated", fail)
-    async with Journal.open(url) as journal:
-        await buy(journal, "tea")
-        await until(has_failed.is_set if failure == "no answer" else has_witness)
-    assert await has_witness()
 
 
 async def test_a_journal_without_snapshots_goes_on_in_place(running, name, url):

@@ -41,7 +41,7 @@ _NO_TABLES = (
 )
 _NO_KEY = (
     f"projection %r has no offset, and {OFFSETS.name} has no primary key, as in the middle of a restore."
-    " Events then count twice. Stop the workers, and begin that restore again. If there is none, add the key"
+    " Events can then count twice. Stop the workers, and repeat the restore. If you have not restored it, add the key"
 )
 
 _logger = logging.getLogger(__name__)

@@ -1,9 +1,9 @@
 """Lists what a release offers, so that a test can check that later releases still offer it.
 
-    python -m tests.architecture.list_api > tests/architecture/offered_api_0.4.0.txt
+    python -m tests.architecture.list_api > tests/architecture/released_api_0.5.0.txt
 
 It prints each module of `docs/reference/compatibility.md` with its names, their arguments and their members. Run it
-again on the commit that is released, and rename the files `offered_…` to `released_…`: only those are checked.
+on the commit that is released.
 """
 
 import importlib

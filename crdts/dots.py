@@ -190,6 +190,9 @@ class DotValues:
     def join(self, other: "DotValues", join: Join) -> None:
         """Join the other store into this one."""
         mine = self.values
+        if join.is_copy:  # a counter in a map can have thousands of dots
+            mine.update(other.values)
+            return
         theirs = {join.dot(dot): value for dot, value in other.values.items()}
         for dot in [dot for dot in mine if dot not in theirs and not join.unseen_there(dot)]:
             del mine[dot]
@@ -199,7 +202,7 @@ class DotValues:
 
     def dump(self, encoder: Encoder) -> dict[Any, Any]:
         """Return the store as a plain map."""
-        return {encoder.dots(dot): value for dot, value in self.values.items()}
+        return dict(zip(encoder.dots_of_keys(self.values), self.values.values(), strict=True))
 
     def load(self, plain: Any, decoder: Decoder, check: Callable[[Any], None]) -> None:
         """Load what `dump` returned, and check values and dots."""

@@ -5,8 +5,8 @@ import re
 from collections.abc import Callable, Iterator
 from enum import Enum
 from functools import lru_cache
-from types import CodeType, FunctionType
-from typing import Annotated, Any, NamedTuple, get_args, get_origin, get_type_hints
+from types import CodeType, FunctionType, NoneType, UnionType
+from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from typing_extensions import is_typeddict
@@ -16,7 +16,7 @@ from calliope.runtime.hints import is_alias, unaliased
 
 _EMPTY_WHEN_CALLED = (list, dict, set, frozenset, tuple, str, bytes, int, float, bool)
 
-_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
+_ADDRESS = " at 0x[0-9a-fA-F]+"
 
 
 class Declared(NamedTuple):
@@ -98,6 +98,14 @@ def split(hint: Any) -> tuple[Any, list[Any]]:
     return hint, notes
 
 
+def types_of(hint: Any) -> set[Any]:
+    """Return the types that a field can have, except that of None."""
+    hint = split(hint)[0]
+    if get_origin(hint) in (Union, UnionType):
+        return {kind for each in get_args(hint) for kind in types_of(each)}
+    return {get_origin(hint) or hint} - {NoneType}
+
+
 def within(hint: Any, visited: list[Any] | None = None) -> Iterator[Any]:
     """Yield a type and all types and annotations in it, also those of the fields of classes."""
     visited = [] if visited is None else visited
@@ -175,10 +183,20 @@ def description(kind: type) -> str:
             lines += [_text(each) for field in fields for each in field]
             lines += [_text(getattr(each, "validator", None)) for each in getattr(part, "__attrs_attrs__", ())]
             lines.append(_text(getattr(part, "model_config", None)))
-            bases = [base for base in part.__mro__ if not base.__module__.startswith(("pydantic.", "typing"))]
-            functions = (getattr(each, "__func__", each) for base in bases for each in vars(base).values())
-            lines += [_text(each) for each in functions if isinstance(each, FunctionType)]
-    return _ADDRESS.sub("", "\n".join(lines))
+            lines += map(_text, _validators_of(part))
+    # A script is `__main__` when it runs, and has another name when it is imported.
+    modules = sorted({part.__module__ for part in within(kind) if isinstance(part, type)}, reverse=True)
+    return re.sub(rf"{_ADDRESS}|\b({'|'.join(map(re.escape, modules))})\.", "", "\n".join(lines))
+
+
+def _validators_of(kind: type) -> list[FunctionType]:
+    """Return the methods that run when an object is read."""
+    names = {"__init__", "__post_init__", "__attrs_post_init__", "model_post_init"}
+    for group in ("validators", "field_validators", "root_validators", "model_validators"):
+        names.update(getattr(getattr(kind, "__pydantic_decorators__", None), group, ()))
+    bases = [base for base in kind.__mro__ if not base.__module__.startswith(("pydantic.", "typing"))]
+    found = (getattr(each, "__func__", each) for base in bases for name, each in vars(base).items() if name in names)
+    return [each for each in found if isinstance(each, FunctionType)]
 
 
 def _text(part: Any) -> str:

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple, get_origin
 from calliope.errors import shortened
 from calliope.personal.marks import marks_of
 from crdts import RGA, Crdt, LWWMap, ORSet, PNCounter, Text
-from replication.records.classes import Declared, declared_in, is_root_model, split, within
+from replication.records.classes import Declared, declared_in, is_root_model, split, types_of, within
 
 RESERVED_NAMES = ("id", "_conflict", "_json", "_times")
 """The columns that the table of each collection has besides those of its fields."""
@@ -67,7 +67,13 @@ def fields_of(kind: Any) -> list[Field]:
             " events, and only the person's id in the record"
         )
     fields = [_field(f"{kind.__qualname__}.{each.name}", each) for each in declared]
-    _check_names(kind, fields)
+    _check_names(kind, [field for field in fields if field.name != "id"])
+    for field in fields:
+        if field.name == "id" and (field.crdt or field.stored != field.key or types_of(field.hint) != {str}):
+            raise TypeError(
+                f"{kind.__qualname__}.id holds the id of the record, so it is a plain str or str | None, not"
+                f" {shortened(field.hint)}. Convert a number or a UUID with str(), or rename the field"
+            )
     return fields
 
 
@@ -106,7 +112,7 @@ def _check_names(kind: type, fields: list[Field]) -> None:
         if field.name.lower() in columns:  # SQL ignores the case
             raise TypeError(
                 f"{kind.__qualname__} cannot have the field {field.name!r}: its table has such a column already."
-                " Rename the field; `insert` returns the id of a record"
+                " Rename the field"
             )
         if field.stored in stored:
             raise TypeError(f"{kind.__qualname__}.{field.name} needs a stored name of its own, not {field.stored!r}")

@@ -5,6 +5,9 @@ from contextlib import asynccontextmanager
 
 import anyio
 
+TRANSACTIONS = ""
+"""In place of a key: the turn of the transactions."""
+
 
 class _Queue:
     def __init__(self) -> None:
@@ -15,14 +18,9 @@ class _Queue:
 
 
 class Turns:
-    """The keys that are being edited.
-
-    Attributes:
-        unfinished: the keys whose last edit was cancelled while it was being stored.
-    """
+    """The keys that are being edited."""
 
     def __init__(self) -> None:
-        self.unfinished: set[str] = set()
         self._queues: dict[str, _Queue] = {}
 
     @asynccontextmanager
@@ -36,7 +34,7 @@ class Turns:
         queue = self._queues.get(key) or self._queues.setdefault(key, _Queue())
         caller = anyio.get_current_task().coro
         if queue.holder is caller:
-            raise RuntimeError(f"this task is in an edit block of {key} already; change the record of that block")
+            raise RuntimeError(f"this task is in {_block(key)} already; make the change through that block")
         queue.callers += 1
         try:
             await _acquire(queue, key, timeout)
@@ -63,6 +61,10 @@ async def _acquire(queue: _Queue, key: str, timeout: float) -> None:
             return
         if queue.turn_count == turn_count:  # blocks that wait for each other would otherwise wait for ever
             raise TimeoutError(
-                f"another edit block of {key} has been open for {timeout:g} seconds; nothing was written."
+                f"{_block(key)} has been open for {timeout:g} seconds; nothing was written."
                 " Keep blocks short, and store a form with replace(id, record, was=…)"
             )
+
+
+def _block(key: str) -> str:
+    return "a transaction" if key == TRANSACTIONS else f"a transaction or an edit block of {key}"

@@ -3,26 +3,34 @@
 import sys
 from collections.abc import Iterable, Mapping
 from importlib import import_module
+from typing import Any
 
 from calliope.limits import checked_text
 from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX, parsed_peer
+from replication.transports.deferred import DeferredTransport
+from replication.transports.handshake import identity
 from replication.transports.protocol import Transport
+from replication.transports.proxies import Proxies
 
 # Imported when it is needed: aiohttp takes as long to import as all the rest.
 _WEBSOCKET = "replication.transports.websocket"
 
 
-def websocket_transport(
-    replica_id: str, cluster: str, peers: Iterable[str], options: Mapping[str, object]
-) -> Transport:
+def websocket_transport(replica_id: str, cluster: str, peers: Iterable[str], options: Mapping[str, Any]) -> Transport:
     """Return a `WebSocketTransport` with these options, after checking that it can dial the peers."""
-    for peer in peers:
-        parsed_peer(peer)
-    made: Transport = import_module(_WEBSOCKET).WebSocketTransport(
-        checked_replica_id(replica_id), cluster=cluster, **options
-    )
-    return made
+
+    def make() -> Transport:
+        made: Transport = import_module(_WEBSOCKET).WebSocketTransport(replica_id, cluster=cluster, **options)
+        return made
+
+    dialled = [*map(parsed_peer, peers)]
+    checked_replica_id(replica_id)
+    if dialled or any(option is not None for name, option in options.items() if name not in ("secret", "proxy")):
+        return make()
+    identity(replica_id, cluster, options["secret"])  # a mistake in these must not wait for the first connection
+    Proxies(options["proxy"], {})
+    return DeferredTransport(cluster, make)
 
 
 def checked_transport(transport: Transport, options: Mapping[str, object]) -> Transport:
@@ -37,7 +45,9 @@ def checked_transport(transport: Transport, options: Mapping[str, object]) -> Tr
 
 
 def is_websocket(transport: Transport) -> bool:
-    """Return whether a transport is a `WebSocketTransport`."""
+    """Return whether a transport is a `WebSocketTransport`, or stands for one."""
+    if isinstance(transport, DeferredTransport):
+        return True
     return _WEBSOCKET in sys.modules and isinstance(transport, import_module(_WEBSOCKET).WebSocketTransport)
 
 

@@ -76,10 +76,10 @@ class Committing:
         self._wanted.set()
         return self._gathering
 
-    def carrying(self, key: str) -> CommitBatch | None:
-        """Return the last unfinished batch with operations on a key, or None."""
+    def carrying(self, *keys: str) -> CommitBatch | None:
+        """Return the last unfinished batch with operations on any of some keys, or None."""
         for batch in (self._gathering, self._under_way):
-            if batch is not None and key in batch.keys:
+            if batch is not None and not batch.keys.isdisjoint(keys):
                 return batch
         return None
 

@@ -63,7 +63,13 @@ class Requests:
         self._cluster = cluster
         self._room: dict[str, int] = {}  # for each register: how many receipts to add before the next search
 
-    def change(self, name: str, register: LWWMap[bytes, Any], digest: bytes, checksum: int) -> Receipting:
+    def origin(self) -> tuple[int, str]:
+        """Return the time and the replica of a new receipt."""
+        return self._wall_clock() // 1_000_000, self._replica_id
+
+    def change(
+        self, name: str, register: LWWMap[bytes, Any], digest: bytes, receipt: tuple[int, str, int]
+    ) -> Receipting:
         """Return the function that adds a receipt to a register, and removes old ones if a search is due.
 
         Raises:
@@ -83,7 +89,7 @@ class Requests:
             self._room[name] = room - 1
             for each in old:
                 promised.remove(each)
-            promised.assign(digest, (now, self._replica_id, checksum))
+            promised.assign(digest, receipt)
 
         return add
 
@@ -105,6 +111,7 @@ class Request:
 
     Attributes:
         register: the key that holds the receipt.
+        text: the id.
         is_repeated: whether `find` has found the receipt of an earlier attempt.
     """
 
@@ -116,7 +123,15 @@ class Request:
         self._digest = blake2b(f"{key}\0{request_id.text}".encode(), digest_size=16).digest()
         self._checksum = crc32(f"{action}\0".encode() + request_id.content)
         self.register = f"{REQUESTS}{self._digest[0] % REGISTERS_MAX:x}"
+        self.text = request_id.text
         self.is_repeated = False
+        self._found: tuple[int, str] | None = None
+        self._own: tuple[int, str] | None = None
+
+    def origin(self) -> tuple[int, str]:
+        """Return the time and the replica in the receipt: the one that was found, or the one that will be added."""
+        self._own = self._own or self._requests.origin()
+        return self._found or self._own
 
     def find(self, register: Any) -> str | None:
         """Return the log that wrote the receipt of an earlier attempt, or None if a register has no such receipt.
@@ -128,6 +143,7 @@ class Request:
         if writes and writes[0].value[2] != self._checksum:
             raise RequestIdError(self._key, self._id.text, "it was already used for another change of this key")
         self.is_repeated = bool(writes)
+        self._found = (writes[0].value[0], writes[0].value[1]) if writes else None
         return writes[0].replica_id if writes else None
 
     def check_age(self) -> None:
@@ -151,7 +167,7 @@ class Request:
             RequestIdError, TooManyRequestsError: the change must not be made.
         """
         self.check_age()
-        return self._requests.change(self.register, register, self._digest, self._checksum)
+        return self._requests.change(self.register, register, self._digest, (*self.origin(), self._checksum))
 
 
 def _is_receipt(value: Any) -> bool:

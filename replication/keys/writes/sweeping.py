@@ -14,7 +14,7 @@ from calliope.flow.clock import Clock
 from crdts import Crdt, MalformedOperationError
 from replication.errors import MalformedStateError
 from replication.keys.key_space import KeySpace
-from replication.keys.states.key_state import known_type
+from replication.keys.states.key_state import EMPTY_BYTES, known_type
 from replication.keys.states.record import DELETED
 from replication.keys.writes.tidying import ROUND_SECONDS, Tidying
 
@@ -76,6 +76,9 @@ class Sweeping:
         """Note a key if it is untidy, and return about how many bytes were read."""
         while not self._tidying.has_room:
             await self._clock.sleep(DELAY_SECONDS)
+        stored = await self._keys.store.load_state(key)
+        if stored is not None and self._tidying.is_too_small(stored):  # if it has grown since, a checkpoint notes it
+            return EMPTY_BYTES + len(stored.body)
         try:
             state = await self._keys.look(key)
         except MalformedStateError as error:

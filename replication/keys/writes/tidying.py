@@ -19,10 +19,11 @@ from anyio.lowlevel import checkpoint
 
 from calliope.errors import JournalClosedError, JournalError
 from calliope.flow.clock import Clock
+from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import replica_of
 from crdts import CrdtError, VersionVector
 from replication.errors import MalformedStateError
-from replication.keys.states.key_state import KeyState
+from replication.keys.states.key_state import EMPTY_BYTES, KeyState
 from replication.keys.writes.commit_batch import CommitBatch
 from replication.keys.writes.updating import Updating
 
@@ -86,6 +87,10 @@ class Tidying:
     def has_room(self) -> bool:
         """Whether a further key can wait."""
         return len(self._untidy) < KEYS_MAX
+
+    def is_too_small(self, stored: StoredState) -> bool:
+        """Return whether a stored state is certainly not worth tidying."""
+        return EMPTY_BYTES + len(stored.body) <= self._garbage_bytes
 
     def take_missed(self) -> bool:
         """Return whether keys were left untidy that can be tidied now. It returns True only once for them."""

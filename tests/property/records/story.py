@@ -15,7 +15,8 @@ from crdts import VersionVector
 from replication import QuorumTimeoutError
 from replication import node as node_module
 from replication.keys.following import key_changes, mirror
-from replication.records import RecordNotFoundError, Records, index
+from replication.records import RecordNotFoundError, Records
+from replication.records.sql import index
 from replication.transports.memory import MemoryNetwork
 from tests.property.records.model import New, Old, Write, histories
 from tests.simulation.node_stories import NAMES, Machine, Story, VirtualLoop, copy_of, run

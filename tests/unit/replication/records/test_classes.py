@@ -1,9 +1,11 @@
 """Which classes and values records accept. A value comes back as it went in, or is refused."""
 
+from collections import Counter, OrderedDict
 from dataclasses import dataclass, field, make_dataclass, replace
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
+from http import HTTPMethod, HTTPStatus
 from math import inf, nan
 from typing import Annotated, Any
 from uuid import UUID
@@ -182,3 +184,45 @@ async def test_replace_takes_an_equal_value_for_no_change(tmp_path):
         record_id = await things.insert(later)
         await things.replace(record_id, equal, was=was)
         assert await things.get(record_id) == later
+
+
+class Metres(float):
+    pass
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("library", ["dataclasses", "pydantic"])
+async def test_a_value_that_equals_what_is_read_is_stored(device, library):
+    equal = [
+        (Decimal, Decimal(1), 0),
+        (str, "", HTTPMethod.GET),
+        (Annotated[str, Text], "", HTTPMethod.GET),
+        (HTTPMethod, HTTPMethod.PUT, "GET"),
+        (int, 0, HTTPStatus.OK),
+        (float, 0.0, Metres(2.5)),
+        (dict[str, int], {}, Counter("ba")),
+        (dict[str, Decimal], {}, OrderedDict(b=1, a=2)),
+        (set[Decimal], set(), frozenset({1})),
+        (list[Decimal], [], [1]),
+    ]
+    for number, (hint, first, value) in enumerate(equal):
+        things = await device.records.collection(f"c{number}", kind := with_field(hint, library))
+        await things.insert(kind(value=first), id="a")
+        for each in (value, first):
+            async with things.edit("a") as record:
+                record.value = each
+            assert (await things.get("a")).value == (await things.find())["a"].value == each
+
+
+def test_only_what_reads_a_record_is_in_the_description_of_its_class():
+    def description(module, method, validator):
+        class Model(pydantic.BaseModel):
+            __module__ = module
+            name: str
+            shown = method
+            check = pydantic.field_validator("name")(validator)
+
+        return Shape(with_field(list[Model] | None)).description
+
+    one, other = lambda value: value, lambda value: value.lower()
+    assert description("__main__", one, one) == description(__name__, other, one) != description(__name__, one, other)

@@ -9,7 +9,7 @@ import apsw
 import pydantic
 import pytest
 
-from replication.records.letters import use_all_letters
+from replication.records.sql.letters import use_all_letters
 from tests.unit.replication.records.devices import alone
 
 pytestmark = pytest.mark.anyio
@@ -70,6 +70,10 @@ async def visits(tmp_path):
 
 
 FOUND = [
+    ("at > '2026-03-01T10:00Z'", {}, "Ü"),
+    ("at = end", {}, "abcÜ"),
+    ("at = :v AND text = :v", {"v": "2026-03-01T10:00"}, "c"),
+    ("at IN (SELECT value FROM json_each(:v))", {"v": ["2026-03-01T12:00+02:00", datetime(2026, 3, 1)]}, "bc"),
     ("due < '2026-03-01'", {}, "a"),
     ("at >= '2026-03-01'", {}, "bcÜ"),
     ("at >= date('2026-03-01 12:00')", {}, "bcÜ"),
@@ -107,16 +111,14 @@ REFUSED = [
     ("due < '01.03.2026'", {}),
     ("due > 2026-03-01", {}),
     ("end > unixepoch()", {}),
-    ("at > '2026-03-01T10:00Z'", {}),
     ("due < at", {}),
-    ("at = end", {}),
     ("date(at) = :v", {"v": TEN}),
     ("period ->> 'day' = :v", {"v": TEN}),
     ("json_extract(period, '$.start') <= :v", {"v": DAY}),
     ("slots ->> '$[0].day' = :v", {"v": TEN}),
     ("EXISTS (SELECT 1 FROM json_each(slots) AS s WHERE s.value ->> 'start' = :v)", {"v": DAY}),
     ("at IN (SELECT at FROM sites)", {}),
-    ("(due, id) > (:v, '')", {"v": TEN}),
+    ("(due, id) < (:v, '')", {"v": TEN}),
 ]
 
 
@@ -134,6 +136,40 @@ async def test_a_condition_finds_what_it_says(visits):
 async def test_times_of_two_kinds_are_refused(visits, where, values):
     with pytest.raises(ValueError, match="cannot be compared"):
         await visits.things.find(where, **values)
+
+
+@pytest.mark.slow
+async def test_a_parameter_means_what_its_literal_means(visits):
+    async def outcome(where, **values):
+        try:
+            return [*await visits.things.find(where, **values)]
+        except ValueError:
+            return "refused"
+
+    times = [DAY, TEN, TEN.time(), datetime.fromisoformat("2026-03-01T12:00+02:00")]
+    for name, sign, value in product(["due", "at", "end", "hour", "period ->> 'start'"], ["=", "<", "<="], times):
+        literal = await outcome(f"{name} {sign} '{value.isoformat()}'")
+        for given in (value, value.isoformat(), str(value)):
+            assert await outcome(f"{name} {sign} :v", v=given) == literal, (name, sign, given)
+
+
+@pytest.mark.slow
+async def test_one_time_with_another_zone_stops_no_query(visits):
+    await visits.things.insert(visit("d", datetime.fromisoformat("2026-03-01T12:00+02:00")))
+    for at in (TEN, TEN.replace(tzinfo=UTC)):
+        found = await visits.things.find("at = :at AND period ->> 'start' = :at", at=at)
+        assert {record.name for record in found.values()} == {"c", "d"}
+
+
+@pytest.mark.slow
+async def test_an_order_can_ignore_the_case(visits):
+    await visits.things.insert([visit("D", TEN), visit("ä", TEN)])
+    for order, names in [
+        ("name COLLATE NOCASE", "abcDäÜ"),
+        ("-name collate nocase", "ÜäDcba"),
+        ("name DESC", "äÜcbaD"),
+    ]:
+        assert "".join(record.name for record in (await visits.things.find(order_by=order)).values()) == names
 
 
 @pytest.mark.slow

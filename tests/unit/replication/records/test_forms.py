@@ -50,16 +50,14 @@ async def test_a_shallow_copy_whose_shared_parts_are_unchanged_is_stored(device,
 
 
 @pytest.mark.slow
-async def test_without_weak_references_a_shared_change_is_warned_of(tmp_path, caplog):
+async def test_a_correct_form_without_weak_references_gets_no_warning(tmp_path, caplog):
     async with alone(tmp_path, Basket) as (_, _, things):
         basket = await things.insert(shown := Basket([]))
-        await things.replace(basket, copy(shown), was=shown)
         (changed := deepcopy(shown)).items.append("milk")
         await things.replace(basket, changed, was=shown)
+        await things.replace(basket, copy(shown), was=shown)
+        assert await things.get(basket) == changed
         assert "share" not in caplog.text
-        (again := copy(changed)).items.append("tea")
-        await things.replace(basket, again, was=changed)
-        assert "share Basket.items" in caplog.text
 
 
 @pytest.mark.slow

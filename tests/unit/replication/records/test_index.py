@@ -1,5 +1,6 @@
 """The index is only a copy: whatever happens to its file, queries show what the node has."""
 
+import json
 import os
 import shutil
 import sqlite3
@@ -13,15 +14,17 @@ import pytest
 
 from calliope import JournalBusyError, JournalClosedError, JournalFormatError, StorageFullError
 from replication import Node
+from replication.keys.following.bookmarks import BOOKMARKS, Bookmark, bookmarks_in
 from replication.keys.following.key_changes import WRITTEN_KEYS_MAX
+from replication.keys.following.mirror import Mirror
 from replication.records import Records
 from replication.records.following import Following
-from replication.records.index import Index, Row
-from replication.records.index_file import IndexFile
-from replication.records.table import Table
+from replication.records.sql.index import Index, Row
+from replication.records.sql.index_file import IndexFile
+from replication.records.sql.table import Table
 from replication.transports.memory import MemoryNetwork
 from tests.data.stored import write_records
-from tests.unit.replication.records.devices import Inspection, alone
+from tests.unit.replication.records.devices import Inspection, alone, key_of
 
 pytestmark = pytest.mark.anyio
 
@@ -219,3 +222,24 @@ async def test_the_stored_sample_opens_and_takes_an_edit(tmp_path, caplog):
             record.steps.append(("pump", 1.0))
         assert await samples.find() == {record_id: record}
     assert "rebuilt" not in caplog.text
+
+
+@pytest.mark.slow
+async def test_a_bookmark_spares_the_comparison_and_misses_no_later_change(device, tmp_path, monkeypatch):
+    async def found():
+        async with Records.open(device.node, tmp_path / "second.db") as records:
+            return [*await (await records.collection("things", Inspection)).find()]
+
+    kept, deleted = await device.things.insert([Inspection("Mill"), Inspection("Dam")])
+    assert await found() == [*await device.things.find()]
+    monkeypatch.delattr(Mirror, "_compare_all")
+    await device.things.delete(deleted)
+    assert await found() == await found() == [kept]
+
+
+@pytest.mark.slow
+async def test_the_stored_sample_of_bookmarks_is_read(device):
+    sample = json.loads(Path(write_records.__file__).with_name("mirror-bookmarks-1.json").read_text())
+    store = device.node.journal.store
+    await store.remember(BOOKMARKS, bytes.fromhex(sample[BOOKMARKS]))
+    assert await bookmarks_in(store) == {key_of(""): Bookmark(bytes(range(16)), "anna~1", {"anna~1": 3}, [key_of("a")])}

@@ -214,7 +214,7 @@ async def test_any_other_key_under_the_prefix_is_listed_until_it_is_deleted(devi
 
 
 @pytest.mark.slow
-async def test_a_validator_that_turns_strict_leaves_no_gap_in_a_page(tmp_path):
+async def test_a_validator_that_turns_strict_makes_its_record_unreadable(tmp_path):
     refused = set()
 
     @dataclass
@@ -229,5 +229,16 @@ async def test_a_validator_that_turns_strict_leaves_no_gap_in_a_page(tmp_path):
         first, second = await things.insert([Checked("a"), Checked("b")])
         assert list(await things.find(order_by="name", limit=1)) == [first]
         refused.add("a")
+        assert list(await things.find()) == [second]
         assert list(await things.find(order_by="name", limit=1)) == [second]
         assert list(await things.unreadable()) == [first]
+
+
+@pytest.mark.slow
+async def test_unreadable_records_are_logged_once_after_each_start(tmp_path, caplog):
+    async with alone(tmp_path, OldPart) as (_, _, things):
+        await things.insert([OldPart("a"), OldPart("b")])
+    for count in (1, 2):
+        async with alone(tmp_path) as (_, _, things):
+            assert await things.find() == await things.find() == {}
+        assert caplog.text.count("queries of things leave out") == count

@@ -1,36 +1,50 @@
 """SQLite compares dates and times as text. That is right only between texts of one kind and form.
 
-So they are stored in the form that SQLite's own functions return, a literal is rewritten to that form, and a
-comparison of two kinds is refused. Each row names its kinds in `_times`, because a class can allow several.
+So they are stored in the form that SQLite's own functions return, literals and parameters get that form, and a
+comparison of two kinds is refused. A datetime without a zone counts as UTC. Where the annotation of a field does not
+tell its kinds, each row names them in `_times`.
 """
 
 import re
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from datetime import date, datetime, time
+from decimal import Decimal
 from itertools import product
-from typing import Any
+from typing import Any, get_args, get_origin
+from uuid import UUID
 
-from replication.records.classes import declared_in, is_root_model
-from replication.records.columns import column
-from replication.records.comparisons import Path, Result, Term, Token
-from replication.records.queries import Query
+from replication.records.classes import declared_in, is_root_model, types_of
+from replication.records.sql.columns import column
+from replication.records.sql.comparisons import Path, Result, Term, Token
+from replication.records.sql.queries import Query
 
-DATE, TIME, NAIVE, AWARE = "a date", "a time", "a datetime without a zone", "a datetime with a zone"
-_EITHER = "a datetime"  # as SQL writes it: without a zone, which means UTC beside one that has a zone
+DATE, TIME, DATETIME = "a date", "a time", "a datetime"
 _OTHER = "neither a date nor a datetime"
 
 IN_JSON = "$"
 """The label of the times that a field has in a list, set or dict."""
 
-_RESULTS = {"date": DATE, "time": TIME, "datetime": _EITHER, "number": _OTHER}
+_RESULTS = {"date": DATE, "time": TIME, "datetime": DATETIME, "number": _OTHER}
 _MIRRORED = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _FLAT = frozenset({str, int, float, bool, bytes, type(None)})
+_TIMELESS = (*_FLAT, Decimal, UUID)
+_KINDS = {datetime: DATETIME, date: DATE, time: TIME}
 _FORMS: list[tuple[str, Callable[[str], date | time]]] = [
     (r"\d{4}-\d\d-\d\d", date.fromisoformat),
     (r"\d{4}-\d\d-\d\d[ T]\d\d:.*", datetime.fromisoformat),
     (r"\d\d:[\d:.]*", time.fromisoformat),
 ]
+
+
+def declared_kinds(hint: Any) -> set[str] | None:
+    """Return the kinds of times in a field with an annotation; None if only its values tell."""
+    if get_origin(hint) in (list, set, dict) and get_args(hint):
+        return set() if get_args(hint)[-1] in _TIMELESS else None
+    types = types_of(hint)
+    if len(types) == 1 and types <= _KINDS.keys():
+        return {_KINDS[types.pop()]}
+    return set() if types.issubset(_TIMELESS) else None
 
 
 def times_in(value: Any, keys: Container[str], label: str = "") -> Iterator[tuple[str, str]]:
@@ -53,7 +67,7 @@ def times_in(value: Any, keys: Container[str], label: str = "") -> Iterator[tupl
 
 
 def rewritten_times(query: Query, kinds_at: Callable[[Path], set[str]]) -> dict[Token, str]:
-    """Return the stored form of each literal that a query compares with times.
+    """Return the stored form of each literal and parameter that a query compares with times.
 
     Raises:
         ValueError: the query compares times of different kinds, or a time with something else.
@@ -65,31 +79,26 @@ def rewritten_times(query: Query, kinds_at: Callable[[Path], set[str]]) -> dict[
                 continue  # the other order covers it
             kinds = _kinds(term, query, kinds_at) - {_OTHER}
             for kind, other_kind in product(sorted(kinds), sorted(_kinds(other, query, kinds_at) if kinds else ())):
-                if not _are_comparable(term, kind, sign, other, other_kind):
+                if not _are_comparable(term, kind, sign, other_kind):
                     raise ValueError(_refusal(term, kind, other, other_kind))
-                if _is_literal(other) and isinstance(other, Token) and other_kind != _OTHER:
-                    rewritten[other] = f"'{column(_parsed(other.text[1:-1]))}'"
+                if isinstance(other, Token) and other_kind != _OTHER:
+                    rewritten[other] = column(_as_times(_given(other, query)))
     return rewritten
 
 
-def _are_comparable(term: Term, kind: str, sign: str, other: Term, other_kind: str) -> bool:
-    if _EITHER in (kind, other_kind) and {kind, other_kind} <= {_EITHER, NAIVE, AWARE}:
-        return True
+def _are_comparable(term: Term, kind: str, sign: str, other_kind: str) -> bool:
     if other_kind == _OTHER:  # a path into JSON can also lead to other values
         return isinstance(term, Path) and term.steps is not None
     # With these signs, it makes no difference whether a date means its midnight or the whole day.
-    if other_kind == DATE and kind in (_EITHER, NAIVE, AWARE) and sign in (">=", "<"):
-        return isinstance(other, Result) or _is_literal(other) or isinstance(term, Result)
-    if kind == DATE and other_kind == _EITHER and sign in ("<=", ">"):
-        return True
-    return kind == other_kind
+    signs = {(DATETIME, DATE): (">=", "<"), (DATE, DATETIME): ("<=", ">")}
+    return kind == other_kind or sign in signs.get((kind, other_kind), ())
 
 
 def _refusal(term: Term, kind: str, other: Term, other_kind: str) -> str:
     own = f"a record has {kind} in {term.name}" if isinstance(term, Path) else f"{term.text} is {kind}"
     return (
         f"{other.name if isinstance(other, Path) else other.text} is {other_kind}, but {own}, and these cannot be"
-        " compared. Use a value of that kind, with ISO text in a literal; SQL's date(…) gives the date of a datetime"
+        " compared. Use a value of that kind, or its ISO text; SQL's date(…) gives the date of a datetime"
     )
 
 
@@ -98,31 +107,24 @@ def _kinds(term: Term, query: Query, kinds_at: Callable[[Path], set[str]]) -> se
         return kinds_at(term)
     if isinstance(term, Result):
         return {_RESULTS[term.kind]}
-    if _is_literal(term):
-        kind = _kind_of(_parsed(term.text[1:-1]))
-        return set() if term.text == "''" else {_EITHER if kind == NAIVE else kind}
-    given = query.given[term.text[1:]]
-    values = given if isinstance(given, list | tuple | set | frozenset) else [given]
-    return {
-        DATE if isinstance(each, str) and type(_parsed(each)) is date else _kind_of(each)
-        for each in values
-        if each is not None
-    }
+    given = _as_times(_given(term, query))
+    return {_kind_of(each) for each in (given if isinstance(given, list) else [given]) if each not in (None, "")}
 
 
-def _is_literal(term: Term) -> bool:
-    return isinstance(term, Token) and term.text[0] == "'"
+def _given(token: Token, query: Query) -> Any:
+    return token.text[1:-1] if token.text[0] == "'" else query.given[token.text[1:]]
 
 
-def _parsed(text: str) -> date | time | None:
-    for form, parse in _FORMS:
-        if re.fullmatch(form, text, re.ASCII):
+def _as_times(given: Any) -> Any:
+    """Return a value, or a list of values, with times in place of their ISO texts."""
+    if isinstance(given, list | tuple | set | frozenset):
+        return [*map(_as_times, given)]
+    for form, parse in _FORMS if isinstance(given, str) else ():
+        if re.fullmatch(form, given, re.ASCII):
             with suppress(ValueError):
-                return parse(text)
-    return None
+                return parse(given)
+    return given
 
 
 def _kind_of(value: Any) -> str:
-    if isinstance(value, datetime):
-        return NAIVE if value.utcoffset() is None else AWARE
-    return DATE if isinstance(value, date) else TIME if isinstance(value, time) else _OTHER
+    return next((kind for cls, kind in _KINDS.items() if isinstance(value, cls)), _OTHER)

@@ -8,7 +8,7 @@ All methods block, and only one thread at a time may call them.
 
 import os
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar
 
@@ -16,7 +16,7 @@ import apsw
 
 from calliope.errors import CorruptJournalError, JournalBusyError, JournalFormatError
 from calliope.stores.files import open_beside, read_at, write_at
-from calliope.stores.sqlite.connection import close_quietly, connected, leave_log_alone
+from calliope.stores.sqlite.connection import close_quietly, connected
 from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.page import PAGE_BYTES, RESERVED_BYTES
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
@@ -58,7 +58,6 @@ class IndexFile:
         self._path = path
         self._tables = tables
         self._log = f"{path}-wal"
-        self._seen: list[tuple[int, ...]] = []
         with ExitStack() as self._open:
             self._lock()
             try:
@@ -72,13 +71,7 @@ class IndexFile:
             self.reader = new_connection(path, str(path), apsw.SQLITE_OPEN_READONLY, VFS_NAME)
             self._open.callback(close_quietly, self.reader)
             self.reader.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # a misspelt "name" is an error, not a text
-            self._seen = self._status()
             self._open = self._open.pop_all()
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether another program has deleted, replaced or changed the file or its log."""
-        return self._status() != self._seen
 
     def write(self, change: Callable[[apsw.Connection], R], *, erases: bool = False) -> R:
         """Call a function in a transaction. With `erases`, leave no overwritten value in the write-ahead log."""
@@ -89,17 +82,10 @@ class IndexFile:
                 self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()  # it gives way to other readers
         except FileNotFoundError:
             raise apsw.CorruptError("the write-ahead log was deleted") from None
-        finally:
-            status = self._status()
-            if [each[:1] for each in status] == [each[:1] for each in self._seen]:  # they are still the same files
-                self._seen = status
         return result
 
     def close(self) -> None:
         """Close the file, and release its lock."""
-        if self.is_lost:  # its pages must not get into the file that has its name now
-            with suppress(apsw.Error):
-                leave_log_alone(self._writer)
         self._open.close()
 
     def _lock(self) -> None:
@@ -159,16 +145,3 @@ class IndexFile:
                 return False
             self._open.push(failed.pop_all())
         return True
-
-    def _status(self) -> list[tuple[int, ...]]:
-        if os.name != "posix":  # Windows lets no one delete an open file, and updates its times late
-            return []
-        found = []
-        for name in (self._path, self._log, f"{self._path}-shm"):
-            try:
-                status = os.stat(name)
-            except (FileNotFoundError, NotADirectoryError):
-                found.append((0, 0, 0))
-            else:
-                found.append((status.st_ino, status.st_size, status.st_mtime_ns))
-        return [*found[:2], found[2][:1]]  # readers write to the last one

@@ -3,15 +3,17 @@
 from collections.abc import Iterator, Sequence
 from functools import cache
 from hashlib import sha256
+from typing import Any
 
 import apsw
 import msgspec
 
-from replication.records.columns import affinity_of, types_of
-from replication.records.comparisons import Path, Token
+from replication.records.classes import types_of
 from replication.records.fields import Field
-from replication.records.queries import Query, quoted
-from replication.records.times import IN_JSON, rewritten_times
+from replication.records.sql.columns import affinity_of
+from replication.records.sql.comparisons import Path, Token
+from replication.records.sql.queries import Query, quoted
+from replication.records.sql.times import IN_JSON, declared_kinds, rewritten_times
 
 
 class Table:
@@ -23,6 +25,7 @@ class Table:
         digest: changes with these statements, and with the description of the class.
         columns: the names of its fields, in lower case.
         dicts: those of them that are dicts.
+        kinds: the kinds of times in each of them; None if the rows tell.
     """
 
     def __init__(self, name: str, fields: Sequence[Field], indexes: Sequence[Sequence[str]], description: str) -> None:
@@ -31,7 +34,9 @@ class Table:
         self.dicts = {field.name.lower() for field in fields if types_of(field.hint) == {dict}}
         columns = "".join(f"{quoted(field.name)} {affinity_of(field.hint)}, " for field in fields)
         keys = [", ".join([*map(quoted, names), "id"]) for names in indexes]
-        keys.append("_times")  # tells at once which kinds of times there are
+        self.kinds = {field.name.lower(): declared_kinds(field.hint) for field in fields}
+        if None in self.kinds.values():
+            keys.append("_times")  # tells at once which kinds of times there are
         columns += "_conflict INTEGER, _json TEXT, _times TEXT"
         self.sql = f"CREATE TABLE {quoted(name)} (id TEXT PRIMARY KEY, {columns});"
         for number, key in enumerate(keys):
@@ -39,8 +44,8 @@ class Table:
         self.digest = sha256(f"{self.sql}{description}".encode(errors="backslashreplace")).digest()
 
 
-def sql_for(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> str:
-    """Return the SQL of a query, with its times and the keys of dicts in the forms that SQLite needs.
+def sql_for(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> tuple[str, dict[str, Any]]:
+    """Return the SQL of a query and its values, with its times and the keys of dicts in the forms that SQLite needs.
 
     Raises:
         ValueError: it compares times of different kinds, which SQLite would do as text.
@@ -59,11 +64,16 @@ def sql_for(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> s
         steps = [] if path.steps is None else [IN_JSON, *(step for step in path.steps if step in labels)]
         return {kind for label, kind in found if label == (steps[-1] if steps else "")}
 
-    return query.rewritten(rewritten_times(query, kinds_at) | dict(_keys_as_paths(query, tables)))
+    times = rewritten_times(query, kinds_at)
+    texts = {token: f" :_time_{token.start} " for token in times} | dict(_keys_as_paths(query, tables))
+    return query.rewritten(texts), query.values | {f"_time_{token.start}": value for token, value in times.items()}
 
 
 def _times_of(reader: apsw.Connection, table: Table) -> Iterator[list[str]]:
     """Yield the field, label and kind of the times in all rows. Few rows differ in that."""
+    yield from ([name, "", kind] for name, kinds in table.kinds.items() for kind in kinds or ())
+    if None not in table.kinds.values():
+        return
     sql, text = f"SELECT min(_times) FROM {quoted(table.name)} WHERE _times > ?", ""
     while (text := reader.execute(sql, [text]).get) is not None:
         yield from msgspec.json.decode(text)

@@ -1,0 +1,102 @@
+"""Inserts and deletes many records, in chunks that each share one commit."""
+
+import zlib
+from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from typing import Any
+
+import msgspec
+
+from calliope.flow.operators.pace import give_way
+from crdts import ORMap
+from replication.keys.writes.joint_updates import DELETION, KeyUpdate
+from replication.records.errors import RecordExistsError
+from replication.records.record_keys import NewRecord, RecordKeys
+
+CHUNK_RECORDS_MAX = 128
+"""How many records share a commit. No other task runs while they are prepared."""
+
+CHUNK_BYTES_MAX = 128 * 1024
+"""About how much JSON shares a commit."""
+
+_decode_chunk = msgspec.json.Decoder(NewRecord).decode_lines
+
+
+async def insert_list(keys: RecordKeys[Any], records: Sequence[Any]) -> list[str]:
+    """Check all records, and then store them; see `Collection.insert`."""
+    chunks = [zlib.compress(chunk, 1) async for chunk in _checked_chunks(keys, [*records])]
+    ids: list[str] = []
+    try:
+        for chunk in chunks:
+            ids += await _insert(keys, zlib.decompress(chunk), skip_existing=False)
+    except Exception as error:
+        error.add_note(f"{len(ids)} of the {len(records)} records were stored")
+        raise
+    return ids
+
+
+async def insert_rows(keys: RecordKeys[Any], rows: Iterable[Any] | AsyncIterable[Any], *, skip_existing: bool) -> int:
+    """Check and store one chunk after another; see `Collection.insert_many`."""
+    count = 0
+    try:
+        async with aclosing(_checked_chunks(keys, rows.items() if isinstance(rows, Mapping) else rows)) as chunks:
+            async for chunk in chunks:
+                count += len(await _insert(keys, chunk, skip_existing=skip_existing))
+    except Exception as error:
+        error.add_note(f"{count} earlier records were stored; with their ids, skip_existing=True continues the import")
+        raise
+    return count
+
+
+async def delete_all(keys: RecordKeys[Any], ids: Iterable[str]) -> None:
+    """Check all ids, and then delete their records."""
+    names = [*map(keys.key, ids)]
+    for start in range(0, len(names), CHUNK_RECORDS_MAX):
+        await keys.joint.update_in_bulk(ORMap, dict.fromkeys(names[start : start + CHUNK_RECORDS_MAX], DELETION))
+        await give_way()
+
+
+async def _checked_chunks(
+    keys: RecordKeys[Any], rows: Iterable[Any] | AsyncIterable[Any]
+) -> AsyncGenerator[bytes, None]:
+    """Yield lines of JSON, one `NewRecord` in each. The garbage collector need not visit bytes."""
+    chunk, number = bytearray(), 0
+    async with aclosing(_each(rows)) as each:
+        async for row in each:
+            number += 1
+            chunk += _checked_line(keys, row, number)
+            if number % CHUNK_RECORDS_MAX == 0 or len(chunk) > CHUNK_BYTES_MAX:
+                yield bytes(chunk)
+                chunk.clear()
+                await give_way()
+    if chunk:
+        yield bytes(chunk)
+
+
+def _checked_line(keys: RecordKeys[Any], row: Any, number: int) -> bytes:
+    record_id, record = row if isinstance(row, tuple) and len(row) == 2 else (None, row)
+    try:
+        return msgspec.json.encode(keys.checked_new(record, record_id)) + b"\n"
+    except (TypeError, ValueError) as error:
+        error.add_note(f"this is record number {number}")
+        raise
+
+
+async def _each(rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncGenerator[Any, None]:
+    if isinstance(rows, AsyncIterable):
+        async for row in rows:
+            yield row
+    else:
+        for row in rows:
+            yield row
+
+
+async def _insert(keys: RecordKeys[Any], chunk: bytes, *, skip_existing: bool) -> list[str]:
+    """Store a chunk, all or nothing, and return the ids that were new."""
+    updates: dict[str, KeyUpdate] = {}
+    for new in _decode_chunk(chunk):
+        if (key := keys.key(new.id)) not in updates:
+            updates[key] = keys.insertion(new, (lambda _: None) if skip_existing else None)
+        elif not skip_existing:
+            raise RecordExistsError(keys.name, new.id)
+    return [key.partition("/")[2] for key in await keys.joint.update_in_bulk(ORMap, updates)]

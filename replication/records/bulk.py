@@ -96,7 +96,7 @@ async def _insert(keys: RecordKeys[Any], chunk: bytes, *, skip_existing: bool) -
     updates: dict[str, KeyUpdate] = {}
     for new in _decode_chunk(chunk):
         if (key := keys.key(new.id)) not in updates:
-            updates[key] = keys.insertion(new, (lambda _: None) if skip_existing else None)
+            updates[key] = keys.insertion(new, "skip" if skip_existing else "raise")
         elif not skip_existing:
             raise RecordExistsError(keys.name, new.id)
     return [key.partition("/")[2] for key in await keys.joint.update_in_bulk(ORMap, updates)]

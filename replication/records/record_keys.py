@@ -2,7 +2,7 @@
 # ruff: noqa: A001, A002 - `id` is the word for what names a record
 
 from collections.abc import Callable
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, Literal, NamedTuple, TypeVar
 
 from calliope.errors import shortened
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
@@ -79,22 +79,20 @@ class RecordKeys(Generic[T]):
         id = draw() if chosen is None else self._checked_id(chosen)
         return NewRecord(id, chosen is not None, self.shape.identified(id, plain))
 
-    def insertion(self, new: NewRecord, if_exists: Callable[[ORMap[str]], object] | None = None) -> KeyUpdate:
-        """Return the update that inserts a record.
-
-        If the id exists, it raises `RecordExistsError`, or calls `if_exists` and inserts only if that clears the key.
-        """
+    def insertion(self, new: NewRecord, if_exists: Literal["raise", "skip", "clear"] = "raise") -> KeyUpdate:
+        """Return the update that inserts a record."""
 
         def insert(value: ORMap[str]) -> None:
-            if new.is_chosen:
-                form.clear_remains(value)
-                if len(value):
-                    if if_exists is None:
-                        raise RecordExistsError(self.name, new.id)
-                    if_exists(value)
-                value.use_time(lambda: 0.0)  # otherwise the defaults of a late device would beat earlier edits
-            if not len(value):
-                form.write(self.shape.fields, value, None, new.plain)
+            if len(value):
+                if if_exists == "clear" or form.is_remains(value):
+                    value.clear()
+                elif if_exists == "skip":
+                    return
+                else:
+                    raise RecordExistsError(self.name, new.id)
+            time = 0.0 if new.is_chosen else self._replicator.clocks()  # a late device's defaults must beat no edit
+            value.use_time(lambda: time)
+            form.insert(self.shape.fields, value, new.plain)
 
         return KeyUpdate(insert)
 

@@ -75,6 +75,7 @@ class Write:
     orders: dict[str, list[Any]] = field(default_factory=dict)
     counted: int = 0
     may_be_lost: bool = False
+    is_chosen: bool = False
 
     def is_in(self, entries: VersionVector) -> bool:
         return entries[self.log_id] >= self.number
@@ -84,7 +85,8 @@ class History:
     """The writes of one record, in the order of their times."""
 
     def __init__(self, writes: list[Write]) -> None:
-        self.writes = writes
+        chosen = sorted((each for each in writes if each.is_chosen), key=lambda each: each.log_id)  # all at the time 0
+        self.writes = chosen + [each for each in writes if not each.is_chosen]
 
     def rivals(self, place: str) -> list[Any]:
         """Return the values of a place that no later write has seen, the latest first."""
@@ -135,8 +137,9 @@ class History:
 
 
 def histories(writes: Iterable[Write], entries: VersionVector) -> dict[str, History]:
-    """Return the records that a node with some entries shows: those that were inserted, and never deleted."""
+    """Return the records that a node with some entries shows. A deletion or insertion clears what it has seen."""
     held = [write for write in writes if write.is_in(entries)]
-    deleted = {write.record_id for write in held if write.kind == "delete"}
-    ids = {write.record_id for write in held if write.kind == "insert"} - deleted
-    return {each: History([write for write in held if write.record_id == each]) for each in sorted(ids)}
+    clearing = [write for write in held if write.kind != "edit"]
+    left = [w for w in held if not any(w.record_id == each.record_id and w.is_in(each.seen) for each in clearing)]
+    ids = {write.record_id for write in left if write.kind == "insert"}
+    return {each: History([write for write in left if write.record_id == each]) for each in sorted(ids)}

@@ -9,13 +9,14 @@ from typing import Any
 
 import anyio
 import pytest
+from anyio.lowlevel import checkpoint
 
 from calliope.stores.memory import MemoryStore
 from crdts import VersionVector
-from replication import QuorumTimeoutError
+from replication import QuorumTimeoutError, Replicator
 from replication import node as node_module
 from replication.keys.following import key_changes, mirror
-from replication.records import RecordNotFoundError, Records
+from replication.records import RecordExistsError, RecordNotFoundError, Records, form, ids
 from replication.records.sql import index
 from replication.transports.memory import MemoryNetwork
 from tests.property.records.model import New, Old, Write, histories
@@ -23,6 +24,9 @@ from tests.simulation.node_stories import NAMES, Machine, Story, VirtualLoop, co
 
 EPISODES = 3
 STEPS = 30
+
+CHOSEN_IDS = ("'ü", "/")
+"""They come before all drawn ids, so they get most changes."""
 
 YEAR_2027 = 1_800_000_000
 """Nodes ignore a clock that shows 1970."""
@@ -88,6 +92,7 @@ class RecordStory(Story):
     def __init__(self, seed: int, folder: Path) -> None:
         super().__init__(seed, collects_eagerly=False)
         self.folder, self.compacts = folder, seed % 2 == 1
+        self._unnumbered: list[Write] = []  # no caller learns whether the journal takes them
         self.limits = {"cached_keys_max": self.random.choice([2, 1_000])}
         if self.compacts:
             self.settings = replace(self.settings, garbage_bytes=0)
@@ -102,12 +107,40 @@ class RecordStory(Story):
         for module in (key_changes, index):
             patch.setattr(module, "WRITTEN_KEYS_MAX", 2)
         patch.setattr(index, "WAITING_ROWS_MAX", 4)
+        patch.setattr(ids, "time_ns", lambda: int((YEAR_2027 + loop.now) * 1e9))
+        patch.setattr(ids, "urandom", self.random.randbytes)
+        self._observe_writes(patch)
+
+    def _observe_writes(self, patch: pytest.MonkeyPatch) -> None:
+        """Tell the model of interrupted transactions, and of swept edits, which no longer merge into an insertion."""
+        update, append = Replicator.update, MemoryStore.append_operations
+
+        async def sweep(replicator, key, kind, function):
+            def observed(value):
+                if len(value) and form.is_remains(value):
+                    seen = VersionVector(replicator._keys.cache.peek(key).entries)
+                    self._unnumbered.append(Write("delete", key.partition("/")[2], "", seen, value.replica_id))
+                function(value)
+
+            return await update(replicator, key, kind, observed)
+
+        async def numbered(store, changes):
+            log_id, number = await append(store, changes)
+            own = [write for write in self._unnumbered if write.log_id == log_id]
+            if {write.record_id for write in own} & {change.stream_id.partition("/")[2] for change in changes}:
+                self.writes += [replace(write, number=number, may_be_lost=True) for write in own]
+                self._unnumbered = [write for write in self._unnumbered if write.log_id != log_id]
+            return log_id, number
+
+        patch.setattr(Replicator, "update", sweep)
+        patch.setattr(MemoryStore, "append_operations", numbered)
 
     async def tell(self) -> None:
         weights = {self.insert: 2, self.edit: 12, self.edit_slowly: 2, self.submit_form: 2, self.delete: 1}
         weights |= {self.wait: 4, self.cut: 3, self.heal: 1, self.sync: 1, self.compact: 2, self.query: 4}
         weights |= {self.stop: 1.5, self.reboot: 0.5, self.back_up: 1.5, self.restore: self.random.choice([0, 1.5])}
         weights |= {self.delete_index: 1, self.restore_index: 1, self.change_class: 1}
+        weights |= {self.insert_chosen: 4, self.transact: 4, self.kill_in_transaction: 1, self.stay_away: 1}
         async with MemoryNetwork() as self.network, anyio.create_task_group() as self.tasks:
             self.machines += [Device(name, self, kind) for name, kind in zip(NAMES, (Old, New, New), strict=False)]
             for device in self.machines:
@@ -128,12 +161,78 @@ class RecordStory(Story):
         assert self.refusals == self.quarantined == 0
 
     async def insert(self, device: Device, *_: object) -> None:
-        write, record = await self._begin("insert", device), device.kind()
+        write = await self._begin("insert", device)
+        write.record_id = await device.things.insert(self._new(write, device))
+        self._end(write, device, write.seen)
+
+    async def insert_chosen(self, device: Device, *_: object) -> None:
+        write = await self._begin("insert", device)
+        write.record_id, write.is_chosen = self.random.choice(CHOSEN_IDS), True
+        if write.record_id in self._shown(device):
+            with pytest.raises(RecordExistsError):
+                await device.things.insert(device.kind(), id=write.record_id)
+        else:
+            await device.things.insert(self._new(write, device), id=write.record_id)
+            self._end(write, device, write.seen)
+
+    async def transact(self, device: Device, *_: object) -> None:
+        await self._rest()
+        request_id = self.random.choice([None, str(next(self.tokens))])
+        async with device.records.transaction(request_id=request_id) as change:
+            writes = await self._fill(change, device)
+        for write in writes:
+            self._end(write, device, write.seen)
+        with suppress(ZeroDivisionError):  # neither a repetition nor a failure stores anything
+            async with device.records.transaction(request_id=request_id) as change:
+                await self._fill(change, device)
+                if request_id is None:
+                    raise ZeroDivisionError
+
+    async def kill_in_transaction(self, device: Device, *_: object) -> None:
+        async def transact(task_status) -> None:
+            async with device.records.transaction() as change:
+                self._unnumbered += await self._fill(change, device)
+                task_status.started()
+
+        await self._rest()
+        async with anyio.create_task_group() as tasks:
+            await tasks.start(transact)
+            for _ in range(self.random.randrange(6)):
+                await checkpoint()
+            tasks.cancel_scope.cancel()
+        await device.stop()
+        self._unnumbered = [write for write in self._unnumbered if write.writer != device.name]
+
+    async def stay_away(self, device: Device, *_: object) -> None:
+        await self.cut(device, "")
+        await self.transact(device)
+        await device.stop(cleanly=True)
+        for step in (self.transact, self.insert_chosen, self.wait, self.compact):
+            for other in self.machines:
+                if other.node is not None:
+                    await step(other)
+
+    async def _fill(self, change, device: Device) -> list[Write]:
+        """Insert, edit or delete three records in a transaction."""
+        shown, writes = self._shown(device), []
+        for each in self.random.sample(sorted({"", *CHOSEN_IDS, *[*shown][:3]}), 3):
+            kind = self.random.choice(["edit", "edit", "edit", "delete", "insert"]) if each in shown else "insert"
+            writes.append(write := Write(kind, each, device.name, device.store.vector, device.store.log_id))
+            if kind == "edit":
+                self._change(await change.edit(device.things, each), write, shown[each].value("part"))
+            elif each in shown:
+                await change.delete(device.things, each)
+            if kind == "insert":
+                write.is_chosen = bool(each)
+                write.record_id = await change.insert(device.things, self._new(write, device), id=each or None)
+        return writes
+
+    def _new(self, write: Write, device: Device) -> Any:
+        record = device.kind()
         write.assigned = dict.fromkeys(["site", "score" if device.kind is Old else "rank"], 0)
         write.assigned["part"] = asdict(record.part)
         self._change(record, write, write.assigned["part"])
-        write.record_id = await device.things.insert(record)
-        self._end(write, device, write.seen)
+        return record
 
     async def edit(self, device: Device, *_: object, meanwhile=None) -> None:
         if (write := await self._begin("edit", device)) is None:
@@ -260,8 +359,8 @@ class RecordStory(Story):
 
     async def _begin(self, kind: str, device: Device) -> Write | None:
         await self._rest()
-        ids = [""] if kind == "insert" else [*self._shown(device)][:3]  # few records get many concurrent edits
-        return Write(kind, self.random.choice(ids), device.name, device.store.vector) if ids else None
+        few = [""] if kind == "insert" else [*self._shown(device)][:3]  # few records get many concurrent edits
+        return Write(kind, self.random.choice(few), device.name, device.store.vector) if few else None
 
     def _end(self, write: Write, device: Device, before: VersionVector) -> None:
         write.log_id = device.store.log_id

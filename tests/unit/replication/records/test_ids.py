@@ -45,7 +45,7 @@ class OfPydantic(pydantic.BaseModel, populate_by_name=True):
     id: str | None = pydantic.Field(None, alias="_id")
 
 
-class OfMsgspec(msgspec.Struct, rename="upper"):
+class OfMsgspec(msgspec.Struct, rename={"id": "key"}):
     name: str
     id: str = msgspec.field(default_factory=lambda: str(uuid4()))
 

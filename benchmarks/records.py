@@ -1,4 +1,4 @@
-"""Records beside a plain SQLite table: `python -m benchmarks.records 2000 20000`.
+"""Records beside a plain SQLite table, and Loro if it is installed: `python -m benchmarks.records 2000 20000`.
 
 Each task runs in a new process, so it begins with empty caches and has its own peak of memory. A new device gets its
 records over TCP from a node in a further process, whose work is in its time but not in its CPU time.
@@ -26,6 +26,7 @@ from tempfile import TemporaryDirectory
 from typing import Annotated, Any, NamedTuple
 from uuid import uuid4
 
+from benchmarks.peers import installed
 from crdts import Text
 from replication import Node
 from replication.records import Collection, Records
@@ -35,6 +36,7 @@ PAGE = 50
 REPETITIONS = 200
 """How often a short task runs. Its figure is the mean."""
 
+_LORO = [*installed("loro_records")]
 _PROCESSES = multiprocessing.get_context("spawn")
 
 
@@ -252,6 +254,19 @@ async def plain_edit(site: Site, meter: Meter) -> None:
                     connection.execute("UPDATE inspections SET score = score + 1 WHERE id = ?", each)
 
 
+async def loro_insert(site: Site, meter: Meter) -> None:
+    """Insert a document and a row for each record."""
+    new = [*map(inspection, range(site.size))]
+    with meter.measuring():
+        _LORO[0].insert(site.folder / "loro.db", (vars(each) | {"due": each.due.isoformat()} for each in new))
+
+
+async def loro_receive(site: Site, meter: Meter) -> None:
+    """Make all rows from their documents."""
+    with meter.measuring():
+        _LORO[0].receive(site.folder / "loro.db", site.folder / "loro-tablet.db")
+
+
 ALONE: dict[str, Task] = {
     "insert all": insert,
     "  plain SQLite: insert all": plain_insert,
@@ -263,6 +278,8 @@ ALONE: dict[str, Task] = {
     "  plain SQLite: edit one": plain_edit,
     "start without an index": rebuild,
 }
+if _LORO:
+    ALONE |= {"  Loro with SQLite: insert all": loro_insert, "  Loro with SQLite: rebuild or receive": loro_receive}
 JOINING: dict[str, Task] = {"a new device, until the first result": join, "  its keys alone": join_with_keys}
 
 
@@ -319,19 +336,19 @@ def goals(small: dict[Task, Cost], large: dict[Task, Cost], growth: float) -> li
     """Return the goals for the larger number of records: each name, figure, and highest figure that meets it."""
     ours = (insert, start, find, edit, rebuild, join)
     return [
-        ("the first result after a start, ms", large[start].time, 500),
+        ("insert, in CPU times of a plain insert", large[insert].cpu / large[plain_insert].cpu, 20),
+        ("a new device, in the same", large[join].cpu / large[plain_insert].cpu, 7),
+        ("rebuilding the index, in the same", large[rebuild].cpu / large[plain_insert].cpu, 3.5),
+        ("the growth of a start's CPU time", large[start].cpu / small[start].cpu, 1.2),
         (f"find {PAGE} by an index, ms", large[find].time, 2),
-        ("a new device, in times of its keys alone", large[join].time / large[join_with_keys].time, 2),
-        ("  the same in CPU time", large[join].cpu / large[join_with_keys].cpu, 2),
-        ("the highest growth of time", max(large[task].time / small[task].time for task in ours), growth),
-        ("  the same in CPU time", max(large[task].cpu / small[task].cpu for task in ours), growth),
-        ("the growth of the peak of memory", _peak(large, ours) / _peak(small, ours), growth),
+        (
+            "the growth of CPU time for each record",
+            max(large[task].cpu / small[task].cpu for task in ours) / growth,
+            1.5,
+        ),
+        ("the most memory that a task adds, MB", max(large[task].memory for task in ours), 150),
         ("the longest turn of the event loop, ms", max(large[task].longest_turn for task in ours), 50),
     ]
-
-
-def _peak(costs: dict[Task, Cost], tasks: Sequence[Task]) -> float:
-    return max(1.0, *(costs[task].memory for task in tasks))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

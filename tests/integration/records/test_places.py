@@ -12,6 +12,7 @@ from replication.spaces import Hub, Space
 from replication.transports.memory import MemoryNetwork
 from tests import nats, postgres
 from tests.unit.replication.records.devices import Inspection, Part
+from tests.unit.replication.records.test_ids import ODD_IDS
 
 pytestmark = pytest.mark.slow
 
@@ -51,6 +52,24 @@ async def test_records_last_over_restarts_with_and_without_their_index(url, tmp_
             assert await things.unsynced() >= {deleted, *expected}
 
 
+@pytest.mark.anyio
+async def test_a_large_transaction_with_chosen_ids_counts_once_over_restarts(url, tmp_path):
+    expected = {each: Inspection("x" * 79_000, visits=1) for each in ODD_IDS}
+    for index in ("first.db", "first.db", "second.db"):
+        async with (
+            MemoryNetwork() as network,
+            Node.open(url, replica_id="anna", transport=network.transport("anna", address="anna")) as node,
+            Records.open(node, tmp_path / index) as records,
+        ):
+            things = await records.collection("things", Inspection)
+            async with records.transaction(request_id="import") as change:
+                for each, record in expected.items():
+                    await change.insert(things, record, id=each)
+            assert await things.find() == expected
+            assert sum(node.journal.store.vector.values()) == 1
+            await node.replicator.checkpoint()
+
+
 def test_synchronous_devices_sync_with_a_hub_that_queries_each_space(tmp_path):
     @asynccontextmanager
     async def running(space: Space) -> AsyncIterator[Collection[Inspection]]:
@@ -71,9 +90,11 @@ def test_synchronous_devices_sync_with_a_hub_that_queries_each_space(tmp_path):
                 with closing(bridge.iterate(things.watch("visits > 0"))) as results:
                     assert next(results) == {}
                     record_id = bridge.call(things.insert, Inspection(name))
-                    for _ in range(2):
-                        with bridge.entered(things.edit(record_id)) as record:
-                            record.visits += 1
+                    with bridge.entered(things.edit(record_id)) as record:
+                        record.visits += 1
+                    with bridge.entered(records.transaction()) as change:
+                        record = bridge.call(change.edit, things, record_id)
+                        record.visits += 1
                     assert next(results) == {record_id: Inspection(name, visits=2)}
                 bridge.call(records.sync)
                 assert bridge.call(things.unsynced) == set()

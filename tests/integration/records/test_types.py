@@ -33,6 +33,15 @@ async def use(records: Records, bridge: Bridge, typed_in: str) -> None:
     async with tasks.edit(one) as task:
         task.titel = "b"  # mistake
         task.title = 5  # mistake
+    assert_type(await tasks.insert_many((str(n), Task("a")) for n in range(3)), int)
+    await tasks.insert_many({"a": Task("a")})
+    async with records.transaction() as change:
+        assert_type(await change.insert(tasks, Task("a"), id="a"), str)
+        assert_type(await change.edit(tasks, one), Task)
+        (await change.edit(tasks, one)).titel = "b"  # mistake
+        await change.insert(tasks, 5)  # mistake
+    with bridge.entered(records.transaction()) as change:
+        assert_type(bridge.call(change.edit, tasks, one), Task)
     await tasks.insert(5)  # mistake
     await tasks.replace(one, Task("b"), was="a")  # mistake
     await tasks.find(f"title = '{typed_in}'")  # only pyright

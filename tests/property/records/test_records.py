@@ -4,7 +4,7 @@ import secrets
 
 import pytest
 
-from replication.keys.following import key_changes
+from replication.keys.following import key_changes, mirror
 from replication.keys.watching import Watches
 from replication.operation import unsynced
 from replication.operation.confirmations import Confirmations
@@ -47,6 +47,7 @@ async def no_keys(*_):
 
 
 BUGS = {
+    "a bookmark hides later changes": (mirror, "changed_since", no_keys),
     "an edit brings a deleted record back": (form, "_write_part", write_with_the_mark),
     "an old class drops unknown fields": (Origin, "kept", lambda _self, _value, plain: plain),
     "a start trusts every row of the index": (key_changes, "_stamp_of", lambda _: b"same"),

@@ -1,4 +1,4 @@
-"""Write a sample of each format with the code of a release: `python -m tests.data.stored.write_release 0.3.0`.
+"""Write a sample of each format with the code of a release: `python -m tests.data.stored.write_release 0.4.0`.
 
 Run it once, into a folder named after the release's commit. The release's own writers make most samples; one that has
 the same bytes as an earlier sample is left out. `cluster/` and `hub.tar.gz` come from replicas of the release.
@@ -24,9 +24,12 @@ CENTURY_SECONDS = 100 * 365 * 24 * 3600
 
 WRITERS = {
     "write_backup": ["backup-1.tar.gz"],
+    "write_bookmarks": ["bookmarks-1.db.gz"],
     "write_documents 1": ["documents-1.db.gz", "node-documents-1.db.gz"],
+    "write_hub_backup": ["hub-backup-1.tar.gz"],
     "write_outbox outbox-1.sql": ["outbox-1.sql"],
     "write_personal tests/data/stored/personal-2.tar.gz": ["personal-2.tar.gz"],
+    "write_records": ["records-1.tar.gz"],
     "write_short_contexts": ["short-contexts-2.tar.gz"],
     "write_typed_values": ["typed-values-1.json"],
     "write_views views-2": ["views-2.tar.gz"],
@@ -50,6 +53,8 @@ def run_writers(release: Path, target: Path) -> None:
 
     python("-m", "tests.data.stored.write_samples", str(target.resolve()))
     for command, names in WRITERS.items():
+        for name in names:
+            (release / "tests/data/stored" / name).unlink()  # some writers replace no file
         python("-m", *f"tests.data.stored.{command}".split())
         for name in names:
             if (written := (release / "tests/data/stored" / name).read_bytes()) != (STORED / name).read_bytes():

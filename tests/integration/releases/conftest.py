@@ -1,16 +1,31 @@
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
 
-from tests.integration.releases.driver import THIS_RELEASE, Site, checked_out, site_in
+from tests.integration.releases.driver import COMMITS, LAST_RELEASE, THIS_RELEASE, Site, checked_out, site_in
 from tests.integration.releases.ledger import Ledger
 
 
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run a test that takes `old` with each earlier release, or with those that its marker `releases` names."""
+    if "old" in metafunc.fixturenames:
+        mark = metafunc.definition.get_closest_marker("releases") or pytest.mark.releases(*COMMITS).mark
+        in_ci = mark.kwargs.get("in_ci", [LAST_RELEASE])
+        releases = [pytest.param(name, marks=() if name in in_ci else pytest.mark.release_check) for name in mark.args]
+        metafunc.parametrize("old", releases, indirect=True)
+
+
 @pytest.fixture(scope="session")
-def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The code of 0.3.0."""
-    return checked_out("0.3.0", tmp_path_factory.mktemp("release"))
+def code_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
+    return cache(lambda release: checked_out(release, tmp_path_factory.mktemp("release") / release))
+
+
+@pytest.fixture
+def old(request: pytest.FixtureRequest, code_of: Callable[[str], Path]) -> Path:
+    """The code of an earlier release, in a folder with its name."""
+    return code_of(request.param)
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
 NOTE = "milk, tea and bread. " * 10_000
 

@@ -8,6 +8,8 @@ import pytest
 
 from tests.postgres import new_schema, url_of_schema
 
+pytestmark = pytest.mark.releases("0.3.0")
+
 COMMON = """
 import asyncio, sys
 from dataclasses import dataclass

@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration.releases.driver import CommandError
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
 UNCHECKED = "too few members have been there since its start"
 

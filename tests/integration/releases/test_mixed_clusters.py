@@ -1,4 +1,4 @@
-"""Nodes of 0.3.0 and of this release form one cluster. They end equal, with exactly what they have acknowledged."""
+"""Nodes of two releases form one cluster. They end equal, with exactly what they have acknowledged."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Nodes of 0.3.0 and of this release compute equal aggregates from events that follow the whole journal."""
+"""Nodes of two releases compute equal aggregates from events that follow the whole journal."""
 
 import pytest
 

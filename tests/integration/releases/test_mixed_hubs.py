@@ -1,10 +1,10 @@
-"""A hub serves devices of 0.3.0 and of this release, whichever of the two it runs itself."""
+"""A hub serves devices of an earlier release and of this one, whichever of the two it runs itself."""
 
 import shutil
 
 import pytest
 
-from tests.integration.releases.driver import Replica, eventually
+from tests.integration.releases.driver import COMMITS, Replica, eventually
 
 pytestmark = pytest.mark.soak
 
@@ -92,6 +92,7 @@ def test_old_devices_return_to_the_restored_backup_of_an_old_hub(old, new, site,
     ledger.add(till, "cart", "bread", replicas=2)
 
 
+@pytest.mark.releases(*COMMITS, in_ci=COMMITS)
 def test_a_hub_is_upgraded_before_a_device_that_was_offline(old, new, site, ledger):
     site.expected_warnings.append("the hub stops")  # 0.3.0 logs it if a device is just connecting
     hub = site.hub().start(old)

@@ -1,4 +1,4 @@
-"""Views of concurrent events are equal in 0.3.0, which rebuilds them, and in this release, which replays streams."""
+"""Views of concurrent events are equal in 0.3.0, which rebuilds them, and in later releases, which replay streams."""
 
 import json
 import os
@@ -60,7 +60,8 @@ def test_nodes_of_both_releases_have_equal_views(old, new, site, tmp_path):
     work(new, tmp_path / "berlin.db", tmp_path / "berlin.view", "dies")
 
     assert work(new, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 5, "error": ""}
-    assert work(old, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 7, "error": ""}
+    count = 7 if old.name == "0.3.0" else 5
+    assert work(old, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": count, "error": ""}
     assert work(old, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 0, "error": ""}
     assert work(new, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 0, "error": ""}
 
@@ -72,6 +73,7 @@ def test_a_failed_rebuild_is_stored_and_either_release_repairs_it(releases, new,
     assert work(new, *sample, "waits") == {"rows": SEATS, "handled": 0, "error": ""}
 
 
+@pytest.mark.releases("0.3.0")
 def test_a_view_that_the_old_release_leaves_out_of_order_does_not_pass_for_good(old, new, sample):
     journal, view = sample[0], sample[1].with_name("other.db")
     assert work(old, journal, view, "breaks")["rows"] != SEATS
@@ -93,6 +95,7 @@ def test_a_view_of_either_release_warns_of_a_lost_rebuild(releases, old, new, sa
     work(new, journal, view, logs=OLD_BUILD)
 
 
+@pytest.mark.releases("0.3.0")
 def test_a_downgrade_of_a_node_is_noticed(old, new, site, tmp_path):
     berlin = site.node("berlin").start(new)
     lisbon = site.node("lisbon", peers=[berlin]).start(new)

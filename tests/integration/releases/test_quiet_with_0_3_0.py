@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.releases.driver import eventually
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
 SUSPECTING = {"suspect_after_seconds": 0.5, "dead_after_seconds": 1.0}
 

@@ -123,6 +123,7 @@ def carrying(link: NarrowLink) -> list[int]:
     return [size for size in link.connections if size > HANDSHAKE_BYTES_MAX]
 
 
+@pytest.mark.release_check  # it waits for real timeouts; tests/integration/lines has shorter ones
 @pytest.mark.soak(seconds=120)
 def test_backlogs_arrive_despite_a_cut_and_an_idle_device_stays_connected(old, new, tmp_path, monkeypatch):
     authority = trustme.CA()

@@ -9,7 +9,7 @@ import pytest
 
 from tests.postgres import new_schema, url_of_schema
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
 WRITE_AND_SEARCH = """
 import asyncio, sys

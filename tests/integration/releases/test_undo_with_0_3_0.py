@@ -12,7 +12,7 @@ from tests.property.test_undo_of_several import story_with_any_delivery
 from tests.property.test_undo_order import concurrent_story
 from tests.property.test_undo_places import KINDS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
 APPLY = """
 import pickle, sys, crdts

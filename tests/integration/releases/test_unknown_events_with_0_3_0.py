@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.releases.driver import PATIENCE_SECONDS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
 
 def first_shown(release: Path, folder: Path, words: str) -> str:

@@ -11,6 +11,8 @@ import pytest
 
 from tests.integration.releases.driver import eventually
 
+pytestmark = pytest.mark.releases("0.3.0")
+
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "noted-numbers-1.json"
 
 READ = """

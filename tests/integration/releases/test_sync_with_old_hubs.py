@@ -1,4 +1,4 @@
-"""A hub of 0.3.0 confirms a device's changes, and takes that back after it has lost them."""
+"""A hub of an earlier release confirms a device's changes, and takes that back after it has lost them."""
 
 import shutil
 
@@ -13,6 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_device_syncs_with_an_old_hub_and_refills_it_after_a_restore(old, site, tmp_path):
+    site.expected_warnings.append("restore")
     hub = site.hub().start(old)
     hub.do("add_space")
     names = {"replica_id": "van", "cluster": CLUSTER, "secret": hub.do("add_device", "van", reader=False)}

@@ -1,4 +1,4 @@
-"""A hub of 0.3.0 passes records on, although it knows nothing of them."""
+"""A hub of an earlier release passes records on, although it knows nothing of them."""
 
 import asyncio
 from contextlib import asynccontextmanager

@@ -1,7 +1,8 @@
-"""This release continues the nodes and the hub that 0.3.0 has stored. `write_release.py` wrote the samples."""
+"""This release continues the nodes and the hub that earlier ones have stored. `write_release.py` wrote the samples."""
 
 import json
 import tarfile
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -10,15 +11,17 @@ from replication import wire
 from replication.engine.greeting import OUR_GREETING, common_version, greeting_in
 from tests.data.stored.write_release import CENTURY_SECONDS
 from tests.integration.journals.test_stored_samples import STORED, nats_urls, postgres_urls, sqlite_urls
-from tests.integration.releases.driver import eventually
+from tests.integration.releases.driver import COMMITS, eventually
 from tests.integration.releases.ledger import Ledger
 
-SAMPLES = STORED / "6b1ff1f"
+SAMPLES = {release: STORED / commit[:7] for release, commit in COMMITS.items()}
 
 URLS = {"sqlite": sqlite_urls, "postgres": postgres_urls, "nats": nats_urls}
 
-MESSAGES = {name: bytes.fromhex(data) for name, data in json.loads((SAMPLES / "messages.json").read_text()).items()}
-GREETINGS = {name: MESSAGES.pop(name) for name in ("greeting", "smallest greeting")}
+
+def messages_of(release: str) -> dict[str, bytes]:
+    stored = json.loads((SAMPLES[release] / "messages.json").read_text())
+    return {name: bytes.fromhex(data) for name, data in stored.items()}
 
 
 def unpacked(sample: Path, folder: Path) -> tuple[Ledger, dict[str, str]]:
@@ -32,11 +35,11 @@ def unpacked(sample: Path, folder: Path) -> tuple[Ledger, dict[str, str]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("store", URLS)
-def test_a_node_has_everything_and_goes_on(store, site, new, tmp_path):
-    ledger, notes = unpacked(SAMPLES / "cluster" / f"beside-{store}.tar.gz", tmp_path)
+@pytest.mark.parametrize(("release", "store"), [*product(SAMPLES, URLS)])
+def test_a_node_has_everything_and_goes_on(release, store, site, new, tmp_path):
+    ledger, notes = unpacked(SAMPLES[release] / "cluster" / f"beside-{store}.tar.gz", tmp_path)
     (tmp_path / "store").mkdir()
-    with URLS[store](SAMPLES / "cluster", tmp_path / "store") as (_, url):
+    with URLS[store](SAMPLES[release] / "cluster", tmp_path / "store") as (_, url):
         berlin = site.node("berlin", url=url, mark_file=str(tmp_path / "berlin.mark")).start(new)
         ledger.check(berlin)
         removed = {name: state == "removed" for name, state in berlin.do("members").items()}
@@ -58,9 +61,10 @@ def test_a_node_has_everything_and_goes_on(store, site, new, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_hub_has_everything_and_admits_its_devices(site, new, tmp_path):
-    site.expected_warnings.append("after a restore or copy of the space acme")  # the sample is a copy
-    ledger, secrets = unpacked(SAMPLES / "hub.tar.gz", tmp_path / "hub")
+@pytest.mark.parametrize("release", SAMPLES)
+def test_a_hub_has_everything_and_admits_its_devices(release, site, new, tmp_path):
+    site.expected_warnings += ["restore or copy of the space acme", "looks restored or copied"]  # the sample is a copy
+    ledger, secrets = unpacked(SAMPLES[release] / "hub.tar.gz", tmp_path / "hub")
     hub = site.hub().start(new)
     ledger.check(hub)
     assert hub.do("devices") == {"screen": "admitted", "spare": "admitted", "till": "admitted", "van": "revoked"}
@@ -79,12 +83,14 @@ def test_a_hub_has_everything_and_admits_its_devices(site, new, tmp_path):
     eventually(screen_has_all)
 
 
-@pytest.mark.parametrize("name", MESSAGES)
-def test_a_message_is_read_and_written_with_the_same_bytes(name):
-    assert wire.encode(wire.decode(MESSAGES[name])) == MESSAGES[name]
+@pytest.mark.parametrize("release", SAMPLES)
+def test_messages_are_read_and_written_with_the_same_bytes(release):
+    messages = {name: data for name, data in messages_of(release).items() if not name.endswith("greeting")}
+    assert {name: wire.encode(wire.decode(data)) for name, data in messages.items()} == messages != {}
 
 
 @pytest.mark.parametrize(("name", "time", "run"), [("greeting", 1_700_000_000.5, 7), ("smallest greeting", None, 0)])
-def test_a_greeting_is_understood(name, time, run):
-    greeting = greeting_in(GREETINGS[name])
+@pytest.mark.parametrize("release", SAMPLES)
+def test_a_greeting_is_understood(release, name, time, run):
+    greeting = greeting_in(messages_of(release)[name])
     assert (common_version(OUR_GREETING, greeting), greeting.time, greeting.run) == (3, time, run)

@@ -28,7 +28,8 @@ class PostgresServer:
     """Creates the files of a server that listens only on a socket in its folder, and asks for no password.
 
     PostgreSQL refuses to run as root. So for root, the server runs as the user "nobody", which may then pass through
-    the parent of `folder`.
+    the parent of `folder`. With the folder of a stopped server as `template`, it copies those files, which is faster.
+    Both servers then have one system identifier.
 
     Attributes:
         url: where the server is, the same after each start.
@@ -38,7 +39,7 @@ class PostgresServer:
         RuntimeError: PostgreSQL is not installed, or failed.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, template: Path | None = None) -> None:
         programs = postgres_programs()
         if programs is None:
             raise RuntimeError(f"no PostgreSQL server was found: {HOW_TO_INSTALL}")
@@ -51,7 +52,10 @@ class PostgresServer:
             self._user = {"user": "nobody", "group": NO_GROUP, "extra_groups": []}
             shutil.chown(folder, "nobody")
             folder.parent.chmod(folder.parent.stat().st_mode | 0o001)
-        self._run("initdb", "--auth=trust", "--encoding=UTF8", "--locale=C", "--username=postgres", "--no-sync")
+        if template is None:
+            self._run("initdb", "--auth=trust", "--encoding=UTF8", "--locale=C", "--username=postgres", "--no-sync")
+        else:
+            subprocess.run(["cp", "-a", f"{template}/.", folder], check=True)  # keeps the owner
         with (folder / "postgresql.conf").open("a") as settings:
             settings.write(f"listen_addresses = ''\nunix_socket_directories = '{folder}'\n")
 

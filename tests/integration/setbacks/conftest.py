@@ -3,12 +3,14 @@
 import shutil
 import subprocess
 from dataclasses import dataclass
+from pathlib import Path
 
 import anyio
 import pytest
 
 from calliope import Journal
 from tests import nats, postgres
+from tests.folders import folder_in_memory
 
 
 @dataclass
@@ -66,9 +68,17 @@ def anyio_backend():
     return "asyncio"
 
 
+@pytest.fixture(scope="session")
+def template():
+    """The files of a PostgreSQL server that has never run."""
+    with folder_in_memory() as folder:
+        yield postgres.OwnServer(Path(folder, "data")).folder
+
+
 @pytest.fixture(params=[postgres, nats], ids=["postgres", "nats"])
 def servers(request):
-    with request.param.own_server() as main, request.param.own_server() as spare:
+    options = {"template": request.getfixturevalue("template")} if request.param is postgres else {}
+    with request.param.own_server(**options) as main, request.param.own_server(**options) as spare:
         yield Servers(main, spare)
 
 

@@ -7,6 +7,8 @@ WORKERS ?= 4
 ARGS ?=
 # `make soak FULL=1` runs all seeds and examples instead of a tenth, and new seeds too.
 export FULL
+# CI sets `selected` or `one`, which leave out variants of tests; see tests/selection.py.
+VARIANTS ?= all
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -19,7 +21,9 @@ LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
 OLDER := constraints-older.txt
 # pip installs the exact versions of $(LOCK), build dependencies included (old and new pips read different variables).
-PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check
+PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python $(INSTALL)
+# Most installed modules are never imported, so compiling them all would only cost time.
+INSTALL := -m pip install --quiet --no-compile --disable-pip-version-check
 
 # Left out: what needs psycopg 3 itself, for a journal, for keys or for the tests' PgBouncer.
 OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/unit/domain/outbox \
@@ -27,12 +31,13 @@ OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/unit/do
 	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py) \
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
-PYTEST = $(BIN)/python -m pytest -n $(WORKERS)
+RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS)
+PYTEST = $(BIN)/python $(RUN_TESTS)
 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test test-all check docs soak soak-tools long newer newer-tools lowest older bench lock clean
+.PHONY: demo test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools lowest older bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -47,13 +52,13 @@ $(VENV)/.has-%: pyproject.toml $(LOCK) | $(VENV)/pyvenv.cfg
 
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	$(PYTHON) -m venv $(VENV)-lowest
-	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(LOWEST) --editable '.[unit-tests]'
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python $(INSTALL) --constraint $(LOWEST) --editable '.[unit-tests]'
 	@touch $@
 
 # Adding Calliope must change nothing that a project has installed.
 $(VENV)-older/.ready: pyproject.toml $(OLDER) tests/older_project.txt tests/older_project.py
 	$(PYTHON) -m venv --clear $(VENV)-older
-	$(VENV)-older/bin/python -m pip install --quiet --disable-pip-version-check --constraint $(OLDER) --requirement tests/older_project.txt
+	$(VENV)-older/bin/python $(INSTALL) --constraint $(OLDER) --requirement tests/older_project.txt
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.older_project
 	@touch $@
 
@@ -63,10 +68,16 @@ demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has
 	$(BIN)/python -m examples.demo $(ARGS)
 
 test: $(VENV)/.has-unit-tests  ## the quick tests, which need no server: run them after each edit
-	$(PYTEST) --dist worksteal -m "not soak and not slow" tests/unit tests/architecture tests/contract $(ARGS)
+	$(PYTEST) --dist worksteal -m quick tests/unit tests/architecture tests/contract $(ARGS)
 
-test-all: $(VENV)/.has-dev  ## all tests but the long ones; they need PostgreSQL, PgBouncer, nginx, Tinyproxy and Chromium (.ci/run)
+slow: $(VENV)/.has-dev  ## the tests between quick and long; they need PostgreSQL, PgBouncer, nginx, Tinyproxy and Chromium (.ci/run)
+	$(PYTEST) --dist worksteal -m "not quick and not soak" $(ARGS)
+
+test-all: $(VENV)/.has-dev  ## the quick and the slow tests
 	$(PYTEST) --dist worksteal -m "not soak" $(ARGS)
+
+release-check:  ## the stages of CI, with every variant of every test
+	bash .ci/run all
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.
 soak:  ## the long tests, and the lowest versions
@@ -91,10 +102,10 @@ long: $(VENV)/.has-dev  ## many examples, long simulations, kill and damage swee
 	$(PYTEST) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
 lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
-	$(VENV)-lowest/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" tests/unit tests/contract
+	$(VENV)-lowest/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" tests/unit tests/contract $(ARGS)
 
 older: $(VENV)-older/.ready  ## the tests of views and outboxes in a project with SQLAlchemy 2.0, psycopg2 and no psycopg 3
-	$(VENV)-older/bin/python -m pytest -n $(WORKERS) --dist worksteal -m "not soak" $(OLDER_TESTS) $(ARGS)
+	$(VENV)-older/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" $(OLDER_TESTS) $(ARGS)
 
 check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packages
 	$(BIN)/ruff check .
@@ -105,11 +116,15 @@ check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packag
 docs: $(VENV)/.has-docs  ## the documentation site, in site/; a warning fails the build
 	$(BIN)/zensical build --strict --clean
 
+check-all:  ## `check` and `docs`, one after the other: both install into $(VENV)
+	$(MAKE) check
+	$(MAKE) docs
+
 bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against peers and physical limits, all in one run
 	$(BIN)/python -m benchmarks $(ARGS)
 
 lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
+	$(BIN)/python $(INSTALL) uv
 	$(COMPILE) --extra dev --extra bench --extra docs --output-file $(LOCK)
 	$(COMPILE) --extra unit-tests --resolution lowest-direct --output-file $(LOWEST)
 	$(COMPILE) --extra sql --extra cli --extra testing tests/older_project.txt --output-file $(OLDER)

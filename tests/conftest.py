@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import find, settings, strategies
 
+from tests import selection
 from tests.folders import folder_in_memory
 from tests.hanging import Watchdog
 from tests.marks import noting_marks
@@ -17,11 +18,16 @@ from tests.ports import reserved_port
 from tests.postgres import server
 
 TESTS = Path(__file__).parent
+QUICK = [TESTS / name for name in ("architecture", "contract", "unit")]
 IN_MEMORY = [TESTS / name for name in ("contract", "unit/calliope", "unit/domain", "unit/retention")]
 QUICK_ON_TRIO = [TESTS / name for name in ("unit/flow", "unit/calliope/stores", "contract/test_memory_store.py")]
 """These test the code that differs between event loops, so `make test` runs them on both."""
 
 SERVERS = ("postgres", "nats", "pgbouncer", "pooler")
+
+
+def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(selection)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -65,12 +71,14 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark as slow each case that needs a server, and most cases on trio."""
+    """Mark as slow each case that needs a server, and most cases on trio. Mark those of `make test` as quick."""
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
     is_on_trio = parameters.get("anyio_backend") == "trio" and not any(map(item.path.is_relative_to, QUICK_ON_TRIO))
     has_server = any(name.startswith(SERVERS) for name in getattr(item, "fixturenames", ()))
     if is_on_trio or has_server or any(type(value) is str and value in SERVERS for value in parameters.values()):
         item.add_marker(pytest.mark.slow)
+    if not any(map(item.get_closest_marker, ("slow", "soak"))) and any(map(item.path.is_relative_to, QUICK)):
+        item.add_marker(pytest.mark.quick)
 
 
 @pytest.hookimpl(trylast=True)  # after the selection by markers

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Self
 
 from crdts.causality.operation import Operation
 from crdts.causality.version_vector import COUNTER_MAX
-from crdts.causality.wire import check_replica_id, decode_integer, encode_integer, expect
+from crdts.causality.wire import INT64_MAX, INT64_MIN, check_replica_id, decode_integer, encode_integer, expect
 from crdts.counters.plain import GCounter, PNCounter, check_amount
 from crdts.crdt import Crdt
 from crdts.dots import INDEX_BITS, INDEX_MASK, Decoder, DotValues, Encoder, Join, Seen, Stable
@@ -145,7 +145,8 @@ class _AmountsByDot(Crdt):
         return tuple([plain if len(plain) == 3 else (renumber(plain[0]), plain[1]) for plain in argument])
 
     def _dump(self, encoder: Encoder) -> Any:
-        return {dot: _plain(amount) for dot, amount in self._amounts.dump(encoder).items()}
+        amounts = self._amounts.dump(encoder).items()  # there can be thousands, so the usual ones take no call
+        return {dot: n if type(n) is int and INT64_MIN <= n <= INT64_MAX else _plain(n) for dot, n in amounts}
 
     def _load(self, plain: Any, decoder: Decoder) -> None:
         self._amounts.load(plain, decoder, _check_amount)

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from calliope.errors import shortened
 from calliope.flow.operators.pace import give_way
 from crdts import ORMap
 from replication.keys.writes.joint_updates import DELETION, KeyUpdate
@@ -30,7 +31,7 @@ async def insert_list(keys: RecordKeys[Any], records: Sequence[Any]) -> list[str
         for chunk in chunks:
             ids += await _insert(keys, zlib.decompress(chunk), skip_existing=False)
     except Exception as error:
-        error.add_note(f"{len(ids)} of the {len(records)} records were stored")
+        _report(error, f"{len(ids)} of the {len(records)} records were stored")
         raise
     return ids
 
@@ -43,7 +44,7 @@ async def insert_rows(keys: RecordKeys[Any], rows: Iterable[Any] | AsyncIterable
             async for chunk in chunks:
                 count += len(await _insert(keys, chunk, skip_existing=skip_existing))
     except Exception as error:
-        error.add_note(f"{count} earlier records were stored; with their ids, skip_existing=True continues the import")
+        _report(error, f"{count} records were stored. If they have ids, repeat the import with skip_existing=True")
         raise
     return count
 
@@ -54,6 +55,14 @@ async def delete_all(keys: RecordKeys[Any], ids: Iterable[str]) -> None:
     for start in range(0, len(names), CHUNK_RECORDS_MAX):
         await keys.joint.update_in_bulk(ORMap, dict.fromkeys(names[start : start + CHUNK_RECORDS_MAX], DELETION))
         await give_way()
+
+
+def _report(error: Exception, progress: str) -> None:
+    """Let an error say what was stored before it. "Nothing" is true only of its own chunk."""
+    if (nothing := "nothing was written") in str(error):
+        error.args = (str(error).replace(nothing, progress),)
+    else:
+        error.add_note(progress)
 
 
 async def _checked_chunks(
@@ -78,7 +87,8 @@ def _checked_line(keys: RecordKeys[Any], row: Any, number: int) -> bytes:
     try:
         return msgspec.json.encode(keys.checked_new(record, record_id)) + b"\n"
     except (TypeError, ValueError) as error:
-        error.add_note(f"this is record number {number}")
+        own_id = getattr(record, "id", None) if record_id is None else record_id
+        error.args = (f"record number {number}{f' with the id {shortened(own_id)}' if own_id else ''}: {error}",)
         raise
 
 

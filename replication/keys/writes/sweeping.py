@@ -76,11 +76,13 @@ class Sweeping:
         """Note a key if it is untidy, and return about how many bytes were read."""
         while not self._tidying.has_room:
             await self._clock.sleep(DELAY_SECONDS)
-        stored = await self._keys.store.load_state(key)
-        if stored is not None and self._tidying.is_too_small(stored):  # if it has grown since, a checkpoint notes it
-            return EMPTY_BYTES + len(stored.body)
         try:
-            state = await self._keys.look(key)
+            with self._keys.loads.begun() as replaced:
+                stored = await self._keys.store.load_state(key)
+                if stored is not None and self._tidying.is_too_small(stored):  # if it grows, a checkpoint notes it
+                    return EMPTY_BYTES + len(stored.body)
+                built = None if stored is None else await self._keys.look_at(stored, replaced)
+            state = built or await self._keys.look(key)
         except MalformedStateError as error:
             _log.debug("key %r was not tidied: %s", key, error)
             return 0

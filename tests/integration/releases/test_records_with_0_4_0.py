@@ -11,7 +11,7 @@ import pytest
 
 from replication import Node
 from replication.records import Records
-from tests.integration.releases.driver import CLUSTER, PATIENCE_SECONDS, checked_out
+from tests.integration.releases.driver import CLUSTER, PATIENCE_SECONDS
 from tests.unit.replication.records.devices import Inspection
 
 pytestmark = pytest.mark.soak
@@ -38,8 +38,8 @@ asyncio.run(main(*sys.argv[1:]))
 """
 
 
-def test_old_members_keep_transactions_and_records_that_are_inserted_again(site, tmp_path):
-    old = checked_out("0.4.0", tmp_path / "release")
+@pytest.mark.releases("0.4.0")
+def test_old_members_keep_transactions_and_records_that_are_inserted_again(old, site, tmp_path):
     hub = site.hub().start(old)
     hub.do("add_space")
     secrets = {name: hub.do("add_device", name) for name in ("till", "van", "office")}

@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdts import ORMap, PNCounter, Text
-from crdts.glance import glance
 from replication.records import form
 from replication.records.fields import fields_of
+from replication.records.glance import glance
 
 
 @dataclass

@@ -154,9 +154,9 @@ async def test_an_import_stores_as_it_reads_and_can_be_continued(device, monkeyp
 
     monkeypatch.setattr(bulk, "CHUNK_RECORDS_MAX", 2)
     things, again = device.things, [(each, Inspection("Dam")) for each in "0123445"]
-    with pytest.raises(ValueError, match="number 6\n4 earlier records were stored"):
+    with pytest.raises(ValueError, match=r"number 6 with the id '5': .*; 4 records were stored"):
         await things.insert_many(rows())
-    with pytest.raises(RecordExistsError):
+    with pytest.raises(RecordExistsError, match="'3' already; 0 records were stored"):
         await things.insert_many(again[3:])
     with pytest.raises(RecordExistsError):
         await things.insert_many(again[4:])

@@ -120,6 +120,8 @@ async def test_a_repetition_returns_the_same_ids_after_a_restart(tmp_path):
         assert await sell(device, request_id="sale") == sale
         async with device.records.transaction(request_id="sale") as change:
             assert change.is_repeated
+            await change.insert(await device.records.collection("others", Inspection), Inspection("Other"))
+            assert await change.insert(device.things, Inspection("Sale")) == sale
             await change.insert(device.things, Inspection("Mill"), id="stock")
         with pytest.raises(RequestIdError):
             await sell(device, request_id=RequestId("sale", content=b"another"))

@@ -3,6 +3,8 @@
 Each task is one durable commit. A new device reads the documents without a network.
 """
 
+# mypy: disable-error-code="no-untyped-call"
+
 import json
 import sqlite3
 from collections.abc import Iterable, Iterator

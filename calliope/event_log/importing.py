@@ -16,7 +16,6 @@ stream may change places, but no row is lost or duplicated. The import ends with
 that belongs before them fails.
 """
 
-import logging
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -46,14 +45,6 @@ BATCH_BYTES_MAX = 16 * 1024 * 1024
 
 PAGE_RECORDS = 1_024
 """The number of stored records to read at once."""
-
-_OWN_TIMES = (
-    "this import keeps the times of its events, so they can look like those of an earlier import. If the journal went"
-    " back to a backup from before such an import, views and feeds may not notice that: rebuild or reload them."
-    " Otherwise pass not_restored=True (on the command line: --not-restored)"
-)
-
-_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -91,8 +82,7 @@ async def import_rows(
         rows: the rows; a worker thread reads them, one batch at a time.
         clock: returns the timestamp for new events, in microseconds since 1970 UTC.
         on_progress: called after each batch.
-        not_restored: states that no view or feed has read events that this journal lost in a restore. Without it, the
-            first new row that keeps its time causes a warning: it may pass for one of those events.
+        not_restored: has no effect.
 
     Raises:
         EventLogError: a row cannot be imported, or names a reserved stream outside a restore (see `reserved.py`); all
@@ -102,7 +92,7 @@ async def import_rows(
 
     After a cancellation, a part of the log is stored, in order within each stream; import again to continue.
     """
-    importer = _Importer(journal._store, clock, warns=not not_restored)  # noqa: SLF001 - events have own metadata
+    importer = _Importer(journal._store, clock)  # noqa: SLF001 - events have own metadata
     batches = _batches(rows)
     summary = ImportSummary()
     try:
@@ -149,8 +139,7 @@ class _Run:
 
 
 class _Importer:
-    def __init__(self, store: EventStore, clock: MicrosecondClock, *, warns: bool) -> None:
-        self._warns = warns
+    def __init__(self, store: EventStore, clock: MicrosecondClock) -> None:
         self._store = store
         self._clock = clock
         self._ledger = Ledger()
@@ -170,9 +159,6 @@ class _Importer:
                 found = found if refusal is None else found[:place]
                 break
         new = [row for row in found if row is not None]
-        if self._warns and any(isinstance(row, RecordedRow) for row in new):
-            self._warns = False
-            _logger.warning(_OWN_TIMES)
         appends = [partial(self._append, run) for run in self._runs(new)]
         await submitted_in_order(appends, one_by_one=not self._store.places_in_order)
         self._added += len(new)

@@ -2,7 +2,10 @@
 
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from enum import EnumType
+from functools import cache
+from importlib import import_module
 from typing import Any, Self
 
 from calliope.events.bookmark import Bookmark
@@ -17,7 +20,7 @@ Asked = tuple[tuple[frozenset[str], frozenset[str]], ...]
 _OF_TYPE = ("__new__", "__prepare__", "__call__", "__setattr__", "__delattr__", "__dir__", "__repr__")
 _Encodable: Any = type("_Encodable", (EnumType,), {name: vars(type)[name] for name in _OF_TYPE})
 
-# These look up the exact class of a value. They are no dependencies, so only those that the program uses are told.
+# These look up the exact class of a value.
 _YAML_WRITERS = {
     "yaml": ("SafeDumper", "Dumper", "CSafeDumper", "CDumper"),
     "ruamel.yaml": ("SafeRepresenter", "Representer", "RoundTripRepresenter"),
@@ -50,7 +53,8 @@ class Position(StoredAsInt, metaclass=_Encodable):  # type: ignore[metaclass]  #
         self = super().__new__(cls, number)
         self.bookmark = Bookmark(*bookmark or [number])
         self.asked, self.read_by, self.setbacks = asked, read_by, setbacks
-        _register_with_yaml()
+        if cls is Position:
+            _register_with_yaml()
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -73,7 +77,15 @@ class LocalPosition(Position):
 
 def _register_with_yaml() -> None:
     """Let YAML write a position as its number. `add_representer` would detach a dumper from its parent's table."""
+    _import_pyyaml()
     for module, names in _YAML_WRITERS.items():
         for name in names if module in sys.modules else ():
             if writer := getattr(sys.modules[module], name, None):
                 writer.yaml_representers[Position] = writer.yaml_representers[int]
+
+
+@cache
+def _import_pyyaml() -> None:
+    """The program may import it only after its last read. It is no dependency."""
+    with suppress(ImportError):
+        import_module("yaml")

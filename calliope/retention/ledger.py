@@ -9,7 +9,7 @@ Invariant: the ledger includes an event before the store removes it. So it may r
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from zlib import crc32
 
@@ -52,8 +52,7 @@ class Gap:
         kind: the kind of their streams.
         tag_kinds: the kinds of tags that each of them had; see `kind_of_tag`. Earlier releases note none.
         any_tag_kinds: a bit for each kind of tag that any of them had.
-        tag_recipe: a digest of the code that declared their tags at the removal. Empty if any of them lacked a
-            declared tag, could not be compared, or was compared by other code.
+        tag_recipe: a digest that only release 0.4.0 writes and reads.
         bases: the stored names of their base classes.
     """
 
@@ -170,10 +169,8 @@ class Ledger:
             joined[_key(gap)] = joined.get(_key(gap), gap).joined(gap)
         return replace(self, gaps=tuple(joined.values()))
 
-    def with_removed(
-        self, records: Sequence[StoredRecord], archive_id: str, *, is_traceless: bool, recipes: Mapping[str, str] = {}
-    ) -> "Ledger":
-        """Return the ledger that includes these records, whose streams have one kind. `recipes` are by type name."""
+    def with_removed(self, records: Sequence[StoredRecord], archive_id: str, *, is_traceless: bool) -> "Ledger":
+        """Return the ledger that includes these records, whose streams have one kind."""
         tags, by_type = dict(self.tags), dict[str, list[StoredRecord]]()
         for record in records:
             by_type.setdefault(record.type.name, []).append(record)
@@ -186,7 +183,7 @@ class Ledger:
             ids = {record.stream_id[:_ID_CHARACTERS] for record in typed}
             latest = max(record.timestamp for record in typed)
             gap = Gap(name, archive_id, is_traceless, *place, latest, min(ids), max(ids), last.kind)
-            gaps.append(_with_tags_and_bases(gap, typed, recipes.get(name, "")))
+            gaps.append(_with_tags_and_bases(gap, typed))
         return replace(self, tags=tags).with_gaps(gaps)
 
     def last_position_in(self, archive_id: str) -> int:
@@ -219,14 +216,13 @@ def _kind_bits(tags: Iterable[str]) -> int:
     return sum({1 << kind_of_tag(tag) % _KIND_BITS for tag in tags})
 
 
-def _with_tags_and_bases(gap: Gap, records: Sequence[StoredRecord], recipe: str) -> Gap:
+def _with_tags_and_bases(gap: Gap, records: Sequence[StoredRecord]) -> Gap:
     tag_sets = {record.attributes.tags for record in records}
     common = set.intersection(*[{0, *map(kind_of_tag, tags)} if tags else set() for tags in tag_sets])
     return replace(
         gap,
         tag_kinds=tuple(sorted(common)),
         any_tag_kinds=_kind_bits(set[str]().union(*tag_sets)),
-        tag_recipe=recipe,
         bases=tuple(sorted({base for record in records for base in record.bases})),
     )
 

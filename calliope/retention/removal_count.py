@@ -3,7 +3,6 @@
 An expected version does not reveal that a stream was deleted and has reached the same version again.
 """
 
-import logging
 import math
 from typing import NamedTuple
 
@@ -11,21 +10,13 @@ import anyio
 
 from calliope.events.bookmark import Bookmark, stamp_of
 from calliope.flow.clock import LOOP_CLOCK
-from calliope.retention.ledger import LEDGER_ID, ledger_of
+from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.stream_ends import last_record, version_of
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection
 
 LOOK_SECONDS = 1.0
 """How long a removal by another process can stay uncounted."""
-
-_UNFINISHED = (
-    "journal %s has not finished the deletion of %d streams. If it was restored from a backup that was made during that"
-    " deletion, a condition with a later bookmark overlooks their events. Unless the deletion is still running, repeat"
-    " it: any call that archives or deletes completes it"
-)
-
-_logger = logging.getLogger(__name__)
 
 
 class _Last(NamedTuple):
@@ -50,7 +41,6 @@ class RemovalCount:
         self._valid_until = -math.inf
         self._expirations = 0
         self._last = _Last(0)
-        self._setbacks_looked_at: int | None = None
         self._reading = anyio.Lock(fast_acquire=True)
 
     async def current(self) -> int:
@@ -76,13 +66,6 @@ class RemovalCount:
                 last = await self._refreshed(last)
             self._last = last._replace(through=through)
         return last.bookmark
-
-    async def warn_of_unfinished_deletion(self) -> None:
-        """Look once after each possible restore. No event lies between the steps of a deletion to tell them apart."""
-        if self._setbacks_looked_at != (setbacks := len(self._store.tail.setbacks)):
-            ledger, self._setbacks_looked_at = await ledger_of(self._store), setbacks
-            if ledger is not None and ledger.deletions:
-                _logger.warning(_UNFINISHED, self._store.journal_id, len(ledger.deletions))
 
     def expire(self) -> None:
         """Read the count again at the next call, because this process has removed something."""

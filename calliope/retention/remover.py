@@ -6,7 +6,7 @@ and then removes them. Each of the three can be repeated, so after a kill the sa
 Invariant: an event is durable in its archive before it leaves the journal.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain, takewhile
@@ -95,7 +95,6 @@ class Remover:
         now: the current time, in microseconds since 1970 UTC.
         to: the archive that events move to. Without one they are deleted.
         on_progress: gets what has left the journal so far, after each step that removed something.
-        recipes_of: returns the `Gap.tag_recipe` for the types of some records.
 
     Raises:
         ReadOnlyJournalError, TypeError: the journal or the archive cannot remove events.
@@ -109,12 +108,10 @@ class Remover:
         *,
         to: Archive | None = None,
         on_progress: Callable[[Removed], object] | None = None,
-        recipes_of: Callable[[Sequence[StoredRecord]], Awaitable[dict[str, str]]] | None = None,
     ) -> None:
         if on_progress is not None and not callable(on_progress):
             raise TypeError(f"on_progress must be a function, not {shortened(on_progress)}; nothing was removed")
         self._on_progress = on_progress
-        self._recipes_of = recipes_of
         self._store = checked_removing(store)
         self._reader = reader
         self._archive = reader.archive if to is None else to
@@ -277,12 +274,11 @@ class Remover:
         for each in streams:
             pages.setdefault((each.cut.last_position is not None, each.cut.kind), []).extend(each.page)
         leaving = [record for each in streams for record in each.page]
-        recipes = {} if self._recipes_of is None else await self._recipes_of(leaving)
         archive_id = "" if target is None else target.id
 
         def noted(ledger: Ledger) -> Ledger:
             for (is_whole, _), records in pages.items():
-                ledger = ledger.with_removed(records, archive_id, is_traceless=is_whole, recipes=recipes)
+                ledger = ledger.with_removed(records, archive_id, is_traceless=is_whole)
             if target is None or ledger.archives.get(target.id, 0) >= target.steps:
                 return ledger
             times = {**ledger.step_times, target.id: (target.steps, target.step_time)}

@@ -1,12 +1,11 @@
 """The ids of server-sent events: each is a `Bookmark`, such as `17-9f3a01bc-5d20e7aa`.
 
-A bare number is valid too, but shows a restore only until the new events reach it. So it is logged.
+A bare number is valid too, but shows a restore only until the new events reach it.
 """
 
-import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import partial
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
@@ -18,7 +17,7 @@ from calliope.flow import Inlet, Source
 from calliope.journal import Journal
 from calliope.limits import checked_number
 from calliope.retention.reader import WholeReader
-from calliope.retention.same_event import agrees_at, bookmark_at, is_same_event, warn_of_uncompared
+from calliope.retention.same_event import agrees_at, bookmark_at, is_same_event
 from calliope.retention.stream_ends import last_removed
 from calliope.stores.postgres.standby import wait_for_standby
 from calliope.stores.protocol import head_of
@@ -38,8 +37,6 @@ Numbered = Journal | EventStream[Any] | ReplicatedEventStream[Any] | DerivedStre
 """What numbers the events of a feed: a journal by position, or a stream by sequence number."""
 
 _CLIENT = "a feed's client"
-
-_logger = logging.getLogger(__name__)
 
 
 async def feed_id(events: Numbered, number: int) -> str:
@@ -165,17 +162,5 @@ async def why_stale(events: Numbered, seen: Bookmark) -> str:
     if isinstance(events, Journal):
         return "" if await is_same_event(events.reader, seen, _CLIENT) else REPLACED
     # A stream loses its first events first, so the client misses none that is left. But it may have seen lost ones.
-    reader = reader_of(events)
-    if (agrees := await agrees_at(reader, await _position_of(events, seen.number), seen, _CLIENT)) is None:
-        warn_of_uncompared(_CLIENT, reader.journal_id)
+    agrees = await agrees_at(reader_of(events), await _position_of(events, seen.number), seen)
     return REPLACED if agrees is False else ""
-
-
-@lru_cache
-def warn_of_bare_id(remedy: str) -> None:
-    """Log once that a client continues after a bare number."""
-    _logger.warning(
-        "a feed's client continues after a bare number. It misses events if the journal was restored, or its stream"
-        " deleted, since it got that number. %s",
-        remedy,
-    )

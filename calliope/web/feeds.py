@@ -36,7 +36,6 @@ from calliope.web.feed_ids import (
     id_at,
     numbering_of,
     reader_of,
-    warn_of_bare_id,
     why_stale,
     with_ids,
 )
@@ -140,8 +139,6 @@ def feed(
         error = {"error": f"{name} must be the id of an event of this feed, not {text!r:.100}"}
         refusal = Source.single(msgspec.json.encode(error))
         return streaming_response(request, 400, {"content-type": "application/json"}, aiter(refusal))
-    if start.number and start.is_bare:
-        warn_of_bare_id("Pass `records_of`" if last else "Give the page a text from `feed_id`, and pass it as `after`")
 
     def id_of(element: T) -> Bookmark:
         record, found = _record_in(element), number_of(element)
@@ -240,8 +237,6 @@ def _continued(query: Callable[[int], Source[T]], start: Bookmark, id_of: Callab
         is_found = is_found or (found.number == start.number and bool(found.agrees_with(start)))
         if not is_found:
             raise _StaleIdError(f"Last-Event-ID {start} {REPLACED}")
-        if found.number == start.number and (record := _record_in(element)) is not None and record.is_replicated:
-            warn_of_bare_id("Pass `records_of`: without it, the id of a replicated event is no better")
         return found.number > start.number
 
     return query(start.number - 1).filter(is_new)

@@ -5,7 +5,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import chain, islice
 from typing import BinaryIO, cast
 from zoneinfo import ZoneInfo, available_timezones
@@ -29,7 +28,7 @@ from calliope.event_log import (
 )
 from calliope.journal import Journal
 from calliope.runtime.shown_url import without_password
-from calliope.stores.opening import is_on_server, is_there
+from calliope.stores.opening import is_on_server
 from replication.commands.journals import VARIABLE, checked_arguments
 from replication.commands.output import echo, progress
 from replication.commands.output.preview import preview
@@ -76,7 +75,7 @@ FINDINGS_SHOWN_MAX = 20
 @click.option(
     "--time-zone", metavar="ZONE", help="With --keep-time: the time zone of times without one, such as Europe/Rome."
 )
-@click.option("--not-restored", is_flag=True, help="Do not warn that rows with kept times can hide an earlier restore.")
+@click.option("--not-restored", is_flag=True, expose_value=False, help="Has no effect.")
 @click.option("--dry-run", is_flag=True, help="Show the first events as they would be stored, and write nothing.")
 def import_log(
     file: str,
@@ -94,7 +93,6 @@ def import_log(
     skip_reserved: bool,
     keep_time: bool,
     time_zone: str | None,
-    not_restored: bool,
     dry_run: bool,
 ) -> None:
     """Import an event log. FILE is CSV, .xlsx, JSON lines, a JSON array, XES or msgpack; - reads standard input.
@@ -142,7 +140,7 @@ def import_log(
                 for line in preview(log.watched()):
                     echo(line)
         else:
-            echo(_described(anyio.run(partial(_import, journal, log, not_restored=not_restored)), journal))
+            echo(_described(anyio.run(_import, journal, log), journal))
 
 
 @dataclass
@@ -224,7 +222,7 @@ def _zone(name: str | None, *, keep_time: bool) -> ZoneInfo | None:
         ) from None
 
 
-async def _import(url: str, log: _Log, *, not_restored: bool) -> ImportSummary:
+async def _import(url: str, log: _Log) -> ImportSummary:
     def note(now: ImportSummary) -> None:
         log.summary = now
         log.show_progress(now.rows)
@@ -233,10 +231,9 @@ async def _import(url: str, log: _Log, *, not_restored: bool) -> ImportSummary:
         journal = Journal.open(url)
     with log.explained():
         first = list(islice(log.rows, 1))  # a file that is not an event log creates no journal
-    not_restored = not_restored or not await is_there(url)
     async with journal:
         with log.explained():
-            return await import_rows(journal, chain(first, log.rows), on_progress=note, not_restored=not_restored)
+            return await import_rows(journal, chain(first, log.rows), on_progress=note)
 
 
 def _kept(summary: ImportSummary) -> str:

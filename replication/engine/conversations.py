@@ -88,7 +88,7 @@ class Conversations:
         ours = greeting_of(self.twins.run, told, inflates=self._core.settings.compress)
         ours = self.lines.offered(ours, line := line_of(connection))
         peer, splits = connection.replica_id, None if is_guest else self.splits
-        greeter = Greeter(connection, self._core.settings, ours, clocks, splits, self.lines.presumptions_on(line))
+        greeter = Greeter(connection, self._core.settings, ours, clocks, splits)
         if (theirs := await self._greeted(connection, greeter)) is None:
             return False
         outbox = Outbox()

@@ -33,7 +33,6 @@ from calliope.web.feed_ids import (
     id_at,
     last_number,
     numbering_of,
-    warn_of_bare_id,
     why_stale,
     with_ids,
 )
@@ -244,8 +243,6 @@ def _after_in(request: web.Request) -> Bookmark:
 async def _check_page_start(request: web.Request, events: Journal | Stream, after: Bookmark) -> None:
     if not after.is_bare:
         await _checked(request, events, after, "after")
-    elif after.number and after.number > await last_number(events):  # any other number may be the `next` of a page
-        warn_of_bare_id("A page was asked for beyond the end. Poll with checked_ids=true, after the last feed_id")
 
 
 async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmark:
@@ -259,8 +256,6 @@ async def _start_in(request: web.Request, events: Numbered, now: int) -> Bookmar
     if not start.is_bare:
         return start
     is_checked = flag_in(request, "checked_ids")
-    if start.number and (is_resumed or not is_now):
-        warn_of_bare_id("Open the feed with checked_ids=true, and after `now`, or the id or feed_id of an event")
     found = await id_at(events, start.number) if is_checked else start
     return found._replace(checksum=None) if await _is_hidden(request, events, start.number) else found
 

@@ -113,13 +113,6 @@ class Departure:
             if reason := await self._shortfall(keys, timeout, abandon_keys=abandon_keys):
                 raise HandoverError(self._core.replica_id, reason)
             self._has_left = True
-            if not abandon_keys and (count := await keys.count_unsure()):
-                logger.warning(
-                    "replica %s has left, but a member of release 0.3.0 has confirmed %d of its keys of personal data, "
-                    "and may be leaving too; keep this store of keys until a member that stays is upgraded",
-                    printable(self._core.replica_id),
-                    count,
-                )
             await self._warn_of_plain_streams()
 
     async def _try(self, keys: KeyHandover, deadline: float, *, abandon_keys: bool) -> None:

@@ -14,7 +14,7 @@ from secrets import token_bytes
 from calliope.journal import Journal
 from calliope.personal.forgetting import in_portions
 from calliope.personal.key_store import KEY_ID_BYTES
-from calliope.shared_keys.events import NOWHERE, KeysSent, KeysWanted
+from calliope.shared_keys.events import NOWHERE, KeysWanted
 from calliope.shared_keys.ledger import Ledger
 from calliope.shared_keys.stream import KeyStream
 from calliope.stores.replica_store import ReplicaStore
@@ -46,7 +46,7 @@ class KeyHandover:
         self._own_ids = {replica_id, *former_ids}
         self._exchange = exchange
         self._ledger = Ledger()
-        self._through = self._asked_after = 0
+        self._through = 0
         self._receivers: set[bytes] = set()
         self._missing: set[bytes] = set()
 
@@ -97,20 +97,9 @@ class KeyHandover:
         unasked = self._missing.difference(*asked)
         if unasked and self._ledger.replicas - self._own_ids:
             receiver = token_bytes(KEY_ID_BYTES)  # a new one, so that each answer follows this request
-            self._asked_after = self._asked_after if self._receivers else self._through
             self._receivers.add(receiver)
             for some in in_portions(unasked):
                 await self._stream.write([KeysWanted(self._replica_id, receiver, NOWHERE, some)], self._replica_id)
-
-    async def count_unsure(self) -> int:
-        """Return how many keys were confirmed only by replicas that do not say whether they stay."""
-        sure, unsure = set[bytes](), set[bytes]()
-        if self._receivers:
-            async for events, _ in self._stream.pages(self._asked_after):
-                for event in events:
-                    if isinstance(event, KeysSent) and event.receiver in self._receivers:
-                        (unsure if event.envelope else sure).update(event.keys)
-        return len((unsure - sure) & self._ledger.keys.keys())
 
     async def changed(self) -> None:
         """Return when another `look` may find fewer keys."""

@@ -40,12 +40,6 @@ def connection_of(session: Any, table: str, *, creates: bool) -> Any:
     return session.connection(bind_arguments={"bind": binds[0]})
 
 
-def may_have_several_databases(session: Any) -> bool:
-    """Return whether a session has several binds, or chooses them itself, as that of Flask-SQLAlchemy does."""
-    binds = {session.bind, *_binds(session)} - {None}
-    return len(binds) > 1 or type(session).get_bind is not import_module("sqlalchemy.orm").Session.get_bind
-
-
 def _binds(session: Any) -> list[Any]:
     # SQLAlchemy 2.0 hides them.
     return list(dict.fromkeys(getattr(session, "_Session__binds", getattr(session, "binds", {})).values()))

@@ -25,7 +25,7 @@ from calliope.stores.record import StoredRecord
 from calliope.stores.sqlite.files.borrowed import Identity, identity_of
 from calliope.stores.sqlite.files.still_connection import StillConnection, is_current
 from calliope.stores.sqlite.removal.gaps import was_removed
-from calliope.stores.sqlite.sessions import SESSIONS, cookie_of, session_at
+from calliope.stores.sqlite.sessions import SESSIONS, session_at
 
 # Not the checksum: it follows the payload, so SQLite would read all pages of a large event.
 _END = f"""
@@ -34,10 +34,6 @@ _END = f"""
     FROM meta LEFT JOIN event ON position = (SELECT max(position) FROM event)
 """
 
-_UNCOMPARED = (
-    "%s no longer knows the writer of position %d, the last that this process has seen. If the file was restored"
-    " meanwhile, restart the process"
-)
 
 _logger = logging.getLogger(__name__)
 
@@ -137,8 +133,6 @@ class SqliteHistory:
         known, found = session_at(seen.sessions, seen.position), session_at(end.sessions, seen.position)
         if found and found != known:
             self._refuse(connection)
-        if known and not found and known.cookie != cookie_of(connection):
-            _logger.warning(_UNCOMPARED, self._given, seen.position)
 
     def _note(self, end: _End) -> None:
         with self._lock:

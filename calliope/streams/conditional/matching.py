@@ -3,7 +3,6 @@
 Each query is a read of its own. If they ended at different positions, no position would be right for the condition.
 """
 
-import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
@@ -28,19 +27,6 @@ from calliope.streams.epochs import bookmark_of
 from calliope.streams.reading import stored_source
 
 T = TypeVar("T")
-
-_BARE_NUMBER = (
-    "a condition or a read has after=%d, which journal %s cannot check. If the journal was restored since that number"
-    " was read, it overlooks events. Pass seen.position of a read with the same queries, or seen.bookmark where the"
-    " value goes through JSON, a form or a database"
-)
-
-_REMOVED = (
-    "a condition or a read has after=%d, and journal %s has since removed events that it would compare. If the journal"
-    " was restored since that position was read, it may overlook removed events: read again from the start"
-)
-
-_logger = logging.getLogger(__name__)
 
 
 class Matches(NamedTuple):
@@ -76,7 +62,6 @@ class Matcher:
         self._id = token_bytes(8)  # differs for each opening of a journal
         self._is_same_event = is_same_event
         self._last_removal = last_removal
-        self._warnings = set[str]()
         self._reader = reader
         self._codecs = codecs
         self.spelling = Spelling()
@@ -116,7 +101,7 @@ class Matcher:
     async def checked_start(self, queries: Sequence[Query], after: int) -> tuple[int, int]:
         """Return where the events begin that a reader with a position has not seen, and `JointAppend.setbacks`.
 
-        A position that cannot be checked is logged once. A refusal would stop each program that keeps numbers.
+        A position that cannot be checked is trusted. A refusal would stop each program that keeps numbers.
 
         Raises:
             ConditionFailedError: the matching events up to that position are not those that the reader has seen.
@@ -127,19 +112,17 @@ class Matcher:
             if number <= left < after.bookmark.number:  # a removal was taken back
                 raise ConditionFailedError(left + 1, number, lost=True)
             return number, after.setbacks if left < number else len(setbacks)  # then the store refuses the write
-        if number == 0 or (type(after) is int and _BARE_NUMBER in self._warnings):
+        if number == 0 or type(after) is int:
             return number, len(setbacks)
         selections = [query.selection for query in queries]
         bookmark = _bookmark_in(after, selections)
         if bookmark.is_bare and bookmark.number:
-            self._warn(_BARE_NUMBER, number)
             return number, len(setbacks)
         try:
             return await self._unchanged_through(queries, bookmark, number), len(setbacks)
         except EventsRemovedError:  # the ledger may report too much, and then the reader needs none of these events
             if found := await self._first_left(selections, bookmark.number, number):
                 raise ConditionFailedError(found, bookmark.number) from None
-        self._warn(_REMOVED, number)
         return number, len(setbacks)
 
     def checking(self, after: int, selection: Selection, records: Source[T]) -> Source[T]:
@@ -156,7 +139,6 @@ class Matcher:
         elif not last.is_bare and not await self._is_same_event(last):
             changed = last.number
         elif (last := after.bookmark_for([selection])).is_bare and last.number:
-            self._warn(_BARE_NUMBER, after)
             return
         else:
             changed = await self._first_left([replace(selection, or_replicated=None)], last.number, after)
@@ -170,11 +152,6 @@ class Matcher:
             if (record := await left.run_first(None)) is not None:
                 return record.position
         return 0
-
-    def _warn(self, message: str, after: int) -> None:
-        if message not in self._warnings:
-            self._warnings.add(message)
-            _logger.warning(message, after, self._reader.journal_id)
 
     async def _unchanged_through(self, queries: Sequence[Query], last: Bookmark, position: int) -> int:
         """Check that an event is still the last match up to a position. Return that position, or an earlier end."""

@@ -7,7 +7,7 @@ bytes, so the snapshot has no personal data.
     anchor  a digest of the journal's id, its last restore, and the position, stamp and number of tags of a record
 
 The record of an anchor can be deleted. So each note has a spare at an earlier position, under the digest of its key.
-A key without a position says that a warning was logged; see `Notes.is_first`.
+Release 0.4.0 also writes keys without a position, which mean nothing here.
 
 Invariant: the position counts only if key and anchor are the same now. A note that is lost only costs time.
 """
@@ -21,10 +21,8 @@ import anyio
 import msgspec
 
 from calliope.errors import CalliopeError
-from calliope.event import definition_of
 from calliope.events.bookmark import stamp_of
 from calliope.events.tag_recipe import UndescribableError, recipe_digest
-from calliope.events.tagging import templates_of
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import Selection, StoredType, encode_plain
 from calliope.stores.restoring import last_restore
@@ -74,15 +72,6 @@ class Notes:
         # An untagged position that is too high makes queries slower, never wrong.
         return {name: (at if anchor in anchors[at] else 0, last) for name, (at, last, anchor) in found.items()}
 
-    async def is_first(self, *about: str) -> bool:
-        """Return whether no process has noted a warning about this. `note_warning` notes one."""
-        return _digest(*about) not in await self._stored()
-
-    async def note_warning(self, *about: str) -> None:
-        """Note that a warning was logged."""
-        with if_possible():
-            await self._add({_digest(*about): (0, 0, b"")})
-
     async def save(self, through: int, last_untagged: Mapping[bytes, int], setbacks: int) -> None:
         """Note that some types were compared through a position, unless the journal has had more setbacks since."""
         with if_possible():
@@ -116,17 +105,6 @@ class Notes:
             _digest(*journal, record.position, stamp_of(record), len(record.attributes.tags)),
             _digest(*journal, record),
         ]
-
-
-def recipe_of(classes: Iterable[type]) -> str:
-    """Return a digest of the code that gives classes their tags; if that cannot be described, of their templates."""
-    parts = set[bytes]()
-    for each in classes:
-        try:
-            parts.add(recipe_digest(each))
-        except UndescribableError:
-            parts.add(_digest(templates_of(each), definition_of(each).version))
-    return _digest(*sorted(parts))[:8].hex()
 
 
 @contextmanager

@@ -16,7 +16,6 @@ More such events can arrive while a write waits for the journal's lock. The stor
 import logging
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
@@ -32,7 +31,7 @@ from calliope.personal.payloads import as_forgotten, is_sealed
 from calliope.stores.record import Attributes, Selection, StoredRecord, StoredType, decode_plain, encode_plain
 from calliope.stores.run import RecordRun
 from calliope.streams.codecs import Codecs
-from calliope.streams.conditional.notes import Notes, recipe_of
+from calliope.streams.conditional.notes import Notes
 from calliope.streams.conditional.whole_journal import WholeJournal
 from calliope.streams.decoding import RecordDecoder, event_decoder
 
@@ -44,12 +43,6 @@ PAGE_RECORDS = 2_048
 NOTE_POSITIONS = 1_000
 """The note of a type is renewed after so many positions."""
 
-_NOT_COMPARED = (
-    "events of type %r up to position %d were removed, and may have had other tags than their class declares now: the"
-    " class has changed, or a program lacks it. Decisions know them only by their old tags. If the tags are"
-    " the same, nothing is wrong. Otherwise open the journal with its archive; if they were deleted, persist new events"
-    " for what still holds, such as sold seats. This is logged once"
-)
 _UNLIKE_ITS_BASE = (
     "this program lacks the class of type %r, and cannot derive its tags from its base class %r (%s); queries notice"
     " these events only by their stored tags; deploy or import the class"
@@ -73,8 +66,6 @@ class _Compared:
         last_untagged: the position of the last one that lacks a tag, or 0.
         noted: the position in its note.
         keys: the key of its note, or None if it cannot have one. A type is missing here until its note was looked for.
-        recipes: the result of `recipe_of` for its classes, once it was needed.
-        reported: the types whose removed events were reported.
     """
 
     def __init__(self, setbacks: int) -> None:
@@ -89,8 +80,6 @@ class _Compared:
         self.last_untagged = defaultdict[str, int](int)
         self.noted = defaultdict[str, int](int)
         self.keys: dict[str, bytes | None] = {}
-        self.recipes: dict[str, str] = {}
-        self.reported = set[str]()
 
 
 async def decoded(decoder: RecordDecoder[T], records: Sequence[StoredRecord]) -> list[T]:
@@ -157,8 +146,7 @@ class Untagged:
     async def check_removed(self, selection: Selection, names: frozenset[str], after: int) -> None:
         """Raise `EventsRemovedError` if a removed event lacked a kind of tag that a selection needs from its class.
 
-        The answer depends only on the ledger and the classes, so a restart does not change it. Removed events that
-        had the right kinds of tags, but were not compared by the present code, are reported once.
+        The answer depends only on the ledger and the classes, so a restart does not change it.
         """
         if selection.skip_removed or not self._reader.removed_types:
             return
@@ -169,29 +157,6 @@ class Untagged:
             needed = [start for start in starts if any(tag.startswith(start) for tag in selection.tags)]
             if not gap.all_had_kinds_of(needed):
                 raise EventsRemovedError(gap.stream_id, gap.sequence_number, gap.position)
-            recipe = self._recipe(known, gap.type)
-            if needed and gap.tag_recipe != recipe and gap.type not in known.reported:
-                if await self._notes.is_first(gap.type, recipe) and gap.type not in known.reported:
-                    known.reported.add(gap.type)
-                    _logger.warning(_NOT_COMPARED, gap.type, gap.position)
-                    await self._notes.note_warning(gap.type, recipe)
-                known.reported.add(gap.type)
-
-    async def recipes_of(self, records: Sequence[StoredRecord]) -> dict[str, str]:
-        """Return the digest of the tags' code for each type whose records all have their declared tags.
-
-        A type that cannot be compared is left out, so `check_removed` later warns about it.
-        """
-        known, by_type, recipes = self._current(), defaultdict[str, list[StoredRecord]](list), {}
-        for record in records:
-            if record.type.name in known.names:
-                by_type[record.type.name].append(record)
-        for name, typed in by_type.items():
-            with suppress(Exception):  # neither an unreadable event nor a failing property may stop a removal
-                pairs = zip(typed, await self._declared(typed), strict=True)
-                if all(tags.issubset(record.attributes.tags) for record, tags in pairs):
-                    recipes[name] = self._recipe(known, name)
-        return recipes
 
     async def matching(
         self, selection: Selection, names: frozenset[str], after: int, through: int
@@ -226,11 +191,6 @@ class Untagged:
 
     def _classes(self, known: _Compared, name: str) -> list[type]:
         return list(known.classes.get(self._stand_in(known, name) or name, {}).values())
-
-    def _recipe(self, known: _Compared, name: str) -> str:
-        if name not in known.recipes:
-            known.recipes[name] = recipe_of(self._classes(known, name))
-        return known.recipes[name]
 
     async def _declared(self, records: Sequence[StoredRecord]) -> list[set[str]]:
         """Return the declared tags of each record."""

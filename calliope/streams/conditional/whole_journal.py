@@ -21,11 +21,6 @@ class RemovedEvents(Protocol):
         ...
 
     @property
-    def tag_recipe(self) -> str:
-        """A digest of the code that declared their tags at the removal; empty unless all had these tags."""
-        ...
-
-    @property
     def position(self) -> int:
         """The position of the last one."""
         ...

@@ -13,7 +13,6 @@ from calliope.inspection.application_streams import application_streams
 from calliope.inspection.newest import newest_of_stream, newest_records
 from calliope.inspection.related import neighbours_of, record_at, related_records
 from calliope.streams.selecting import selection_of
-from calliope.web.feed_ids import warn_of_bare_id
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.feeds import feed, resumed_after
@@ -133,8 +132,6 @@ async def show_event(request: web.Request) -> web.Response:
 async def follow(request: web.Request) -> web.StreamResponse:
     """Send the position, stream and type of each new event, until the page is closed."""
     after = resumed_after(request, Bookmark(number_in(request, "after", 0))).number
-    if after:
-        warn_of_bare_id("Use /feed?checked_ids=true instead of the feed of the web page")
     source: Source[RecordedEvent[UntypedEvent]] = request.app[JOURNAL].live_records(
         after, prefix=prefix_in(request), event_type=UntypedEvent, skip_removed=True
     )

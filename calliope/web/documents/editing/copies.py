@@ -4,19 +4,20 @@ pycrdt gets some changes wrong, and the update does not always show that. It cou
 a character, it deletes too much, inserts elsewhere, or writes an item that never applies. It empties a shared type that
 is inserted again. And it changes values (see originals.py).
 
-pycrdt has no hook for the types that it creates, so this module wraps their methods. In any other `Doc` they behave as
-before.
+pycrdt has no hook for the types that it creates, and subclasses would fail `type(value) is Map`. So the first `Copy`
+of a process wraps their methods. In any other `Doc` they behave as before.
 """
 
 import json
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import wraps
+from functools import cache, wraps
+from threading import Lock
 from typing import Any
 
 from calliope.web.documents.editing.originals import Originals
-from calliope.web.documents.editing.removals import WatchedDoc, size_of
+from calliope.web.documents.editing.removals import WatchedDoc, size_of, wrap_for_removals
 from calliope.web.documents.editing.roots import check_root
 from calliope.web.documents.errors import DamagedError, DocumentError
 from calliope.web.documents.inventory import items_in
@@ -27,12 +28,15 @@ from calliope.web.documents.updates import compacted, load, missing
 from pycrdt import Array, Doc, Map, Text, XmlText  # `updates` names the extra
 
 _log = logging.getLogger("calliope.web.documents")
+_wrapping = Lock()
 
 
 class Copy(Doc[Any]):
     """A `Doc` with the content of some updates. Its values keep the order of their keys, and all digits."""
 
     def __init__(self, stored: Sequence[bytes], client_id: int | None = None) -> None:
+        with _wrapping:  # copies are made in worker threads
+            _wrap_pycrdt()
         # Without `skip_gc`, pycrdt frees a removed type although Python still has it. A change to it then writes
         # an item with a random parent, and the document can never be read again.
         super().__init__(client_id=client_id, skip_gc=True)
@@ -131,8 +135,7 @@ def _check_indexes(text: Text | XmlText, *indexes: int | None) -> None:
     # The `str` of an `XmlText` has tags for its formats. No `str` has the embeds, which count as one byte each.
     if isinstance(text, XmlText) or len(encoded := str(text).encode()) != length:
         encoded = b"".join(piece.encode() if isinstance(piece, str) else b" " for piece, _ in text.diff())
-    if len(encoded) != length and not encoded.isascii():  # pycrdt shows such an embed like letters
-        _log.warning("an embed is a str, so an index inside a character goes unnoticed; embed a dict instead")
+    if len(encoded) != length and not encoded.isascii():  # pycrdt shows an embed that is a str like letters
         return
     for index in inner:
         if b"\x80" <= encoded[index : index + 1] < b"\xc0":
@@ -150,8 +153,8 @@ def _check_json(value: Any) -> None:
 
 
 def _copy_of(owner: Any) -> Copy | None:
-    shared = owner.inner if isinstance(owner, _Attributes) else owner
-    return shared.doc if shared.is_integrated and isinstance(shared.doc, Copy) else None
+    doc = (owner.inner if type(owner) is _Attributes else owner)._doc  # noqa: SLF001 - `doc` raises without one
+    return doc if isinstance(doc, Copy) else None
 
 
 def _writing(method: Callable[..., Any], check: Callable[..., None], written: Callable[..., Any]) -> Callable[..., Any]:
@@ -189,12 +192,16 @@ def _formats_and_value(index: int, value: Any, attrs: Any = None) -> list[Any]:
 _Attributes = type(XmlText().attributes)
 _TEXTS = Text, XmlText
 
-_wrap(_TEXTS, ["insert", "insert_embed"], _writing, _insert, _formats_and_value)
-_wrap(_TEXTS, ["format"], _writing, _format, lambda start, stop, attrs: [*attrs.values()])
-_wrap(_TEXTS, ["__delitem__", "__setitem__"], _writing, _replace, lambda key, value=None: None)
-_wrap([Array, Map], ["_set"], _writing, _set, lambda key, value: value)  # all their insertions end here
-_wrap([_Attributes], ["__setitem__"], _writing, _set, lambda key, value: value)
-_wrap(_TEXTS, ["diff"], _reading, lambda copy, pieces: copy.originals.of(pieces, is_json=True))
-_wrap([Array, Map], ["__getitem__"], _reading, lambda copy, value: copy.original_of(value))
-_wrap([_Attributes], ["get"], _reading, lambda copy, value: copy.original_of(value))
-_wrap([_Attributes], ["__iter__"], _reading, lambda copy, pairs: map(copy.originals.of, pairs))
+
+@cache
+def _wrap_pycrdt() -> None:
+    wrap_for_removals()
+    _wrap(_TEXTS, ["insert", "insert_embed"], _writing, _insert, _formats_and_value)
+    _wrap(_TEXTS, ["format"], _writing, _format, lambda start, stop, attrs: [*attrs.values()])
+    _wrap(_TEXTS, ["__delitem__", "__setitem__"], _writing, _replace, lambda key, value=None: None)
+    _wrap([Array, Map], ["_set"], _writing, _set, lambda key, value: value)  # all their insertions end here
+    _wrap([_Attributes], ["__setitem__"], _writing, _set, lambda key, value: value)
+    _wrap(_TEXTS, ["diff"], _reading, lambda copy, pieces: copy.originals.of(pieces, is_json=True))
+    _wrap([Array, Map], ["__getitem__"], _reading, lambda copy, value: copy.original_of(value))
+    _wrap([_Attributes], ["get"], _reading, lambda copy, value: copy.original_of(value))
+    _wrap([_Attributes], ["__iter__"], _reading, lambda copy, pairs: map(copy.originals.of, pairs))

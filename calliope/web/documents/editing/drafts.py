@@ -6,7 +6,6 @@ import weakref
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from functools import lru_cache
 from typing import Any
 
 from calliope.web.documents.checking import CLOCK_MAX
@@ -135,7 +134,7 @@ class Draft(CheckedCopy):
             _idle_clients.popitem(last=False)
 
     def warn_of_losses(self, update: bytes | None) -> None:
-        """Warn of a changed dict or list that was not assigned, a guessed order of keys, and a filled subdocument."""
+        """Warn of a changed dict or list that was not assigned, and of a filled subdocument."""
         assigned = set(map(id, self._assigned))
         if any(now != then and id(now) not in assigned and now not in self._assigned for now, then in self._given):
             _log.warning(
@@ -143,8 +142,6 @@ class Draft(CheckedCopy):
                 "you change it",
                 self._name,
             )
-        if self.originals.doubtful:
-            _warn_of_orders(self._name, self.originals.doubtful)
         updates = [*self._stored, *([update] if update else ())]
         if any(outlined(each).has_subdocuments for each in updates) and any(
             map(_has_filled_subdocument, self.values())
@@ -177,16 +174,6 @@ class Draft(CheckedCopy):
                 "nothing was stored. Use None, bool, int, float, str, bytes, list and dict"
             )
         return self.originals.put_back(update)
-
-
-@lru_cache(1024)  # once for each kind of object
-def _warn_of_orders(name: str, keys: tuple[str, ...]) -> None:
-    _log.warning(
-        "%r has objects with the same keys in several orders, so this edit may have reordered the keys %.200r; give "
-        "such objects one order, and keep an order that varies in a list",
-        name,
-        keys,
-    )
 
 
 def _has_filled_subdocument(value: Any) -> bool:

@@ -5,11 +5,9 @@ cannot see which item a value comes from, so an object is recognised by its keys
 """
 
 import json
-import logging
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable
-from functools import lru_cache
 from typing import Any
 
 from calliope.web.documents.checking import ARRAY, OBJECT, read_value
@@ -21,17 +19,10 @@ _ROUNDING_STEPS = sorted(range(-8, 9), key=abs)
 
 
 class Originals:
-    """What the updates of one copy contain, and what Python has written into it.
-
-    Attributes:
-        doubtful: the keys of an object that `put_back` may have given the order of another object.
-    """
+    """What the updates of one copy contain, and what Python has written into it."""
 
     def __init__(self) -> None:
-        self.doubtful: Order = ()
         self._orders: dict[frozenset[str], Order] = {}
-        self._ambiguous: set[frozenset[str]] = set()
-        self._guessed: set[frozenset[str]] = set()
         self._written: dict[frozenset[str], list[Order]] = {}
         self._floats: set[float] = set()
         self._subdocuments: dict[bytes, bytes] = {}
@@ -41,7 +32,7 @@ class Originals:
         outline = outlined(update)
         self._floats |= outline.floats
         for order in outline.orders:
-            self._add_order(tuple(dict.fromkeys(order)))  # an encoded object can repeat a key
+            self._orders[frozenset(order)] = tuple(dict.fromkeys(order))  # an encoded object can repeat a key
         for form, start, stop in outline.values if outline.has_subdocuments else ():
             if form == "subdocument":
                 self._subdocuments[Reader(update, start).block()] = update[start:stop]
@@ -49,7 +40,7 @@ class Originals:
     def add_written(self, value: Any) -> None:
         """Note a value that Python has written."""
         if isinstance(value, dict):
-            self._add_order(tuple(value))
+            self._orders[frozenset(value)] = tuple(value)
             self._written.setdefault(frozenset(value), []).append(tuple(value))
             self.add_written(list(value.values()))
         elif isinstance(value, list | tuple):
@@ -83,23 +74,10 @@ class Originals:
                 value = self._subdocuments.get(reader.block(), update[start:stop])
             pieces += [update[copied:start], value]
             copied = stop
-        for keys, count in used.items():
-            # pycrdt leaves out a value that is overwritten at once, and repeats a format that is interrupted.
-            is_miscounted = keys in self._ambiguous and count != len(self._written.get(keys, ()))
-            if is_miscounted or any(len(keys & each) > 1 for each in self._guessed):
-                self.doubtful = tuple(sorted(keys))
         return b"".join([*pieces, update[copied:]])
 
-    def _add_order(self, order: Order) -> None:
-        if self._orders.get(keys := frozenset(order), order) != order:
-            self._ambiguous.add(keys)
-        self._orders[keys] = order
-
     def _known_order(self, names: Iterable[str]) -> Order:
-        if (keys := frozenset(names)) in self._ambiguous:
-            self._guessed.add(keys)
-            _warn_of_guess(keys)
-        return self._orders.get(keys) or tuple(names)
+        return self._orders.get(frozenset(names)) or tuple(names)
 
     def _rebuilt(self, value: Any, arrange: _Arrange, *, is_json: bool) -> Any:
         if isinstance(value, dict):
@@ -110,15 +88,6 @@ class Originals:
             near = (value + steps * math.ulp(value) for steps in _ROUNDING_STEPS)
             return next((each for each in near if each in self._floats), value)
         return value
-
-
-@lru_cache(1024)  # once for each kind of object
-def _warn_of_guess(keys: frozenset[str]) -> None:
-    logging.getLogger("calliope.web.documents").warning(
-        "a document has objects with the keys %.200r in different orders, and Python reads all of them in one; give "
-        "such objects one order, and keep an order that varies in a list",
-        sorted(keys),
-    )
 
 
 def parsed_value(reader: Reader) -> tuple[bytes, Any]:

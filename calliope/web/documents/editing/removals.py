@@ -4,7 +4,6 @@ Such a type reads as empty and drops what is written to it. So a program that mo
 ones. pycrdt cannot say whether a type is removed, so each type remembers its parent and its place there.
 """
 
-import logging
 from collections.abc import Callable
 from functools import wraps
 from typing import Any, TypeGuard
@@ -16,8 +15,6 @@ from pycrdt import Array, Doc, Map, ReadTransaction, StickyIndex, Text, UndoMana
 
 _TYPES = Array, Map, Text, XmlElement, XmlFragment, XmlText
 _Children = type(XmlFragment().children)
-
-_log = logging.getLogger("calliope.web.documents")
 
 
 class WatchedDoc(Doc[Any]):
@@ -56,7 +53,7 @@ def _is_watching(doc: Any) -> TypeGuard[WatchedDoc]:
 
 
 def _check(shared: Any) -> None:
-    doc = shared._doc  # noqa: SLF001 - `doc` raises for a type without one
+    doc = shared.doc
     if not _is_watching(doc) or (before := getattr(shared, "checked_at", 0)) == doc.removals:
         return
     shared.checked_at = doc.removals  # the check uses the type too
@@ -97,13 +94,7 @@ def _may_be_embedded(shared: Any, text: Text | XmlText) -> bool:
     alike = [piece for piece, _ in text.diff() if type(piece) is type(shared)]
     if isinstance(shared, XmlElement | XmlFragment | XmlText):
         return any(piece.integrated == shared.integrated for piece in alike)
-    if has_empty := not all(map(size_of, alike)):
-        _log.warning(
-            "an embedded %s is empty after a deletion, so it may have been removed with its content. Read an embed"
-            " before you remove it; to change one that stays, get it again with diff()",
-            type(shared).__name__,
-        )
-    return has_empty
+    return not all(map(size_of, alike))
 
 
 def _found(value: Any, parent: Any = None, key: Any = None) -> Any:
@@ -168,9 +159,13 @@ def _integrate(method: Callable[..., Any], shared: Any, doc: Any, integrated: An
     return content
 
 
-def _integrated(method: Callable[..., Any], shared: Any) -> Any:
-    _check(shared)
-    return method(shared)
+def _checking(getter: Callable[[Any], Any]) -> property:
+    def integrated(shared: Any) -> Any:
+        if isinstance(shared._doc, WatchedDoc):  # noqa: SLF001 - `doc` raises for a type without one
+            _check(shared)
+        return getter(shared)
+
+    return property(integrated)
 
 
 def _around(method: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable[..., Any]:
@@ -179,20 +174,21 @@ def _around(method: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable
 
 def _wrap(types: tuple[Any, ...], name: str, wrapper: Callable[..., Any]) -> None:
     for each in types:
-        old = getattr(each, name)
-        is_property = isinstance(old, property)
-        setattr(each, name, property(_around(old.fget, wrapper)) if is_property else _around(old, wrapper))
+        setattr(each, name, _around(getattr(each, name), wrapper))
 
 
-_wrap((Array, Map, _Children), "__getitem__", _get)
-_wrap((_Children,), "__iter__", _iterate)
-_wrap((Array, Map), "_set", _set)
-_wrap((Array, Map, Text, XmlText, _Children), "__delitem__", _remove)
-_wrap((Text,), "__setitem__", _remove)
-_wrap((Text, XmlText), "diff", _diff)
-_wrap((Text, XmlText), "insert_embed", _embed)
-_wrap((UndoManager,), "expand_scope", _track)
-_wrap((UndoManager,), "undo", _undo)
-_wrap((UndoManager,), "redo", _undo)
-_wrap(_TYPES, "_integrate", _integrate)
-_wrap(_TYPES, "integrated", _integrated)  # each use of a type passes here
+def wrap_for_removals() -> None:
+    """Wrap the methods of pycrdt that `WatchedDoc` needs. Call it once."""
+    _wrap((Array, Map, _Children), "__getitem__", _get)
+    _wrap((_Children,), "__iter__", _iterate)
+    _wrap((Array, Map), "_set", _set)
+    _wrap((Array, Map, Text, XmlText, _Children), "__delitem__", _remove)
+    _wrap((Text,), "__setitem__", _remove)
+    _wrap((Text, XmlText), "diff", _diff)
+    _wrap((Text, XmlText), "insert_embed", _embed)
+    _wrap((UndoManager,), "expand_scope", _track)
+    _wrap((UndoManager,), "undo", _undo)
+    _wrap((UndoManager,), "redo", _undo)
+    _wrap(_TYPES, "_integrate", _integrate)
+    for each in list[Any](_TYPES):
+        each.integrated = _checking(each.integrated.fget)  # each use of a type passes here

@@ -59,6 +59,7 @@ plugins:
 nav:
   - Home: index.md
   - learn/install.md
+  - guarantees.md
   - A service with events:
       - learn/tutorial.md
       - learn/service-rule.md

@@ -10,6 +10,7 @@ from pathlib import Path
 from types import ModuleType
 
 from benchmarks.ordering import ItemAdded, add_up, item
+from benchmarks.orders import FORMS, LINES, decide, evolve, line
 from benchmarks.setting import Setting
 from benchmarks.table import Benchmark, Contender, Table, Unit, compare
 from calliope import Journal
@@ -43,29 +44,45 @@ ORDER = Decider[Order, ItemAdded, ItemAdded](
 
 
 def commands(setting: Setting) -> Table:
-    """Measure 64 callers with an aggregate each in memory."""
+    """Measure 64 callers with an order each, which is a dataclass."""
+    return _commands(setting, "dataclass")
+
+
+def commands_with_pydantic(setting: Setting) -> Table:
+    """Measure the same with a pydantic model."""
+    return _commands(setting, "pydantic model")
+
+
+def _commands(setting: Setting, form: str) -> Table:
     count, theirs = setting.count(16_000, CALLERS), setting.count(1_600, CALLERS)
+    ours = partial(_ours, setting, _execute, decider=Decider(FORMS[form](), decide, evolve), count=count)
     contenders = [
-        Contender("calliope: repository.execute(id, command)", _ours(setting, _execute, count=count, streams=CALLERS)),
-        Contender(
-            "calliope: the same, with a command id", _ours(setting, _execute, count=count, streams=CALLERS, named=True)
-        ),
-        Contender("calliope: all callers on one aggregate", _ours(setting, _execute, count=count, streams=1)),
-        Contender(
-            "calliope: the same, with a command id each", _ours(setting, _execute, count=count, streams=1, named=True)
-        ),
+        Contender("calliope: repository.execute(id, command)", ours()),
+        Contender("calliope: the same, with a command id", ours(named=True)),
     ]
     if PEER is not None:
-        measure = partial(PEER.save, callers=CALLERS, count=theirs)
-        contenders.append(Contender(f"{PEER.NAME}: application.save(aggregate)", _theirs(setting, measure), target=5))
+        measure = partial(PEER.save, form=form, callers=CALLERS, count=theirs)
+        contenders.append(Contender(f"{PEER.NAME}: application.save(aggregate)", _theirs(setting, measure), target=10))
     return compare(
         setting,
-        f"Commands through a hot repository, {CALLERS} concurrent callers, one event per command",
+        f"Commands on orders with {LINES} lines in a {form}, {CALLERS} concurrent callers, one event per command",
         COMMANDS_PER_SECOND,
         contenders,
-        f"{count:,} commands per round on {CALLERS} aggregates, a caller each, or on one; theirs"
-        f" {theirs:,} from {CALLERS} threads, an aggregate each that stays in memory. All:"
-        " SQLite, WAL, synchronous=FULL.",
+        f"{count:,} commands per round; theirs {theirs:,} from {CALLERS} threads. Each caller has an aggregate that"
+        " stays in memory. All: SQLite, WAL, synchronous=FULL.",
+    )
+
+
+def commands_on_one_aggregate(setting: Setting) -> Table:
+    """Measure commands that share commits, which needs an immutable state."""
+    ours = partial(_ours, setting, _execute, decider=ORDER, count=setting.count(16_000, CALLERS))
+    contenders = [
+        Contender("calliope: all callers on one aggregate", ours(streams=1)),
+        Contender("calliope: the same, with a command id each", ours(streams=1, named=True)),
+        Contender("calliope: an aggregate each", ours()),
+    ]
+    return compare(
+        setting, f"Commands on a frozen total, {CALLERS} concurrent callers", COMMANDS_PER_SECOND, contenders
     )
 
 
@@ -97,18 +114,19 @@ def _loads(setting: Setting, snapshot_at: int | None, what: str) -> Table:
     )
 
 
-async def _execute(folder: Path, *, count: int, streams: int, named: bool = False) -> float:
+async def _execute(folder: Path, *, decider: Decider, count: int, streams: int = CALLERS, named: bool = False) -> float:
     """Return commands per second."""
     each = -(-count // CALLERS)
     async with Journal.open(folder / "journal.db") as journal:
-        orders = Repository(journal, ORDER, ItemAdded)
+        orders = Repository(journal, decider, ItemAdded)
         for number in range(streams):
-            await orders.execute(f"order-{number}", item(0))
+            await journal.event_stream(f"order-{number}", ItemAdded).persist(list(map(line, range(LINES))))
+            await orders.load(f"order-{number}")
 
         async def call(caller: int) -> None:
             stream_id = f"order-{caller % streams}"
             for number in range(each):
-                await orders.execute(stream_id, item(number), command_id=f"{caller}-{number}" if named else None)
+                await orders.execute(stream_id, line(number), command_id=f"{caller}-{number}" if named else None)
 
         return await _rate(call, each * CALLERS)
 
@@ -161,4 +179,10 @@ def _theirs(setting: Setting, measure: Callable[[Path], float]) -> Callable[[], 
     return setting.in_folder(quietly)
 
 
-BENCHMARKS: tuple[Benchmark, ...] = (commands, loads_without_snapshots, loads_with_snapshots)
+BENCHMARKS: tuple[Benchmark, ...] = (
+    commands,
+    commands_with_pydantic,
+    commands_on_one_aggregate,
+    loads_without_snapshots,
+    loads_with_snapshots,
+)

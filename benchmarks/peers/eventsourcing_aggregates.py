@@ -9,23 +9,44 @@ from pathlib import Path
 from uuid import UUID
 
 from eventsourcing.application import Application
+from eventsourcing.domain import Aggregate, event
 
+from benchmarks.orders import FORMS, LINES, decide, line
 from benchmarks.peers.eventsourcing_peer import Order
 
 NAME = f"eventsourcing {version('eventsourcing')}"
 
 
-def save(folder: Path, *, callers: int, count: int) -> float:
+class OrderWithLines(Aggregate):
+    """An aggregate with the same state and the same rule as ours."""
+
+    def __init__(self, form: str) -> None:
+        self.order = FORMS[form]()
+
+    def add(self, number: int) -> None:
+        """Add or replace a line."""
+        added = decide(line(number), self.order)
+        self._put(added.sku, added.quantity, added.price_cents)
+
+    @event("ItemAdded")
+    def _put(self, sku: str, quantity: int, price_cents: int) -> None:
+        self.order.put(sku, quantity, price_cents)
+
+
+def save(folder: Path, *, form: str, callers: int, count: int) -> float:
     """Add items from threads with one in-memory aggregate each, saving after each item; return saves per second."""
     each = -(-count // callers)
     with _application(folder, callers) as application, ThreadPoolExecutor(callers) as pool:
 
-        def work(order: Order) -> None:
+        def work(order: OrderWithLines) -> None:
             for number in range(each):
-                order.add_item(f"sku-{number % 1000}", 1 + number % 3, 1999)
+                order.add(number)
                 application.save(order)
 
-        orders = [Order() for _ in range(callers)]
+        orders = [OrderWithLines(form) for _ in range(callers)]
+        for order in orders:
+            for number in range(LINES):
+                order.add(number)
         application.save(*orders)
         began = time.perf_counter()
         list(pool.map(work, orders))

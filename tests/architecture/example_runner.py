@@ -1,8 +1,10 @@
-"""Runs a file like `python -W error FILE`, with `calliope` already imported.
+"""Runs a file like `python -W error FILE`, with `calliope` already imported. A warning in the log fails it too.
 
 python -m tests.architecture.example_runner FILE
 """
 
+import logging
+import logging.handlers
 import os
 import runpy
 import sys
@@ -15,4 +17,8 @@ if __name__ == "__main__":
     os.environ["PATH"] = ""
     warnings.simplefilter("error")
     del sys.argv[0]
+    logged = logging.handlers.BufferingHandler(sys.maxsize)
+    logged.setLevel(logging.WARNING)
+    logging.getLogger().addHandler(logged)
     runpy.run_path(sys.argv[0], run_name="__main__")
+    sys.exit("\n".join(record.getMessage() for record in logged.buffer) or 0)

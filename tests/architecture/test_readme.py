@@ -47,7 +47,7 @@ def test_every_example_of_the_readme_runs_as_written(block: str, tmp_path: Path)
         check=False,
     )
 
-    assert result.returncode == 0, result.stderr
+    assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout or "check_convergence" in block
 
 

@@ -74,7 +74,7 @@ def typed(command: str, answers: str, folder: Path) -> str:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("first", ["tutorial.md", "offline-application.md"])
-def test_each_command_prints_what_the_page_shows(first: str, tmp_path: Path) -> None:
+def test_each_command_prints_what_the_page_shows(first: str, tmp_path: Path, caplog) -> None:
     pages = pages_from(first)
     assert len(pages) == 4
     text = "".join(pages)
@@ -101,3 +101,4 @@ def test_each_command_prints_what_the_page_shows(first: str, tmp_path: Path) -> 
                     printed = printed.removesuffix("\n") + "\n"
                 assert printed == ANSWER.sub(r"\1 ", shown), command
     assert count == text.count("\n$ ")
+    assert not caplog.messages, "the hub has warned"

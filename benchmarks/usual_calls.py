@@ -1,0 +1,88 @@
+"""`python -m benchmarks.usual_calls FOLDER COUNT`: prints the microseconds of CPU time of the usual calls, as JSON.
+
+It measures the Calliope in the current directory, so it uses only what the last release has too.
+"""
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+
+from benchmarks.ordering import ItemAdded, add_up
+from benchmarks.orders import FORMS, LINES, DataclassOrder, decide, evolve, line
+from calliope import Journal, Query
+from calliope.domain import Decider, Repository
+from crdts import LWWMap, PNCounter
+from replication import Node
+
+Call = Callable[[int], Awaitable[object]]
+
+
+async def _calls_of_streams(memory: Journal, file: Journal) -> dict[str, Call]:
+    stream, lone, long = (
+        each.event_stream(name, ItemAdded) for each, name in ((memory, "a"), (file, "a"), (file, "b"))
+    )
+    await long.persist(list(map(line, range(1_000))))
+
+    async def append(number: int) -> None:
+        seen = await memory.read(Query(tags=f"seat:{number}", types=ItemAdded), event_type=ItemAdded)
+        await stream.persist(line(number), tags=f"seat:{number}", unless=seen.changed)
+
+    return {
+        "persist": lambda number: stream.persist(line(number)),
+        "persist on SQLite": lambda number: lone.persist(line(number)),
+        "replay 1,000 events on SQLite": lambda _: long.query().run_fold(0, add_up),
+        "read, and append on a condition": append,
+    }
+
+
+async def _calls_of_aggregates(journal: Journal) -> dict[str, Call]:
+    async def execute(orders: Repository, stream_id: str, number: int) -> None:
+        await orders.execute(stream_id, line(number))
+
+    async def load(_: int) -> object:
+        return (await uncached.load("stored")).state
+
+    await journal.event_stream("stored", ItemAdded).persist(list(map(line, range(50))))
+    uncached = Repository(journal, Decider(DataclassOrder(), decide, evolve), ItemAdded, cached_aggregates_max=0)
+    deciders = {f"{LINES} lines in a {name}": Decider(form(), decide, evolve) for name, form in FORMS.items()}
+    frozen = tuple(map(line, range(1_000)))
+    deciders["1,000 frozen lines"] = Decider(frozen, lambda new, _: new, lambda lines, new: (*lines[1:], new))
+    calls = {f"command, {n}": partial(execute, Repository(journal, each, ItemAdded), n) for n, each in deciders.items()}
+    return calls | {"load 50 events": load}
+
+
+def _calls_of_keys(node: Node) -> dict[str, Call]:
+    update = node.replicator.update
+    return {
+        "update a counter": lambda _: update("counter", PNCounter, PNCounter.increment),
+        "update a map": lambda number: update("map", LWWMap, lambda fields: fields.assign(f"{number % 20}", number)),
+    }
+
+
+async def _microseconds(call: Call, count: int) -> float:
+    """Return the lowest of three rounds. The first includes the calls whose states are checked."""
+    rounds = []
+    for start in range(0, 3 * count, count):
+        began = time.process_time()
+        for number in range(start, start + count):
+            await call(number)
+        rounds.append(time.process_time() - began)
+    return min(rounds) / count * 1e6
+
+
+async def _main(folder: Path, count: int) -> None:
+    async with (
+        Journal.open("memory://") as memory,
+        Journal.open(folder / "journal.db") as file,
+        Node.open("memory://", replica_id="a") as node,
+    ):
+        calls = await _calls_of_streams(memory, file) | await _calls_of_aggregates(memory) | _calls_of_keys(node)
+        print(json.dumps({name: await _microseconds(call, count) for name, call in calls.items()}))
+
+
+if __name__ == "__main__":
+    asyncio.run(_main(Path(sys.argv[1]), int(sys.argv[2])))

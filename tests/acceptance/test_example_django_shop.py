@@ -28,7 +28,8 @@ def anyio_backend():
 
 async def test_committed_orders_reach_the_model_and_the_worker_stops_cleanly(tmp_path):
     def start(*arguments, **options):
-        environment = {**os.environ, "PYTHONPATH": str(ROOT), "HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path)}
+        paths = os.pathsep.join([str(ROOT), os.environ["PYTHONPATH"]])
+        environment = {**os.environ, "PYTHONPATH": paths, "HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path)}
         process = subprocess.Popen([sys.executable, "-m", *arguments], cwd=tmp_path, env=environment, **options)
         stack.enter_context(process)
         stack.callback(process.terminate)

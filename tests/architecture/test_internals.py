@@ -23,6 +23,7 @@ USES = {
     "bytecode": {
         "calliope.domain.states.constants",
         "calliope.events.tag_recipe",
+        "calliope.web.hypercorn",
         "crdts.elements.numbering",
         "crdts.shortening",
         "replication.records.classes",

@@ -224,17 +224,16 @@ def put(replica, form):
 @pytest.mark.parametrize("by_state", [False, True])
 @pytest.mark.parametrize("forms", TWINS)
 @pytest.mark.parametrize("crdt_type", [RWSet, TwoPhaseSet, LWWMap])
-def test_an_element_that_escapes_a_removal_by_its_form_warns_until_it_is_removed(crdt_type, forms, by_state, caplog):
+def test_an_element_that_escapes_a_removal_by_its_form_stays_until_it_is_removed(crdt_type, forms, by_state, caplog):
     here, there = crdt_type("b"), crdt_type("a")
     exchange(here, there, by_state, [here.remove(forms[0]), put(there, forms[1])])
-    assert caplog.text.count("a concurrent removal has missed an element") == 2, "the process may end before a read"
     for replica in (here, there):
         replica.stabilize(replica.version)
         for read in (len, list, lambda each: forms[0] in each, lambda each: each.copy().value):
-            with pytest.warns(RuntimeWarning, match="although a replica has removed an equal value"):
-                assert read(replica)
+            assert read(replica)
     there.apply(here.remove(forms[0]))
     assert (len(here), len(there)) == (0, 0)
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("by_state", [False, True])

@@ -6,7 +6,7 @@ import pytest
 
 from crdts import RGA, DWFlag, LWWMap, ORList, RWSet, Text, UndoHistory
 from tests.property.test_undo_order import forget_traces
-from tests.property.test_undo_places import KINDS, Person, letters, meet, written
+from tests.property.test_undo_places import KINDS, Person, concurrent_returns, letters, meet, written
 from tests.scale import scaled
 
 STORIES = [8, pytest.param(scaled(200), marks=pytest.mark.soak)]
@@ -81,24 +81,23 @@ def story_with_any_delivery(random: Random, kind) -> list[Person]:
         elif action == "tidy":
             forget_traces(random, people)
         else:
-            getattr(person.history, action)()
+            person.take_back(action)
     meet(people)
     return people
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("stories", STORIES)
-def test_with_any_delivery_nothing_is_there_twice_without_a_warning(kind, stories, caplog):
+def test_with_any_delivery_only_concurrent_undos_double_a_letter(kind, stories):
     for random in map(Random, range(stories)):
-        caplog.clear()
         people = story_with_any_delivery(random, kind)
         shown, value = people[0].shown, people[0].value
         assert [person.shown for person in people] == [shown] * 3
         loaded = type(value).from_bytes(value.to_bytes(), "reader")
         loaded.merge(people[1].value)
         assert loaded.value == value.value
-        is_once, has_warned = len({*shown}) == len(shown), "twice" in caplog.text
-        assert (is_once and not has_warned) if kind[0] is RGA else (is_once or has_warned)
+        doubled = {(letter, letter) for letter in shown if shown.count(letter) > 1}
+        assert doubled <= (set() if kind[0] is RGA else concurrent_returns(people))
 
 
 CELLS = {

@@ -1,10 +1,19 @@
-"""When all deletions are undone, the text is the original. Where no rule can ensure that, a warning says so."""
+"""When all deletions are undone, the text is the original, unless undos are concurrent or lack traces."""
 
+from itertools import combinations
 from random import Random
 
 import pytest
 
-from tests.property.test_undo_places import KINDS, Person, letters, meet, neighbouring_ranges, written
+from tests.property.test_undo_places import (
+    KINDS,
+    Person,
+    concurrent_returns,
+    letters,
+    meet,
+    neighbouring_ranges,
+    written,
+)
 from tests.scale import scaled
 
 STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
@@ -28,9 +37,8 @@ def forget_traces(random: Random, people: list[Person]) -> None:
         random.choice([lambda _: None, person.value.tidy, person.value.stabilize])(version)
 
 
-def is_in_order(person: Person, text: list[str]) -> bool:
-    shown = person.shown
-    return shown == [letter for letter in text if letter in shown]
+def swapped_in(person: Person, text: list[str]) -> set[tuple[str, str]]:
+    return set(combinations(person.shown, 2)) - set(combinations(text, 2))
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -58,32 +66,35 @@ def concurrent_story(random: Random, kind, *, tidies: bool, after_step=lambda pe
     turns += random.sample(
         [(person, action) for person in people for action in ["undo"] * 5 + ["hear"]], 6 * len(people)
     )
+    has_forgotten = may_guess = False
     for person, action in [*turns, *[(person, "hear all") for person in people]]:
+        may_guess |= has_forgotten and action in ("delete", "redo")  # this step cannot know the forgotten letters
         if action == "delete":
             person.delete(ranges.pop())
         elif action.startswith("hear"):
             for other in people if action == "hear all" else [random.choice(people)]:
                 person.hear(other, lambda: after_step(people, text))
         elif action != "tidy":
-            getattr(person.history, action)()
+            person.take_back(action)
         elif tidies:
             forget_traces(random, people)
+            has_forgotten |= person.shown != text
         after_step(people, text)
-    return people, text
+    return people, text, may_guess
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("stories", STORIES)
-def test_with_all_traces_a_warning_comes_exactly_when_the_order_first_goes_wrong(kind, stories, caplog):
+def test_with_all_traces_the_first_swap_is_between_concurrent_undos(kind, stories):
     wrong: list[bool] = []
 
     def compare(people, text):
         if not any(wrong) and all(None not in person.shown for person in people):  # an item returns empty at first
-            wrong.append(not all(is_in_order(person, text) for person in people))
-            assert bool(caplog.records) == wrong[-1]
+            swapped = {pair for person in people for pair in swapped_in(person, text)}
+            wrong.append(bool(swapped))
+            assert not swapped or swapped <= concurrent_returns(people)
 
     for random in map(Random, range(stories)):
-        caplog.clear()
         wrong.clear()
         concurrent_story(random, kind, tidies=False, after_step=compare)
 
@@ -114,11 +125,10 @@ def test_one_person_gets_each_earlier_text_back_without_a_warning_whatever_is_ti
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("stories", STORIES)
-def test_with_any_delivery_and_tidying_the_text_is_the_original_or_there_is_a_warning(kind, stories, caplog):
+def test_with_any_delivery_and_tidying_the_text_is_the_original_but_for_the_stated_limits(kind, stories):
     for random in map(Random, range(stories)):
-        caplog.clear()
-        people, text = concurrent_story(random, kind, tidies=True)
+        people, text, may_guess = concurrent_story(random, kind, tidies=True)
         shown = people[0].shown
         assert [person.shown for person in people] == [shown] * len(people)
         assert sorted(shown) == sorted(text)
-        assert shown == text or caplog.records
+        assert shown == text or may_guess or concurrent_returns(people)

@@ -1,5 +1,7 @@
 """Several people delete and undo in one text or list. The model is a plain list in which nothing ever moves."""
 
+from collections import Counter
+from itertools import permutations
 from random import Random
 from typing import Any
 
@@ -23,6 +25,13 @@ class Person:
         self.history = UndoHistory(self.value)
         self.log: list[Any] = []
         self.value.listen(self.log.append)
+        self.returns: list[tuple[str, Any]] = []
+
+    def take_back(self, action: str) -> None:
+        """Undo or redo, and note each letter that returns with the version after that."""
+        before = self.shown
+        getattr(self.history, action)()
+        self.returns += [(letter, self.value.version) for letter in Counter(self.shown) - Counter(before)]
 
     @property
     def shown(self) -> list[str]:
@@ -53,6 +62,12 @@ class Person:
                 self.value.apply(operation)
                 self.log.append(operation)
                 after_each()
+
+
+def concurrent_returns(people: list[Person]) -> set[tuple[str, str]]:
+    """Return the pairs of letters that two undos have brought back without knowing of each other."""
+    pairs = permutations([each for person in people for each in person.returns], 2)
+    return {(a, b) for (a, first), (b, second) in pairs if not (first.descends(second) or second.descends(first))}
 
 
 def meet(people: list[Person]) -> None:

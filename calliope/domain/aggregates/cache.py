@@ -93,7 +93,7 @@ class AggregateCache(Generic[State, Event]):
         """Drop aggregates that are unused for too long, even if nothing uses the cache. Run until cancelled."""
         while True:
             await self._clock.sleep(max(self._next_idle_seconds(), PAUSE_SECONDS_MIN))
-            self._forget_superfluous()
+            self._forget_superfluous(self._clock.now())
 
     def _next_idle_seconds(self) -> float:
         """Return the time until an aggregate may have to be dropped. Those that become idle later have longer."""
@@ -102,7 +102,7 @@ class AggregateCache(Generic[State, Event]):
         return next(iter(self._idle.values())).used_at + self._idle_seconds - self._clock.now()
 
     def _taken_from_idle(self, stream_id: str) -> _Kept[State, Event]:
-        self._forget_superfluous()
+        self._forget_superfluous(self._clock.now())
         kept = self._idle.pop(stream_id, None) or _Kept(self._new(stream_id), self._generation())
         self._in_use[stream_id] = kept
         return kept
@@ -110,10 +110,10 @@ class AggregateCache(Generic[State, Event]):
     def _put_back(self, stream_id: str) -> None:
         kept = self._idle[stream_id] = self._in_use.pop(stream_id)
         kept.used_at = self._clock.now()
-        self._forget_superfluous()
+        self._forget_superfluous(kept.used_at)
 
-    def _forget_superfluous(self) -> None:
-        idle_since = self._clock.now() - self._idle_seconds
+    def _forget_superfluous(self, now: float) -> None:
+        idle_since = now - self._idle_seconds
         while self._idle and (
             len(self._idle) > self._aggregates_max or next(iter(self._idle.values())).used_at <= idle_since
         ):

@@ -101,7 +101,7 @@ async def test_other_writers_cause_no_alarm_while_an_epoch_begins(monkeypatch):
         assert [await why_stale(journal, each) for each in seen] == [""] * 8
 
 
-async def test_a_reader_from_before_the_kept_epochs_continues_with_a_warning(monkeypatch, caplog):
+async def test_a_reader_from_before_the_kept_epochs_continues(monkeypatch, caplog):
     monkeypatch.setattr(epochs, "EPOCHS_MAX", 4)
     async with Journal.open("memory://") as journal:
         seen = []
@@ -110,18 +110,18 @@ async def test_a_reader_from_before_the_kept_epochs_continues_with_a_warning(mon
             await shared(journal).persist(Bought("tea"))
             seen.append(await id_at(journal, position))
         assert len((await load_epochs(journal.store)).starts) <= 4
-        for bookmark, warnings in ((seen[-2], 0), (await id_at(journal, 1), 0), (seen[0], 1)):
+        for bookmark in (seen[-2], await id_at(journal, 1), seen[0]):
             assert await why_stale(journal, bookmark) == ""
-            assert caplog.text.count("cannot compare") == warnings
+    assert not caplog.messages
 
 
-async def test_an_id_of_0_3_0_causes_a_warning_only_inside_an_epoch(caplog):
+async def test_an_id_of_0_3_0_is_valid_inside_an_epoch(caplog):
     async with Journal.open("memory://") as journal:
         for position in (1, 2):
             await shared(journal).persist(Bought("tea"))
             await begin_epoch(journal.store)
             assert await why_stale(journal, Bookmark(position, (await id_at(journal, position)).checksum)) == ""
-            assert caplog.text.count("cannot compare") == position - 1
+    assert not caplog.messages
 
 
 async def test_the_stored_sample_is_read():
@@ -144,29 +144,10 @@ async def test_a_refused_reader_gets_a_valid_id_although_its_process_has_seen_no
         assert await why_stale(journal, await id_at(journal, 1)) == ""
 
 
-async def test_readers_and_the_next_node_warn_after_a_node_without_epochs(run, tmp_path, caplog):
-    async with run("before") as journal:
-        seen = await id_at(journal, 2)
-        assert await why_stale(journal, seen) == ""
-        assert (await journal.store.remembered())["incarnation"].startswith(b"+")
-        await journal.store.remember("incarnation", b"7")  # as 0.3.0 does when it starts
-    assert "earlier release" not in caplog.text
-    for read in (lambda journal: id_at(journal, 2), lambda journal: why_stale(journal, seen)):
-        caplog.clear()
-        async with Journal.open(tmp_path / "before" / "oslo.db", read_only=True) as journal:
-            await read(journal)
-            await read(journal)
-        assert caplog.text.count("Upgrade the node") == 1
-    caplog.clear()
-    for _ in range(2):
-        async with run("before") as journal:
-            assert await why_stale(journal, seen) == ""
-        assert [caplog.text.count(each) for each in ("since this release", "Upgrade the node")] == [1, 0]
-
-
 async def test_the_first_upgrade_of_a_node_causes_no_warning(run, tmp_path, caplog):
     async with Journal.open(tmp_path / "before" / "oslo.db") as journal:
         await journal.store.remember("incarnation", b"7")
     async with run("before") as journal:
         assert await why_stale(journal, await id_at(journal, 2)) == ""
-    assert "earlier release" not in caplog.text
+        assert (await journal.store.remembered())["incarnation"].startswith(b"+"), "or readers of 0.4.0 warn"
+    assert not caplog.messages

@@ -59,7 +59,6 @@ async def test_only_readers_of_lost_events_start_again(new_url, store, lost, not
         assert await items_in(view, journal) == ["tea", "milk"]
         assert await items_in(behind, journal) == ["tea", "old", "milk"]
         assert [await why_stale(journal, each) for each in (kept_id, lost_id)] == ["", REPLACED]
-    assert "cannot compare" not in caplog.text
 
 
 @pytest.mark.parametrize("store", ["sqlite", "postgres", "nats"])
@@ -72,12 +71,11 @@ async def test_the_feed_of_a_stream_checks_its_last_removed_event(new_url, store
         await journal.delete_events(stream_id="order-tea", older_than=datetime(2999, 1, 1, tzinfo=UTC))
         assert await why_stale(stream, seen) == ""
         assert await why_stale(stream, seen._replace(stamp=seen.stamp ^ 0xFF)) == REPLACED
-        assert "cannot compare" not in caplog.text
         assert [await why_stale(stream, earlier) for _ in range(2)] == ["", ""]
-        assert caplog.text.count("cannot compare") == 1
+    assert not caplog.messages
 
 
-async def test_old_stamps_go_and_their_view_continues_with_one_warning(monkeypatch, caplog):
+async def test_old_stamps_go_and_their_view_continues(monkeypatch, caplog):
     monkeypatch.setattr(stamps, "NOTE_STAMPS_MIN", 1)
     monkeypatch.setattr(stamps, "NOTES_KEPT", 2)
     view = InMemory[list[str]](list)
@@ -89,7 +87,7 @@ async def test_old_stamps_go_and_their_view_continues_with_one_warning(monkeypat
             await journal.delete_stream("order-tea")
         assert len([each async for each in ids_with(journal.store, "calliope:stamps:")]) == 2
         assert await items_in(view, journal) == ["tea"]
-    assert caplog.text.count("view 'items' continues after an event") == 1
+    assert not caplog.messages
 
 
 async def test_stored_stamps_are_read():
@@ -171,16 +169,16 @@ async def test_a_read_does_not_continue_after_a_lost_event(new_url, tmp_path):
                 await journal.read(SEAT, after=after)
 
 
-async def test_bare_numbers_work_with_one_warning(caplog):
+async def test_bare_numbers_work(caplog):
     async with Journal.open("memory://") as journal:
         await book(journal, "Eve", Condition(SEAT, after=0))
-        for name, keep, warnings in [("Ada", lambda position: position, 0), ("Ben", int, 1), ("Kim", str, 1)]:
+        for name, keep in [("Ada", lambda position: position), ("Ben", int), ("Kim", str)]:
             await book(journal, name, Condition(SEAT, after=keep((await journal.read(SEAT)).position)))
-            assert caplog.text.count("or seen.bookmark") == warnings
+    assert not caplog.messages
 
 
-@pytest.mark.parametrize(("query", "warnings"), [(SEAT, 0), (Query(), 0), (Query(tags="seat:8"), 1)])
-async def test_a_position_of_any_read_works_in_another_process(tmp_path, query, warnings, caplog):
+@pytest.mark.parametrize("query", [SEAT, Query(), Query(tags="seat:8")])
+async def test_a_position_of_any_read_works_in_another_process(tmp_path, query, caplog):
     async with Journal.open(tmp_path / "j.db") as journal:
         await book(journal, "Eve")
         await buy(journal, "tea")
@@ -189,7 +187,7 @@ async def test_a_position_of_any_read_works_in_another_process(tmp_path, query, 
         await book(journal, "Ada", Condition(SEAT, after=seen.position))
         with pytest.raises(ConditionFailedError):
             await book(journal, "Ben", Condition(SEAT, after=seen.position))
-    assert caplog.text.count("or seen.bookmark") == warnings
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("text", ["", "-1", "7-xyz", "9" * 19])

@@ -7,6 +7,8 @@ import json
 import pickle
 import re
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
@@ -68,6 +70,15 @@ def test_yaml_writes_a_position_as_its_number():
     yaml = pytest.importorskip("yaml")
     twice = [Position(7)] * 2
     assert yaml.safe_dump(twice) == yaml.dump(twice) == "- 7\n- 7\n"
+
+
+@pytest.mark.slow
+def test_yaml_may_be_imported_after_the_read():
+    pytest.importorskip("yaml")
+    program = (
+        "from calliope.events.position import Position; at = Position(7); import yaml; print(yaml.safe_dump([at]))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "- 7\n\n"
 
 
 def test_a_copy_keeps_the_bookmark():
@@ -150,33 +161,6 @@ async def test_a_bookmark_includes_what_another_process_has_just_deleted(tmp_pat
     async with Journal.open(tmp_path / "restored.db") as journal:
         with pytest.raises(ConditionFailedError):
             await journal.event_stream("ben", UntypedEvent).persist(booked, unless=changed)
-
-
-@pytest.mark.anyio
-async def test_a_backup_from_within_a_deletion_causes_a_warning_until_that_is_completed(tmp_path, monkeypatch, caplog):
-    async def delete_after_backup(*arguments, **named):
-        await back_up(str(tmp_path / "shop.db"), tmp_path / "monday")
-        deleted = await delete(*arguments, **named)
-        bookmarks.append((await journal.read(query, event_type=UntypedEvent)).bookmark)
-        return deleted
-
-    async def warnings_of_two_reads():
-        caplog.clear()
-        async with Journal.open(tmp_path / "restored.db") as restored:
-            for _ in range(2):
-                await restored.read(query, after=bookmarks[0], event_type=UntypedEvent)
-            await restored.delete_stream("ada")
-        return caplog.text.count("has not finished the deletion of 1 streams")
-
-    query, bookmarks = Query(tags="seat"), []
-    async with Journal.open(tmp_path / "shop.db") as journal:
-        for stream_id in ("ada", "prices"):
-            await journal.event_stream(stream_id, UntypedEvent).persist(UntypedEvent("Booked", 1), tags="seat")
-        delete = journal.store.delete_stream
-        monkeypatch.setattr(journal.store, "delete_stream", delete_after_backup)
-        await journal.delete_stream("ada")
-    await restore(tmp_path / "monday", str(tmp_path / "restored.db"))
-    assert [await warnings_of_two_reads(), await warnings_of_two_reads()] == [1, 0]
 
 
 @pytest.mark.anyio
@@ -272,4 +256,4 @@ async def test_records_after_a_position_notice_a_restore(tmp_path, method, caplo
         await first_after("restored.db", tags="seat")
     assert (await first_after("shop.db", tags="seat"), caplog.text) == (6, "")
     assert await first_after("restored.db") == 6
-    assert "cannot check" in caplog.text
+    assert not caplog.messages

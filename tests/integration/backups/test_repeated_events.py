@@ -29,4 +29,4 @@ async def test_a_view_is_rebuilt_once_although_its_last_event_came_again(tmp_pat
                 await journal.delete_stream("order-tea")
             for _ in range(2):
                 assert (await items_in(view, journal))[0] == item
-    assert ["it is rebuilt" in each for each in caplog.messages if "the clock of" not in each] == [True]
+    assert ["it is rebuilt" in each for each in caplog.messages] == [True]

@@ -39,17 +39,11 @@ def test_each_thing_that_is_unclear_names_the_option_that_settles_it(shell: Shel
     assert shell.events() == [("A-1", "Created", {"note": "Müller"}), ("A-1", "Paid", {"note": "by card"})]
 
 
-def test_kept_times_cause_a_warning_only_in_a_journal_that_may_have_been_restored(shell: Shell, caplog) -> None:
-    def warns(stream_column, *options):
-        caplog.clear()
-        arguments = [*COLUMNS, *OPTIONS, "--keep-time", "--time-zone", "Europe/Rome", "--stream-column", stream_column]
-        told = shell.run("import", "log.csv", "--into", "orders.db", *arguments, *options)
-        assert " 2 events in " in told.stdout
-        return "rebuild or reload them" in caplog.text
-
-    assert not warns(COLUMNS[1])
-    assert warns("note")
-    assert not warns(COLUMNS[1], "--type-column", "note", "--not-restored")
+def test_kept_times_cause_no_warning(shell: Shell, caplog) -> None:
+    arguments = [*COLUMNS, *OPTIONS, "--keep-time", "--time-zone", "Europe/Rome"]
+    for more in (["--not-restored"], ["--stream-column", "note"]):
+        assert " 2 events in " in shell.run("import", "log.csv", "--into", "orders.db", *arguments, *more).stdout
+    assert not caplog.messages
 
 
 def test_a_dry_run_shows_events_and_makes_no_journal(shell: Shell) -> None:

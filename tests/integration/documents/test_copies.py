@@ -1,5 +1,7 @@
 """The copies of `read` and `edit`: they lose nothing, and other documents of pycrdt stay as they are."""
 
+import subprocess
+import sys
 import weakref
 from uuid import uuid4
 
@@ -101,14 +103,13 @@ async def test_python_reads_and_writes_keys_in_their_order(notes, caplog):
     assert not caplog.text
 
 
-async def test_two_orders_of_the_same_keys_are_written_exactly_and_rewritten_with_a_warning(notes, caplog):
+async def test_two_orders_of_the_same_keys_are_written_exactly(notes, caplog):
     async with notes.edit("plan") as doc:
         doc["forms"] = Array([dict.fromkeys("qwerty"), dict.fromkeys("ytrewq")])
     assert encoded_keys("qwerty") + b"\x76\6" + encoded_keys("ytrewq") in await last_change(notes)
-    assert not caplog.text
     async with notes.edit("plan") as doc:
         doc.get("forms", type=Array).append(doc["forms"][0] | {"new": 1})
-    assert "in several orders" in caplog.text
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize(
@@ -132,12 +133,12 @@ async def test_a_value_that_python_exports_or_writes_again_stays_as_it_was(notes
     assert value in await last_change(notes)
 
 
-async def test_an_embed_that_hides_the_positions_of_letters_gets_a_warning(notes, caplog):
+async def test_an_embed_may_be_a_str(notes, caplog):
     async with notes.edit("plan") as doc:
         doc["text"] = text = Text("üü")
         text.insert_embed(0, "image")
         text.insert(3, "x")
-    assert "embed a dict" in caplog.text
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("other", [("a😀x", 1), ("a😀b", 2)], ids=["text", "value"])
@@ -172,12 +173,12 @@ async def test_any_difference_of_two_templates_with_one_id_gets_a_warning(notes,
     assert "its own client id" in caplog.text
 
 
-async def test_reading_keys_that_have_two_orders_gets_one_warning(notes, caplog):
-    keys = [uuid4().hex, "b"]  # the warning comes once in a process
+async def test_keys_that_have_two_orders_are_read(notes, caplog):
+    keys = ["a", "b"]
     async with notes.edit("plan") as doc:
         doc["forms"] = Array([dict.fromkeys(keys), dict.fromkeys(reversed(keys))])
     assert (await notes.read("plan")).get("forms", type=Array).to_py() == [dict.fromkeys(keys)] * 2
-    assert caplog.text.count("Python reads all of them in one") == 1
+    assert not caplog.messages
 
 
 async def with_tasks(notes):
@@ -292,7 +293,7 @@ async def test_an_emptied_type_stays_usable_while_its_neighbours_are_removed(not
     assert str(doc.get("page", type=XmlFragment)) == "<p>e</p>"
 
 
-async def test_an_empty_embed_that_may_have_been_removed_gets_a_warning(notes, caplog):
+async def test_an_empty_embed_can_be_changed_after_a_deletion(notes, caplog):
     async with notes.edit("plan") as doc:
         text = doc.get("text", type=Text)
         text += "ab"
@@ -300,11 +301,10 @@ async def test_an_empty_embed_that_may_have_been_removed_gets_a_warning(notes, c
             text.insert_embed(2, each)
         del text[0]
         filled["n"] = 2
-        assert not caplog.text
         empty["n"] = 3
-    assert "may have been removed" in caplog.text
     pieces = (await notes.read("plan")).get("text", type=Text).diff()
     assert [piece["n"] for piece, _ in pieces[1:]] == [3, 2]
+    assert not caplog.messages
 
 
 async def test_a_change_to_a_removed_type_of_a_copy_reaches_no_other_type(notes):
@@ -381,3 +381,10 @@ async def test_a_root_that_is_opened_as_another_type_gets_one_warning(notes, cap
     assert len(caplog.messages) == (opened is not kind)
     (await notes.read("plan")).get(key, type=opened)
     assert [f"type={kind.__name__})" in message for message in caplog.messages] == [True] * (opened is not kind)
+
+
+@pytest.mark.slow
+def test_importing_documents_leaves_pycrdt_unchanged():
+    members = "[dict(vars(each)) for each in vars(pycrdt).values() if isinstance(each, type)]"
+    program = f"import pycrdt; old = {members}; from calliope.web.documents import Documents; assert old == {members}"
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -318,7 +318,7 @@ async def test_a_role_that_may_not_read_facts_gets_bookmarks(url, has_node, capl
     async with Journal.open(role_url) as journal:
         seen = await journal.read(Query(types=[Written]))
         await journal.event_stream("t", Written).persist(Written("second"), unless=seen.changed)
-    assert caplog.text.count("grant SELECT on the table replica_fact") == has_node
+    assert not caplog.messages
 
 
 async def test_a_role_that_may_not_delete_states_stores_absent_ones_and_names_the_grant_once(

@@ -17,7 +17,6 @@ from calliope.domain import DerivedStream
 from calliope.events.bookmark import Bookmark
 from calliope.runtime.background_tasks import owned
 from calliope.web import feed, feed_id, feeds, lifespan, until_stopped
-from calliope.web.feed_ids import warn_of_bare_id
 
 pytestmark = pytest.mark.anyio
 
@@ -179,32 +178,29 @@ async def test_a_removed_event_that_a_restore_may_have_replaced_is_a_failure(tmp
 
 
 @pytest.mark.parametrize("kind", QUERIES)
-async def test_an_id_of_0_3_0_is_checked_and_a_bare_one_is_logged_once(journal, kind, caplog):
-    warn_of_bare_id.cache_clear()
+async def test_an_id_of_0_3_0_and_a_bare_one_are_accepted(journal, kind, caplog):
     options = QUERIES[kind](journal)
     (_, last), _ = await ids_and_texts(None, **options)
     number, checksum, _ = last.split("-")
     _, texts = await ids_and_texts(last, **options)
-    for each, warnings in [(f"{number}-{checksum}", 0), (number, 1), (number, 1)]:
+    for each in (f"{number}-{checksum}", number):
         assert (await ids_and_texts(each, **options))[1] == texts
-        assert caplog.text.count("after a bare number") == warnings
+    assert not caplog.messages
 
 
-async def test_the_start_of_a_page_is_checked_and_a_bare_one_is_logged(journal, caplog):
-    warn_of_bare_id.cache_clear()
+async def test_the_start_of_a_page_is_checked_unless_it_is_bare(journal, caplog):
     chat = journal.event_stream("chat", Said)
     shown = await feed_id(chat, 2)
-    for after, warnings in [(shown, 0), (2, 1)]:
+    for after in (shown, 2):
         assert (await ids_and_texts(None, query=chat.live_records, after=after))[1] == ['"c"']
-        assert caplog.text.count("`feed_id`") == warnings
     await journal.delete_stream("chat")
     await chat.persist([Said("anew")] * 3)
     assert "was replaced" in await whole(feed(request(), chat.live_records, after=shown, limit=1))
     assert feed(request(), chat.live_records, after="x").status_code == 400
+    assert not caplog.messages
 
 
 async def test_elements_that_are_no_records_get_checked_ids_from_records_of(journal, caplog):
-    warn_of_bare_id.cache_clear()
     chat = journal.event_stream("chat", Said)
 
     def numbers(after):

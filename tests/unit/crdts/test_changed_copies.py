@@ -229,6 +229,18 @@ def test_a_map_without_a_node_refuses_it_too(crdt_type, code):
         (LWWMap, "t = v['t']; t.append(3); t != v['t'] and v.assign('t', sorted(t))", FORM | {"t": [1, 2, 3]}),
         (LWWMap, "x = v['d']['x']; x.append(2); v['d'] = {**v['d'], 'x': x[-1:]}", FORM | {"d": {"x": [2]}}),
         (LWWMap, "x = v['d']['x']; v['d'] = {**v['d'], 'y': 1}; x.pop()", FORM | {"d": {"x": [1], "y": 1}}),
+    ],
+)
+def test_a_changed_copy_that_may_be_lost_works_with_a_warning(crdt_type, code, expected):
+    state = filled(crdt_type)
+    with pytest.warns(RuntimeWarning, match="To store"):
+        state.prepare(function_of(code))
+    assert state.promised.value == expected
+
+
+@pytest.mark.parametrize(
+    ("crdt_type", "code", "expected"),
+    [
         (LWWMap, "d = v['d']; v.clear(); return d", {}),
         (RGA, "v.clear(); return [None] * 3", []),
         (RGA, "return set(v) - {1}", [2, 1]),
@@ -306,10 +318,9 @@ def test_a_map_without_a_node_refuses_it_too(crdt_type, code):
         (PNCounter, "v.increment(); return 10 - v.value", 4),
     ],
 )
-def test_what_may_well_be_correct_works_with_a_warning(crdt_type, code, expected):
+def test_a_result_that_may_well_be_correct_is_ignored(crdt_type, code, expected):
     state = filled(crdt_type)
-    with pytest.warns(RuntimeWarning, match="To (store|change)"):
-        state.prepare(function_of(code))
+    state.prepare(function_of(code))
     assert state.promised.value == expected
 
 

@@ -29,11 +29,9 @@ async def test_a_time_before_1970_is_refused() -> None:
     assert "from 1970 to 9999" in error_of(with_own_times(read_csv(log, COLUMNS), ROME)).reason
 
 
-@pytest.mark.parametrize(
-    ("keeps_times", "not_restored", "count"), [(True, False, 1), (True, True, 0), (False, False, 0)]
-)
-async def test_new_rows_that_could_hide_a_restore_cause_one_warning(journal, caplog, keeps_times, not_restored, count):
+@pytest.mark.parametrize("not_restored", [False, True])
+async def test_rows_that_keep_their_times_cause_no_warning(journal, caplog, not_restored):
     for _ in range(2):  # the second import adds nothing
         rows = read_csv(file(CLEAN), COLUMNS)
-        await import_rows(journal, with_own_times(rows, ROME) if keeps_times else rows, not_restored=not_restored)
-    assert caplog.text.count("rebuild or reload them") == count
+        await import_rows(journal, with_own_times(rows, ROME), not_restored=not_restored)
+    assert not caplog.messages

@@ -3,7 +3,6 @@
 import os
 import shutil
 from contextlib import AsyncExitStack, closing
-from itertools import chain, count
 from pathlib import Path
 
 import anyio
@@ -237,14 +236,14 @@ async def test_an_error_that_keeps_its_cursor_keeps_no_reader_in_the_past(path, 
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-async def test_a_forgotten_session_is_logged_once_if_a_restore_is_possible(path, tmp_path, is_restored, caplog):
+async def test_a_forgotten_session_is_no_sign_of_a_restore(path, tmp_path, is_restored, caplog):
     async with Journal.open(path) as journal:
         if is_restored:
             copy_with_backup_api(shutil.copy(path, tmp_path / "same.db"), path)
         for _ in range(SESSIONS_MAX):
             await count_of(path, after_adding=1)
         assert await journal.head() == await journal.head() == 3 + SESSIONS_MAX
-    assert caplog.text.count("no longer knows the writer of position 3") == is_restored
+    assert not caplog.messages
 
 
 async def test_stored_sessions_are_read_and_continued(path):
@@ -290,15 +289,7 @@ async def test_nothing_is_acknowledged_after_a_copy_of_sqlites_tools_has_overwri
             await journal.event_stream("t", UntypedEvent).persist(UntypedEvent("New", 1))
 
 
-@pytest.mark.parametrize("name", ["a.db", "empty.db", "new.db"])
-@pytest.mark.parametrize("follows_system", [False, True])
-async def test_a_clock_that_may_repeat_the_times_of_lost_events_warns_once(
-    path, name, follows_system, monkeypatch, caplog
-):
-    await count_of(path.with_name("empty.db"))
-    monkeypatch.setattr("calliope.streams.own_clock.system_clock", lambda: 10**15)
-    times = chain([10**15], count(10**15 + 1 if follows_system else 1))
-    async with Journal.open(path.with_name(name), clock=times.__next__) as journal:
-        await write(journal, "a", "b", "c")
-        assert journal.now() % 10 == 3
-    assert caplog.text.count("may not notice the restore") == (name != "new.db" and not follows_system)
+async def test_a_fixed_clock_causes_no_warning(path, caplog):
+    async with Journal.open(path, clock=lambda: 1) as journal:
+        await write(journal, "a", "b")
+    assert not caplog.messages

@@ -8,8 +8,6 @@ import pytest
 
 from crdts import RGA, EWFlag, LWWMap, LWWRegister, Operation, ORList, ORMap, ORSet, PNCounter, Text, UndoHistory
 
-WARNING = "concerns a PNCounter"
-
 
 class Person:
     def __init__(self, value, is_merged):
@@ -56,7 +54,7 @@ def clear_counter(cart):
 
 @pytest.mark.parametrize("removal", [remove, ORMap.clear, clear_counter])
 @pytest.mark.parametrize("is_concurrent", [False, True])
-def test_a_counter_that_both_bring_back_counts_once_or_warns(two, removal, is_concurrent, caplog):
+def test_a_counter_that_both_bring_back_counts_once_if_the_first_undo_is_known(two, removal, is_concurrent, caplog):
     ana, ben = two(ORMap, count, 5)
     ana.step(removal)
     ben.step(removal)
@@ -66,15 +64,10 @@ def test_a_counter_that_both_bring_back_counts_once_or_warns(two, removal, is_co
     ben.undo()
     is_known = not (is_concurrent or ben.is_merged)
     assert meet(ana, ben) == {"n": 5 if is_known else 10}  # Yjs and Loro: 5
-    assert caplog.text.count(WARNING) == 2
-    caplog.clear()
-    count(ana.value)
-    count(ben.value)
-    meet(ana, ben)
-    assert not caplog.records
+    assert not caplog.messages
 
 
-def test_counting_back_warns_if_a_concurrent_removal_has_taken_the_amount(two, caplog):
+def test_counting_back_ignores_a_concurrent_removal(two, caplog):
     ana, ben = two(ORMap, count, 5)
     ana.step(count, 3)
     meet(ana, ben)
@@ -83,31 +76,7 @@ def test_counting_back_warns_if_a_concurrent_removal_has_taken_the_amount(two, c
     ana.undo()
     ana.undo()
     assert meet(ana, ben) == {"n": -3}  # Yjs and Loro: no key
-    assert caplog.text.count(WARNING) == 1
-
-
-def test_counting_back_warns_if_a_total_hides_a_removal(two, caplog):
-    ana, _ = two(ORMap, count)
-    ana.step(count, 3)
-    remove(ana.value)
-    for _ in range(20):
-        count(ana.value)
-    ana.value.tidy()
-    ana.undo()
-    assert WARNING in caplog.text
-
-
-def test_undoing_two_removals_of_the_same_amount_warns(two, caplog):
-    ana, ben = two(ORMap, count, 5)
-    ben.step(remove)
-    ana.step(remove)
-    ana.undo()
-    ana.step(count)
-    meet(ana, ben)
-    ben.step(remove)
-    ben.undo()
-    ben.undo()
-    assert WARNING in caplog.text
+    assert not caplog.messages
 
 
 def test_undos_of_different_amounts_and_of_one_removal_are_exact(two):
@@ -151,17 +120,17 @@ def test_amounts_in_an_lww_map_count_at_most_once_and_do_not_warn(two, caplog):
     assert not caplog.records
 
 
-def test_undos_that_meet_only_in_saved_states_have_warned(two, caplog):
+def test_undos_that_meet_only_in_saved_states_count_twice(two, caplog):
     reader = ORMap("reader")
     for person in two(ORMap, count, 5):
         person.step(remove)
         person.undo()
         reader.merge(ORMap.from_bytes(person.value.to_bytes(), "loaded"))
-    assert (reader["n"], caplog.text.count(WARNING)) == (10, 2)
+    assert (reader["n"], caplog.messages) == (10, [])
 
 
 @pytest.mark.parametrize("warns", [False, True])
-def test_a_history_warns_of_counters_once_unless_it_is_told_not_to(warns, caplog):
+def test_warn_of_counters_is_accepted_and_has_no_effect(warns, caplog):
     cart = ORMap("ana")
     history = UndoHistory(cart, warn_of_counters=warns)
     for _ in range(2):
@@ -170,7 +139,7 @@ def test_a_history_warns_of_counters_once_unless_it_is_told_not_to(warns, caplog
         history.undo()
         history.redo()
         history.clear()
-    assert len(caplog.records) == warns
+    assert not caplog.messages
 
 
 def test_a_stored_undo_is_not_repeated():
@@ -200,7 +169,7 @@ def test_one_person_gets_each_earlier_value_of_a_removed_counter(amounts, remova
         assert ana.value.value == expected
 
 
-def test_each_doubled_word_warns_after_many_further_edits(two, caplog):
+def test_concurrent_undos_double_a_word(two, caplog):
     ana, ben = two(Text, Text.set, "a word, a name.")
     for person in (ana, ben):
         for index in (2, 10):
@@ -209,17 +178,17 @@ def test_each_doubled_word_warns_after_many_further_edits(two, caplog):
         for _ in range(300):
             person.value.insert(len(person.value), "..")
     assert meet(ana, ben).startswith("a wordword, a namename.")  # Yjs and Loro double text too
-    assert [caplog.text.count(f"twice, at indexes {at} and {at + 4}") for at in (2, 14)] == [2, 2]
+    assert not caplog.messages
 
 
-def test_a_doubled_item_warns_after_moves(two, caplog):
+def test_concurrent_undos_double_an_item(two, caplog):
     ana, ben = two(ORList, lambda tasks: [tasks.append(Text, lambda text, x=x: text.set(x)) for x in "abc"])
     for person in (ana, ben):
         person.step(ORList.delete, 0)
         person.undo()
         person.value.move(0, 2)
     assert meet(ana, ben) == list("bcaa")
-    assert caplog.text.count("back twice") == 2
+    assert not caplog.messages
 
 
 def test_elements_that_resemble_the_names_of_items_do_not_warn(two, caplog):
@@ -251,7 +220,7 @@ def test_an_amount_stays_after_another_person_has_removed_it_and_undone_that(two
     meet(ana, ben)
     ana.undo()
     assert meet(ana, ben) == {"n": 8}  # as in Yjs and Loro
-    assert f"'ana' {WARNING}" in caplog.text
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("is_put_back", [False, True])

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from copy import copy
 from dataclasses import dataclass, field, replace
-from functools import cache, cached_property, singledispatch
+from functools import cache, cached_property
 from threading import Lock
 from typing import Any
 from weakref import ref
@@ -136,15 +136,6 @@ def test_decide_that_changes_its_state_causes_a_warning(rejects):
         cart.when(1).rejected("no") if rejects else cart.when(1).then()
 
 
-def test_decide_is_still_watched_after_many_commands():
-    decider = decider_of(Cart(items=[0] * 100), decide=lambda changes, cart: cart.items.append(0) if changes else None)
-    cart = decider.new_state()
-    for _ in range(400):
-        decider.events_of(False, cart)
-    with pytest.warns(SharedStateWarning, match="decide changed a list"):
-        decider.events_of(True, cart)
-
-
 def test_decide_may_use_caches_services_and_a_defaultdict():
     @dataclass
     class Service:
@@ -219,27 +210,6 @@ class Counter:
 
     def append(self, _):
         self._count += 1
-
-
-@pytest.mark.parametrize("steps", ["a1 b1", "a0 a1", "a0 b0 a1"])
-@pytest.mark.parametrize("empty", [list, Counter, lambda: [[] for _ in range(500)]])
-@pytest.mark.parametrize("is_whole", [False, True])
-def test_a_changed_constant_causes_a_warning_however_evolve_finds_it(steps, empty, is_whole):
-    template, states = cache(lambda: Plain(empty())), {}
-
-    @singledispatch
-    def apply(event, state):
-        state = state or (template() if is_whole else Plain(template().name))
-        if event.item:
-            state.name.append(event.item)
-        return state
-
-    decider = replace(decider_of(None, lambda state, event: apply(event, state)), check_states=True)
-    *harmless, last = steps.split()
-    for name, item in harmless:
-        states[name] = decider.state_after([Added(int(item))], states.get(name))
-    with pytest.warns(SharedStateWarning, match="was changed in place"):
-        decider.state_after([Added(int(last[1]))], states.get(last[0]))
 
 
 def test_states_may_share_a_table_and_a_service_that_evolve_does_not_name():

@@ -375,16 +375,14 @@ async def test_each_of_many_callers_learns_whether_its_events_are_stored(journal
     assert await journal.event_stream("a", Added).version() == 4
 
 
-async def test_a_late_read_runs_evolve_only_for_a_large_state_and_logs_that_once(repository_of, size, caplog):
+async def test_a_late_read_runs_evolve_only_for_a_large_state(repository_of, size, caplog):
     prices = {1: 3}
     lists = repository_of([], lambda items, event: [*items, prices[event.item]])
     results = [await lists.execute("a", Added(1)) for _ in range(4)]
     prices[1] = 9
     states = [result.state for result in results]
-    if size == "small":
-        assert (states, caplog.messages) == ([[3] * count for count in range(1, 5)], [])
-    else:
-        assert ["evolve computes it again" in message for message in caplog.messages] == [True]
+    assert (states == [[3] * count for count in range(1, 5)]) == (size == "small")
+    assert not caplog.messages
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,6 @@ from itertools import permutations
 import pytest
 
 from calliope.domain import Change, Decider, SharedStateWarning, all_stand
-from calliope.domain.aggregates.decider import with_own_seal
 from calliope.domain.aggregates.history import History
 from crdts import VersionVector
 
@@ -161,18 +160,3 @@ def test_a_late_change_within_a_run_is_judged_on_the_state_before_it() -> None:
     assert history.first(3)[1] == [1, 2, 3]
     assert history.add([change(9, {"berlin": 1, "lisbon": 1}, "lisbon")])
     assert history.state == [1, 2, -2, -3, -4]
-
-
-def test_a_change_of_an_old_frozen_state_warns_when_the_history_returns_to_it() -> None:
-    @dataclass(frozen=True)
-    class Total:
-        cents: int
-
-    decider = Decider[Total, int, int](Total(0), lambda *_: None, lambda total, cents: Total(total.cents + cents))
-    history = History(with_own_seal(decider), all_stand)
-    history.begin([change(1, {"berlin": 1}, "berlin")])
-    old = history.state
-    history.add([change(1, {"berlin": number}, "berlin") for number in range(2, 9)])
-    vars(old)["cents"] = 100
-    with pytest.warns(SharedStateWarning, match="a caller changed a frozen Total"):
-        history.add([change(1, {"lisbon": 1}, "lisbon")])

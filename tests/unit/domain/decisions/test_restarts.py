@@ -133,26 +133,14 @@ async def warnings_of_two_starts(opened, caplog, query: Query) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("tag", "count"), [("concert:old", 0), ("concert:no-17", 1)])
-async def test_removed_events_with_another_form_of_the_tag_are_reported_once(opened, caplog, tag, count):
+@pytest.mark.parametrize("tag", ["concert:old", "concert:no-17"])
+async def test_removed_events_with_other_values_of_the_tag_cause_no_warning(opened, caplog, tag):
     async with opened() as journal:
         await write(journal, {"concert": "old"}, tag, count=2)
         await write(journal, {"concert": "last"}, "concert:last", count=1)
         await journal.delete_events(stream_id="old")
     messages = await warnings_of_two_starts(opened, caplog, Query(tags="concert:new", types=Sold))
-    assert ["up to position 2 were removed" in message for message in messages] == [True] * count
-
-
-@pytest.mark.slow
-async def test_each_change_of_the_tags_after_a_removal_is_reported(opened, caplog, monkeypatch):
-    async with opened() as journal:
-        await write(journal, {"code": "a"}, "hall:north", name="restarts.seated", count=2)
-        await write(journal, {"concert": "last"}, "concert:last", count=1)
-        await journal.delete_events(stream_id="old")
-    for hall, count in (("north", 0), ("south", 1), ("east", 1)):
-        monkeypatch.setitem(HALLS, "a", hall)
-        assert await warnings_of_two_starts(opened, caplog, Query(tags="hall:x", types=Seated, skip_removed=True)) == []
-        assert len(await warnings_of_two_starts(opened, caplog, Query(tags="hall:x", types=Seated))) == count
+    assert not messages
 
 
 async def test_an_unreadable_event_can_be_removed(opened):

@@ -2,8 +2,6 @@
 
 from dataclasses import dataclass
 from io import BytesIO
-from itertools import count as count_from
-from zlib import crc32
 
 import pytest
 
@@ -162,27 +160,6 @@ async def test_a_deleted_subclass_stops_the_query(journal, tag):
         await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))
 
 
-@pytest.mark.parametrize(
-    ("name", "tag", "count"),
-    [
-        ("Reserved", "seat:{}", 1),
-        ("Reserved", "click:{}", 0),
-        ("SeatHeld", "seat:{}", 1),
-        ("unknown.cleaned", "seat:{}", 0),
-    ],
-)
-async def test_a_deleted_unknown_type_is_logged_once_if_it_may_have_had_the_tags(journal, caplog, name, tag, count):
-    same_hash = next(n for n in count_from(8) if crc32(f"click:{n}".encode()) % 256 == crc32(b"seat:7") % 256)
-    for seat in (7, same_hash, 1):
-        await another_program_writes(journal, name, seat=seat, tag=tag)
-    await journal.delete_events(stream_id="other")
-    journal.event_stream("cleaning", SeatCleaned)
-    for _ in range(2):
-        await journal.read(Query(tags="seat:7", types=Booked))
-    expected = ["removed events of the unknown type"] * count + ["renamed together with its tag"] * ("click" in tag)
-    assert all(text in message for text, message in zip(expected, caplog.messages, strict=True))
-
-
 async def test_a_logged_type_still_stops_other_queries(journal):
     await another_program_writes(journal, "BookedWithVoucher")  # from a release that stored no bases
     await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
@@ -332,28 +309,20 @@ async def test_a_listing_of_other_events_does_not_count(tmp_path):
 
 
 @pytest.mark.parametrize("when", ["before the read", "after the read", "without a read"])
-async def test_the_option_logs_a_class_that_was_renamed_with_its_tag(journal, monkeypatch, caplog, when):
+async def test_the_option_ignores_unknown_types_with_other_tags(journal, monkeypatch, caplog, when):
     query = Query(tags="seat:7", types=Booked, ignore_unknown=())
     await book(journal, monkeypatch, query, when, "PlaceTaken", tag="place:{}", field="place")
     await journal.read(query)
-    assert ["unknown types ['PlaceTaken']" in message for message in caplog.messages] == [True]
+    assert not caplog.messages
 
 
-async def test_a_class_that_cannot_read_the_old_events_of_its_name_is_logged_once(journal, caplog):
-    await another_program_writes(journal, "unknown.cleaned", field="place")
-    await another_program_writes(journal, "unknown.cleaned")
-    for _ in range(2):
-        await journal.read(Query(tags="seat:7", types=Booked))
-    assert ["'unknown.cleaned' cannot read the first event" in message for message in caplog.messages] == [True]
-
-
-@pytest.mark.parametrize(("ignored", "count"), [(None, 1), (["Reserved"], 0)])
-async def test_a_class_that_was_renamed_with_its_tag_is_logged_by_default(journal, caplog, ignored, count):
+@pytest.mark.parametrize("ignored", [None, ["Reserved"]])
+async def test_unknown_types_with_other_tags_cause_no_warning(journal, caplog, ignored):
     await another_program_writes(journal, "Reserved", tag="place:{}")
     await journal.event_stream("untagged", UntypedEvent).persist(UntypedEvent("Swept", {}))
     for seat in (7, 8):
         await journal.read(Query(tags=f"seat:{seat}", types=Booked, ignore_unknown=ignored and [*ignored, "Swept"]))
-    assert ["['Reserved', 'Swept']" in message for message in caplog.messages] == [True] * count
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize(("tag", "count"), [("seats:7", 1), ("seat:7", 0), ("seat:1", 0)])

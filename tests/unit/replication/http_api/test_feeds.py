@@ -9,7 +9,6 @@ import pytest
 from aiohttp import ClientError, ClientSession
 
 from calliope import CorruptRecordError, UntypedEvent
-from calliope.web.feed_ids import warn_of_bare_id
 from crdts import ORSet
 from replication import Node
 from replication.http_api import feeds
@@ -154,17 +153,16 @@ async def test_a_page_continues_after_an_id_only_if_it_names_the_same_event(rout
 
 
 @pytest.mark.parametrize("flag", ["", "&checked_ids=true"])
-async def test_json_lines_continue_after_a_feed_id_and_a_bare_number_is_logged_once(caplog, flag):
-    warn_of_bare_id.cache_clear()
+async def test_json_lines_continue_after_a_feed_id_or_a_bare_number(caplog, flag):
     async with api() as berlin:
         for text in "12":
             await say(berlin, text)
         async with feed(berlin, "/feed?checked_ids=true") as response:
             first = await next_element(response)
-        for name, warnings in [("feed_id", 0), ("position", 1), ("position", 1)]:
+        for name in ("feed_id", "position"):
             async with feed(berlin, f"/feed?after={first[name]}{flag}") as response:
                 assert await next_text(response) == "2"
-            assert caplog.text.count("checked_ids=true, and") == warnings
+    assert not caplog.messages
 
 
 async def test_a_checked_id_is_refused_by_a_journal_with_another_event_at_its_position():
@@ -369,8 +367,7 @@ async def test_a_token_for_a_prefix_neither_gets_nor_confirms_the_checksum_of_an
 
 
 @pytest.mark.parametrize("route", ["/events", "/streams/room/events"])
-async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_logged(route, caplog):
-    warn_of_bare_id.cache_clear()
+async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_empty(route, caplog):
     async with api() as berlin:
         await berlin.node.journal.event_stream("room", UntypedEvent).persist(UntypedEvent("Said", {}))
         async with berlin.client.get(f"{route}?checked_ids=true&limit=1") as response:
@@ -379,7 +376,7 @@ async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_logge
         for after in (1, 2):
             async with berlin.client.get(f"{route}?after={after}") as response:
                 assert (await response.json())["events"] == []
-            assert ("bare number" in caplog.text) == (after == 2)
+    assert not caplog.messages
 
 
 async def test_a_feed_with_checked_ids_ends_at_a_setback():

@@ -12,7 +12,6 @@ from calliope import Journal
 from crdts import ORSet
 from replication import Node
 from replication.core.quorums.questions import Questions
-from replication.core.quorums.recovery import Recovery
 from replication.restarts import restores
 from replication.transports.memory import MemoryNetwork
 from tests.simulation.node_stories import copy_of
@@ -22,7 +21,6 @@ pytestmark = pytest.mark.slow
 
 PATIENCE = 60
 DOUBT = "a read at a majority relies on replica b, which runs on copied files"
-UNCHECKED = "reads at a majority rely on replica b, and too few members"
 SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "doubts-1.json"
 
 
@@ -58,11 +56,6 @@ def doubts(caplog):
     return [each for each in caplog.messages if "majority" in each]
 
 
-def signs_of_loss(caplog):
-    """Leave out the warning that each start gets if too few members are there to check it."""
-    return [each for each in doubts(caplog) if "too few members" not in each]
-
-
 @pytest.mark.anyio
 @pytest.mark.parametrize("reader", "bc")
 @pytest.mark.parametrize("files", ["j.db*", "j.db"])
@@ -76,10 +69,10 @@ async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_
         for run in (1, 2):
             async with node("b") as b, node("c") as c:
                 assert await read(b, 2) == {"tea"}
-                assert len(signs_of_loss(caplog)) == run - 1
+                assert len(doubts(caplog)) == run - 1
                 for _ in range(2):
                     assert await read({"b": b, "c": c}[reader]) == {"tea"}
-            assert [DOUBT in each for each in signs_of_loss(caplog)] == [True] * run
+            assert [DOUBT in each for each in doubts(caplog)] == [True] * run
         async with node("b") as b, node("c"), node("a"):
             assert await read(b, "all") == {"tea", "milk"}
             with anyio.fail_after(PATIENCE):
@@ -88,7 +81,7 @@ async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_
         caplog.clear()
         async with node("b") as b, node("c") as c:
             assert await read(b) == await read(c) == {"tea", "milk"}
-        assert not signs_of_loss(caplog)
+        assert not doubts(caplog)
 
 
 @pytest.mark.anyio
@@ -125,7 +118,7 @@ async def test_a_restart_is_no_sign_of_a_loss(tmp_path, caplog, has_mark_file):
     options = {"mark_file": tmp_path / "mark"} if has_mark_file else {}
     async with nodes_in(tmp_path, **options) as node, node("b") as b, node("c") as c:
         assert await read(b) == await read(c) == {"tea", "milk"}
-    assert not signs_of_loss(caplog)
+    assert not doubts(caplog)
 
 
 @pytest.mark.anyio
@@ -151,8 +144,7 @@ async def test_empty_replicas_that_met_only_each_other_report_their_reads_when_t
         del cluster.stores["b"], cluster.stores["c"]
     b, _ = await cluster.start("b", "a", "c"), await cluster.start("c", "a", "b")
     assert await read(b) == set()
-    assert not signs_of_loss(caplog), "this looks exactly like a first start"
-    assert caplog.text.count(UNCHECKED) == 1
+    assert not doubts(caplog), "this looks exactly like a first start"
     caplog.clear()
     await cluster.start("a", "b", "c")
     await anyio.sleep(30)
@@ -163,7 +155,7 @@ async def test_empty_replicas_that_met_only_each_other_report_their_reads_when_t
 @pytest.mark.parametrize("reader", "bc")
 @pytest.mark.parametrize("start", ["image", "empty"])
 @in_virtual_time
-async def test_reads_that_rely_on_a_start_which_nobody_can_check_warn_once(cluster, caplog, start, reader):
+async def test_a_start_without_a_sign_of_a_loss_causes_no_warning(cluster, caplog, start, reader):
     if start == "image":
         a, *_ = await cluster.form("abc")
         await cluster.stop("b", "c")
@@ -174,26 +166,10 @@ async def test_reads_that_rely_on_a_start_which_nobody_can_check_warn_once(clust
         cluster.stores["b"] = image
     nodes = {"b": await cluster.start("b", "a", "c"), "c": await cluster.start("c", "a", "b")}
     await anyio.sleep(30)
-    assert not doubts(caplog), "no read has relied on them"
     for _ in range(2):
         assert "milk" not in await read(nodes[reader])
         await anyio.sleep(30)
-    assert caplog.text.count("reads at a majority rely on replica b, and too few members") == 1
-
-
-@in_virtual_time
-async def test_a_read_that_relies_on_a_returning_peer_which_does_not_check_itself_warns(cluster, caplog, monkeypatch):
-    a, *_ = await cluster.form("abc")
-    await anyio.sleep(30)
-    await cluster.stop("b", "c")
-    await anyio.sleep(100)
-    watch = Recovery.watch
-    monkeypatch.setattr(Recovery, "watch", lambda self, peer, recovers: watch(self, peer, recovers=peer != "b"))
-    monkeypatch.setattr(Recovery, "_compare", lambda *_: None)  # an image shows no sign
-    await cluster.start("b", "a")
-    await read(a)
-    await anyio.sleep(30)
-    assert caplog.text.count("reads at a majority rely on replica b") == 2, "b warns too, being of this release"
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("names", ["abc", "abcde"])
@@ -226,9 +202,8 @@ async def test_a_doubt_does_not_ask_for_ever_while_a_member_is_away(cluster, mon
     assert len(asked) == count > 0
 
 
-@pytest.mark.parametrize("then", ["stop", "the writer returns"])
 @in_virtual_time
-async def test_a_read_that_relied_on_an_image_is_reported_although_the_wait_for_members_is_short(cluster, caplog, then):
+async def test_a_read_that_relied_on_an_image_is_reported_when_the_writer_returns(cluster, caplog):
     a, *_ = await cluster.form("abc")
     await cluster.stop("b", "c")
     image = copy_of(cluster.stores["b"])
@@ -240,33 +215,10 @@ async def test_a_read_that_relied_on_an_image_is_reported_although_the_wait_for_
     await cluster.start("b", "a", "c")
     assert "milk" not in await read(await cluster.start("c", "a", "b"))
 
-    if then == "stop":
-        await cluster.stop("b", "c")
-    else:
-        await cluster.start("a", "b", "c")
-        await anyio.sleep(30)
+    await cluster.start("a", "b", "c")
+    await anyio.sleep(30)
 
     assert any("replica b" in each for each in doubts(caplog))
-
-
-@pytest.mark.parametrize("reader", "bc")
-@in_virtual_time
-async def test_a_read_that_relies_on_an_image_warns_at_once_although_a_peer_has_just_heard_the_writer(
-    cluster, caplog, reader
-):
-    a, *_ = await cluster.form("abc")
-    await cluster.stop("b")
-    image = copy_of(cluster.stores["b"])
-    cluster.part("ab", "c")
-    await cluster.start("b", "a")
-    await add(a, "milk", replicas=2)
-    await cluster.stop("a", "b")
-    cluster.stores["b"] = image
-    cluster.network.heal()
-    await cluster.start("b", "a", "c")
-    await anyio.sleep(2)
-    assert "milk" not in await read(cluster.nodes[reader])
-    assert caplog.text.count(UNCHECKED) == 1
 
 
 @in_virtual_time
@@ -277,24 +229,3 @@ async def test_a_replica_catches_up_with_a_member_through_another_one(cluster, c
     await cluster.stop("a")
     await read(b)
     assert not doubts(caplog)
-
-
-@pytest.mark.anyio
-@pytest.mark.parametrize("is_image", [False, True])
-async def test_a_read_warns_despite_a_mark_file_because_an_image_may_lack_only_writes_of_others(
-    tmp_path, caplog, monkeypatch, is_image
-):
-    monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
-    async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:
-        async with node("a") as a:
-            async with node("b") as b, node("c"):
-                await read(b, "all")
-            shutil.copytree(tmp_path / "b", tmp_path / "image")
-            async with node("b"):
-                await add(a, "eggs", replicas=2)
-        if is_image:
-            shutil.copytree(tmp_path / "image", tmp_path / "b", dirs_exist_ok=True)
-        for run in (1, 2):  # a clean stop of the image proves nothing
-            async with node("b") as b, node("c"):
-                assert ("eggs" not in await read(b)) == is_image
-            assert caplog.text.count(UNCHECKED) == run

@@ -1,4 +1,4 @@
-"""What an undo cannot ensure, and what a step cannot store, does not pass in silence."""
+"""What an undo cannot ensure, and what a step cannot store."""
 
 import pytest
 
@@ -19,24 +19,20 @@ def both_delete_at_the_end():
 
 @pytest.mark.parametrize("is_merged", [False, True])
 @pytest.mark.parametrize("unseen", [0, 3])
-def test_concurrent_undos_warn_only_if_they_swap(is_merged, unseen, caplog):
+def test_concurrent_undos_at_the_end_swap_only_after_unseen_changes(is_merged, unseen, caplog):
     ana, ben, anas, bens = both_delete_at_the_end()
     operations = [ben.insert(0, ">") for _ in range(unseen)] + bens.undo()
     anas.undo()
-    assert not caplog.records
     if is_merged:
         ana.merge(ben)
     for operation in operations:
         ana.apply(operation)
     assert ana.value == (">>>pay Ana Bennot " if unseen else "pay Ana not Ben")
-    expected = (
-        "concurrent undos of 'ben' and 'ana' have brought neighbouring deletions back in the wrong order, at index 14"
-    )
-    assert [message.split(". ")[0] for message in caplog.messages] == [expected] * bool(unseen)
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("is_merged", [False, True])
-def test_concurrent_undos_of_the_same_deletion_warn_and_the_correction_can_be_undone(is_merged, caplog):
+def test_the_correction_of_a_doubled_word_can_be_undone(is_merged, caplog):
     ana = Text("ana")
     ana.insert(0, "a word.")
     ben = ana.copy("ben")
@@ -50,16 +46,15 @@ def test_concurrent_undos_of_the_same_deletion_warn_and_the_correction_can_be_un
         ana.merge(ben)
     for operation in sent:
         ana.apply(operation)
-    [message] = caplog.messages
-    assert "back twice, at indexes 2 and 6" in message
     with anas.step():
         ana.delete(2, 4)
     for take_back, expected in [(anas.undo, "a wordword."), (anas.redo, "a word.")] * 2:
         take_back()
         assert ana.value == expected
+    assert not caplog.messages
 
 
-def test_an_undo_warns_beside_returned_text_that_was_tidied_before_its_step(caplog):
+def test_an_undo_loses_nothing_beside_returned_text_that_was_tidied(caplog):
     note = Text("ana")
     note.insert(0, "abc")
     first, second = UndoHistory(note), UndoHistory(note)
@@ -68,12 +63,12 @@ def test_an_undo_warns_beside_returned_text_that_was_tidied_before_its_step(capl
             note.delete(1)
         note.stabilize(note.version)
     first.undo()
-    assert not caplog.records
     second.undo()
-    assert "an undo of 'ana' may have brought a deletion back at the wrong place, near index 1" in caplog.text
+    assert sorted(note.value) == list("abc")
+    assert not caplog.messages
 
 
-def test_an_undo_warns_if_all_that_its_step_remembers_is_gone(caplog):
+def test_an_undo_works_if_all_that_its_step_remembers_is_gone(caplog):
     note = Text("ana")
     for _ in range(100):
         note.insert(0, "x")
@@ -84,7 +79,7 @@ def test_an_undo_warns_if_all_that_its_step_remembers_is_gone(caplog):
     note.stabilize(note.version)
     history.undo()
     assert len(note) == 10
-    assert "may have brought a deletion back at the wrong place" in caplog.text
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("tidied_before", range(3))
@@ -182,7 +177,7 @@ def test_a_copy_can_be_assigned_back_in_a_step_and_changed_outside():
     assert form.value == {"tags": ["b", "a", "c"], "title": "Trip"}
 
 
-def test_an_undo_warns_if_text_was_typed_where_tidying_has_dropped_its_trace(caplog):
+def test_an_undo_keeps_text_that_was_typed_where_its_trace_is_dropped(caplog):
     ana, ben = Text("ana"), Text("ben")
     ben.apply(ana.insert(0, "Hello world"))
     history = UndoHistory(ana)
@@ -192,7 +187,7 @@ def test_an_undo_warns_if_text_was_typed_where_tidying_has_dropped_its_trace(cap
     ana.stabilize(ana.version)
     history.undo()
     assert ana.value in ("Hello big world", "Hello worldbig ")
-    assert "may have brought a deletion back at the wrong place, near index 6" in caplog.text
+    assert not caplog.messages
 
 
 def test_items_return_to_a_list_that_tidying_has_emptied(caplog):

@@ -8,9 +8,7 @@ from pathlib import Path
 
 from benchmarks.setting import Setting
 from benchmarks.table import Benchmark, Row, Table, Unit
-from tests.integration.releases.driver import COMMITS, THIS_RELEASE, checked_out
-
-LAST = max(COMMITS, key=lambda release: [*map(int, release.split("."))])
+from tests.integration.releases.driver import LAST_RELEASE, THIS_RELEASE, checked_out
 
 SPEED_MIN = 0.8
 """The lowest speed, as a share of that of the last release, that may still be noise."""
@@ -19,7 +17,7 @@ SPEED_MIN = 0.8
 def usual_calls(setting: Setting) -> Table:
     """Measure both releases in turn, each in a process of its own."""
     with setting.folder() as folder:
-        rounds = {THIS_RELEASE: [], checked_out(LAST, folder / "release"): []}
+        rounds = {THIS_RELEASE: [], checked_out(LAST_RELEASE, folder / "release"): []}
         for number in range(setting.rounds):
             for release in list(rounds)[:: -1 if number % 2 else 1]:
                 rounds[release].append(_costs(setting, release))
@@ -28,8 +26,10 @@ def usual_calls(setting: Setting) -> Table:
     for name in ours[0]:
         ratios = tuple(old[name] / new[name] for new, old in zip(ours, theirs, strict=True))
         rows.append(Row(name, tuple(each[name] for each in ours), ratios, SPEED_MIN))
-    note = f"All figures are ours; each ratio is against the same call in {LAST}. In memory, unless a row says SQLite."
-    return Table(f"CPU time of the usual calls, beside {LAST}", Unit("µs", lower_is_better=True), tuple(rows), note)
+    note = f"Our figures, and their ratios to the same call in {LAST_RELEASE}. In memory, unless a row says SQLite."
+    return Table(
+        f"CPU time of the usual calls, beside {LAST_RELEASE}", Unit("µs", lower_is_better=True), tuple(rows), note
+    )
 
 
 def _costs(setting: Setting, release: Path) -> dict[str, float]:

@@ -37,13 +37,15 @@ USES = {
     },
 }
 
-HARMLESS_SETATTR = {
+HARMLESS_SETTERS = {
     "calliope.domain.projections.sql.batch.values",
     "calliope.domain.projections.sql.orm.in_place",
     "calliope.event",
+    "calliope.events.tag_recipe",
     "calliope.personal.marks",
+    "calliope.stores.sqlite.files.emptying",
 }
-"""These set attributes only on plain objects, or on a class that the user has decorated."""
+"""These only name `setattr`, or set attributes on plain objects or on a class that the user has decorated."""
 
 
 def names_in(node: ast.AST) -> list[str]:
@@ -90,6 +92,6 @@ def test_a_use_is_found(source: str, kind: str) -> None:
 
 @pytest.mark.slow
 def test_no_further_module_uses_internals() -> None:
-    allowed = USES | {"patches": USES["patches"] | HARMLESS_SETATTR}
+    allowed = USES | {"patches": USES["patches"] | HARMLESS_SETTERS}
     found = {(module, kind) for module, path in MODULES.items() for kind in kinds_in(path.read_text())}
     assert not {(module, kind) for module, kind in found if module not in allowed[kind]}

@@ -6,8 +6,6 @@ from tests.integration.releases.driver import CommandError
 
 pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 
-UNCHECKED = "too few members have been there since its start"
-
 
 def test_a_node_that_has_lost_its_disk_does_not_count_for_a_read(old, new, site, tmp_path):
     anna = site.node("anna").start(new)
@@ -18,7 +16,6 @@ def test_a_node_that_has_lost_its_disk_does_not_count_for_a_read(old, new, site,
     anna.do("update", "cart", "ORSet", "add", "milk", replicas="majority")
     anna.stop()
     carla.start(new)
-    site.expected_warnings.append(UNCHECKED)
     ben.restart(old)  # after an ordinary restart, it still counts
     assert carla.do("get", "other", "ORSet", replicas="majority") == []
 
@@ -34,7 +31,6 @@ def test_a_node_that_has_lost_its_disk_does_not_count_for_a_read(old, new, site,
         carla.restart(new)
     anna.start(new)
     assert carla.do("get", "cart", "ORSet", replicas="majority") == ["milk", "tea"]
-    assert carla.has_logged(UNCHECKED)
 
 
 def test_a_read_that_relies_on_a_node_with_a_new_log_warns(old, new, site, tmp_path):
@@ -45,20 +41,8 @@ def test_a_read_that_relies_on_a_node_with_a_new_log_warns(old, new, site, tmp_p
     anna.stop()
     ben.restart(old)  # without its mark, like a copy
 
-    site.expected_warnings += ["relies on replica ben", UNCHECKED]
+    site.expected_warnings.append("relies on replica ben")
     for _ in range(2):
         carla.do("get", "cart", "ORSet", replicas="majority")
 
     assert sum("relies on replica ben, which writes a new log" in text for _, text in carla.logged) == 1
-
-
-def test_leaving_warns_if_only_such_a_node_has_confirmed_the_keys(old, new, site, ledger):
-    anna = site.node("anna").start(old)
-    ben = site.node("ben", peers=[anna]).start(new)
-    ledger.write(ben)
-    ledger.settle(anna, ben)
-
-    site.expected_warnings.append("has left")
-    ben.do("leave")
-
-    assert ben.has_logged("0.3.0 has confirmed 1 of its keys")

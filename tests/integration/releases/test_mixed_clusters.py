@@ -3,9 +3,10 @@
 import pytest
 
 from tests.integration.releases.driver import CommandError, Replica, checked_out, eventually
-from tests.integration.releases.test_losses_with_0_3_0 import UNCHECKED
 
 pytestmark = pytest.mark.soak
+
+UNCHECKED = "too few members have been there since its start"  # only 0.4.0 logs this
 
 HOUR = 3600
 
@@ -115,7 +116,6 @@ def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, 
     lisbon.stop()
 
     ledger.write(oslo)
-    site.expected_warnings.append("0.3.0 has confirmed")
     oslo.do("leave")
     oslo.stop()
     see({"oslo": "removed"}, berlin)

@@ -46,7 +46,6 @@ def test_a_hub_serves_devices_of_both_releases(releases, site, ledger):
 
     site.expected_warnings += ["revoked", "removed"]
     ledger.write(till)
-    site.expected_warnings.append("0.3.0 has confirmed")
     till.do("leave")
     till.stop()
     hub.do("revoke", "van")

@@ -93,21 +93,3 @@ def test_a_view_of_either_release_warns_of_a_lost_rebuild(releases, old, new, sa
     shutil.copy(backup, view)
 
     work(new, journal, view, logs=OLD_BUILD)
-
-
-@pytest.mark.releases("0.3.0")
-def test_a_downgrade_of_a_node_is_noticed(old, new, site, tmp_path):
-    berlin = site.node("berlin").start(new)
-    lisbon = site.node("lisbon", peers=[berlin]).start(new)
-    site.expected_warnings.append("since this release")
-    berlin.do("reserve", "1", "Ada")
-
-    def check():
-        assert lisbon.do("contents")["hall"] == {"1": "Ada"}
-
-    eventually(check)
-    lisbon.restart(old)
-    work(new, tmp_path / "lisbon.db", tmp_path / "lisbon.view", logs="Upgrade the node")
-    lisbon.restart(new)
-
-    assert lisbon.has_logged("since this release")

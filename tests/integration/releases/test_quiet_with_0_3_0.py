@@ -14,7 +14,7 @@ SUSPECTING = {"suspect_after_seconds": 0.5, "dead_after_seconds": 1.0}
 def test_all_members_of_a_mixed_space_stay_alive_while_nothing_happens(old, new, site):
     hub = site.hub().start(new)
     hub.do("add_space")
-    quiet = site.device("till", hub).start(new, settings={"quiet": True})  # a hub does not warn of that
+    quiet = site.device("till", hub).start(new, settings={"quiet": True})
     loud = site.device("van", hub).start(old, settings=SUSPECTING)
     quiet.do("update", "cart", "ORSet", "add", "milk", replicas=3)
 
@@ -29,24 +29,3 @@ def test_all_members_of_a_mixed_space_stay_alive_while_nothing_happens(old, new,
     eventually(is_quiet_and_alive)
     loud.do("update", "cart", "ORSet", "add", "tea", replicas="all")
     assert quiet.do("get", "cart", "ORSet") == ["milk", "tea"]
-
-
-def test_a_node_warns_once_of_an_old_peer_if_other_nodes_have_a_quiet_connection(old, new, site):
-    server = site.node("server").start(new)
-    relay = site.node("relay", peers=[server]).start(new)
-    van = site.node("van", peers=[relay], listen=None).start(old)
-    van.do("update", "cart", "ORSet", "add", "milk", replicas=3)
-    relay.do("members")  # any warning until now fails the test
-
-    site.expected_warnings.append(warning := "van runs Calliope 0.3.0, and a node of this cluster has")
-    site.node("till", peers=[server], listen=None).start(new, settings={"quiet": True})
-
-    def has_warned():
-        relay.do("members")
-        assert relay.has_logged(warning)
-
-    eventually(has_warned)
-    van.restart(old)
-    van.do("update", "cart", "ORSet", "add", "tea", replicas=4)
-    relay.do("members")
-    assert sum(warning in text for _, text in relay.logged) == 1

@@ -197,3 +197,19 @@ def test_the_end_of_a_large_state_is_checked_on_request(check_states):
     decider = Decider(None, lambda _, lines: lines[-1].notes.append(1), nothing, check_states=check_states)
     with warns_if(check_states or sys.flags.dev_mode):
         decider.events_of(None, [Line() for _ in range(CHECKED_PARTS_MAX + 1)])
+
+
+def test_a_new_entry_of_a_defaultdict_that_decide_fills_is_a_change():
+    with warns_if(True):
+        Decider(None, lambda key, notes: notes[key].append(1), nothing).events_of(1, defaultdict(list))
+
+
+@pytest.mark.parametrize("is_cache", [False, True])
+def test_a_collection_behind_a_property_is_checked_unless_it_is_still_empty(is_cache):
+    @dataclass
+    class Order:
+        _lines: list[int]
+        lines = property(lambda order: order._lines)
+
+    with warns_if(not is_cache):
+        Decider(None, lambda _, order: order.lines.append(1), nothing).events_of(1, Order([] if is_cache else [1]))

@@ -20,7 +20,7 @@ def warnings_file(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 @pytest.fixture(autouse=True)
 def expected_warnings(request, warnings_file: Path, caplog: pytest.LogCaptureFixture) -> Iterator[list[str]]:
     """The test of an example fails on a warning in any process, unless it has added a part of its text to this list."""
-    expected: list[str] = []
+    expected = ["did not greet", "was not served"]  # a test can stop a peer in the middle of a handshake
     yield expected
     records = [*caplog.get_records("setup"), *caplog.get_records("call"), *caplog.records]
     found = [each.getMessage() for each in records if each.levelno >= logging.WARNING]

@@ -9,8 +9,9 @@ from examples.field_service import main
 
 
 def test_each_customer_gets_only_its_visits_and_a_lost_tablet_adds_none(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], expected_warnings
 ) -> None:
+    expected_warnings.append("this device was revoked")
     anyio.run(main, tmp_path)
     assert capsys.readouterr().out.splitlines() == [
         "ana knows ['boiler']",

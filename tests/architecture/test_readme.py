@@ -63,7 +63,9 @@ def test_every_example_of_the_docs_runs_as_written(block: str, runner: ForkServe
     example = tmp_path / "example.py"
     example.write_text(block)
 
-    with runner.start(example, folder=tmp_path) as process:
+    expected_warnings = ["is parked at position"] if "parked" in block else []
+
+    with runner.start(example, *expected_warnings, folder=tmp_path) as process:
         printed = process.stdout.read()
         assert process.wait() == 0
 

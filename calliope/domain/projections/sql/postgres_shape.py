@@ -11,6 +11,13 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.sql.engine import quoted
 from calliope.domain.projections.sql.offsets import OFFSETS
 
+COUNTERPARTS = (
+    "pg_class AS new JOIN pg_class AS old ON new.relnamespace = CAST(:schema AS regnamespace)"
+    f" AND new.relname <> '{OFFSETS.name}' AND new.relkind IN ('r', 'p', 'v', 'm', 'S')"
+    " AND old.oid = to_regclass(quote_ident(new.relname))"
+)
+"""SQL that joins each relation in the schema of a rebuild with the one that it replaces."""
+
 _TABLES = text(
     "SELECT oid::regclass::text, to_regclass(quote_ident(relname))::text FROM pg_class"
     " WHERE relnamespace = CAST(:schema AS regnamespace) AND relkind IN ('r', 'p') AND NOT relispartition"

@@ -2,12 +2,11 @@
 
 import logging
 import sys
-from dataclasses import is_dataclass
+from contextlib import suppress
 from enum import Enum
 from typing import Any, get_args, get_type_hints
 from weakref import WeakSet
 
-from msgspec import Struct
 from typing_extensions import Format, get_annotations
 
 from calliope.errors import shortened
@@ -42,18 +41,9 @@ def _field_types(declared: Any) -> list[Any]:
         return [getattr(field, "annotation", None) for field in fields.values()]
     found = []
     for owner in declared.__mro__:
-        for name, hint in get_annotations(owner, format=Format.FORWARDREF).items():
-            try:
+        for hint in get_annotations(owner, format=Format.FORWARDREF).values():
+            with suppress(Exception):  # a hint can fail in any way
                 found.append(_evaluated(hint, owner))
-            except Exception as error:  # a hint can fail in any way
-                if (is_dataclass(declared) or issubclass(declared, Struct)) and "ClassVar" not in str(hint):
-                    _logger.warning(
-                        "the type of %s.%s cannot be read (%s), so it is not searched for enums that auto() has "
-                        "numbered; define its names in the module before the first use of the event",
-                        declared.__name__,
-                        name,
-                        error,
-                    )
     return found
 
 

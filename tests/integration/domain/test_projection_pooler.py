@@ -13,8 +13,6 @@ from calliope.domain.sql_view import SqlView
 from tests.integration.domain.test_projection_postgres import NUMBER, PATIENCE_SECONDS, inserting, numbers, persist
 from tests.integration.postgres.test_pooler import LEFT_IN_SESSION, SESSIONS
 from tests.integration.postgres.test_settings import database
-from tests.integration.reaching.batches.test_replacing_handlers import assert_one_warning_and_all_rows
-from tests.integration.reaching.parts import DRIVERS
 from tests.pgbouncer import in_each_session, pgbouncer
 
 pytestmark = pytest.mark.anyio
@@ -84,13 +82,3 @@ async def test_workers_that_wait_for_a_rebuild_leave_it_the_sessions(postgres_ur
                         tasks.start_soon(rebuild)
         finally:
             await engine.dispose()
-
-
-@pytest.mark.parametrize("driver", DRIVERS)
-async def test_a_handler_that_replaces_tables_with_one_session_warns_once(
-    journal, postgres_url, driver, monkeypatch, caplog
-):
-    monkeypatch.setattr("calliope.domain.projections.sql.connecting.entry_reads.BESIDE_SECONDS", 0.05)
-    with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=1) as pooled:
-        with_driver = make_url(pooled).set(drivername=f"postgresql+{driver}").render_as_string(hide_password=False)
-        await assert_one_warning_and_all_rows(journal, with_driver, caplog)

@@ -440,4 +440,4 @@ async def test_a_view_that_a_former_version_stored_is_adopted(journal, tmp_path,
 
         assert await numbers(view) == [100, 3]
         assert (await view.lineage("numbers")).startswith(journal.id)
-    assert ["continues a view of 0.3.0 or earlier" in message for message in caplog.messages] == [True]
+    assert not caplog.text

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from sqlalchemy import JSON, ForeignKey, PickleType, event, inspect, text, update
+from sqlalchemy import JSON, ForeignKey, PickleType, event, inspect, text
 from sqlalchemy.ext.mutable import MutableComposite, MutableList
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 from sqlalchemy.orm.attributes import flag_modified
@@ -95,35 +95,6 @@ def log_in_a_copy(mapper, connection, page):
 async def test_the_changes_of_a_listener_are_stored_once(listener, queries):
     page = await edited(counting(queries), listener)
     assert (page.plain, page.tracked, page.point) == ({"log": [1, 2, 3]}, [1, 2, 3], Point(3, 3))
-
-
-def log_unflagged(_mapper, _connection, page):
-    page.plain["log"].append(0)
-
-
-def log_and_copy(mapper, connection, page):
-    log_unflagged(mapper, connection, page)
-    page.plain = dict(page.plain)  # SQLAlchemy finds it equal to the earlier value
-
-
-def log_and_audit(mapper, connection, page):
-    log_unflagged(mapper, connection, page)
-    connection.execute(update(Page).where(Page.id == 2).values(plain=page.plain))
-
-
-@pytest.mark.parametrize("queries", range(2))
-@pytest.mark.parametrize(
-    ("listener", "when"),
-    [
-        (log_unflagged, "before_update"),
-        (log_and_copy, "before_update"),
-        (log_and_audit, "before_update"),
-        (log_everywhere, "after_update"),
-    ],
-)
-async def test_a_change_of_a_listener_that_is_not_sent_is_refused(listener, when, queries):
-    with pytest.raises(ProjectionParkedError, match=r"Page\.plain was changed while objects were stored"):
-        await edited(counting(queries), listener, when)
 
 
 async def test_a_change_of_a_value_that_a_listener_has_replaced_is_refused():

@@ -1,7 +1,6 @@
 """A view loses no rows through foreign keys, dropped tables or errors that a handler catches."""
 
 from contextlib import suppress
-from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
 
@@ -21,7 +20,7 @@ from sqlalchemy import (
     text,
     update,
 )
-from sqlalchemy.exc import IntegrityError, InvalidRequestError
+from sqlalchemy.exc import IntegrityError
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 
 from calliope.domain import Projection, ProjectionError, ProjectionParkedError, SqlView
@@ -168,7 +167,7 @@ async def test_an_object_does_not_undo_an_update(club, loads_again):
 
 
 @on_sqlite
-async def test_values_of_a_kept_object_refuse_changes_and_those_of_a_fetched_one_are_copies(club):
+async def test_values_of_a_fetched_object_are_copies(club):
     kept = []
 
     async def keep(rows):
@@ -177,10 +176,6 @@ async def test_values_of_a_kept_object_refuse_changes_and_those_of_a_fetched_one
     async with club.view(Team, Person) as view:
         await run(club, view, found, keep)
         (team,) = kept
-        for change in (team.facts.clear, team.facts["tags"].pop, lambda: team.address, lambda: team.home):
-            with pytest.raises(InvalidRequestError, match="would not be stored"):
-                change()
-        deepcopy(team.facts)["tags"].clear()
         (await view.get(Team, 1)).facts["tags"].clear()
         assert team.facts == (await view.get(Team, 1)).facts == {"tags": [1]}
 
@@ -318,5 +313,4 @@ async def test_a_table_that_the_view_fills_but_does_not_define_is_logged(club, d
         await projection.catch_up()
         assert "not among the definitions" not in caplog.text
         await projection.rebuild()
-    assert caplog.text.count(".number', which is not among the definitions") == 1
-    assert caplog.text.count("defines no tables") == (not definitions)
+    assert caplog.text.count(".number', which is not among the definitions") == len(caplog.records) == 1

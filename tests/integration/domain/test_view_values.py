@@ -1,7 +1,7 @@
 """A value of an object counts as changed if its column would store something else."""
 
 import json
-from copy import copy, deepcopy
+from copy import deepcopy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -16,8 +16,6 @@ from sqlalchemy import JSON, DateTime, Numeric, PickleType, Text, TypeDecorator,
 from sqlalchemy.dialects.postgresql import JSONB
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column
 
-from calliope.domain import ProjectionParkedError
-from calliope.domain.projections.sql.orm import in_place
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_changes import listen
 from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
@@ -27,11 +25,6 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
 
 PLAIN, GOLD = object(), object()
-
-
-@pytest.fixture(autouse=True)
-def _warn_again():
-    in_place._warn_once.cache_clear()
 
 
 @dataclass
@@ -189,21 +182,10 @@ async def test_a_listener_finds_the_earlier_value_of_any_class(club, request):
 
 
 @on_sqlite
-async def test_a_value_that_cannot_be_copied_is_logged_and_stored(club, caplog):
+async def test_a_value_that_cannot_be_copied_is_stored(club, caplog):
     card = await edited(club, lambda card: setattr(card, "words", (each for each in "ab")))
     assert card.words == ["a", "b"]
-    assert caplog.text.count("cannot notice changes within a value of Card.words") == 1
-
-
-@on_sqlite
-async def test_an_object_of_an_earlier_event_gives_only_constant_values(club):
-    def change(_rows):
-        assert kept[0].path == Path("a")
-        kept[0].pickled.text = "lost"
-
-    kept = []
-    with pytest.raises(ProjectionParkedError, match=r"Card\.pickled is not available"):
-        await edited(club, kept.append, change)
+    assert not caplog.text
 
 
 @on_postgres
@@ -223,71 +205,19 @@ async def test_the_same_instant_in_another_zone_is_no_change(club):
 
 
 @on_sqlite
-async def test_a_composite_that_was_changed_before_its_object_was_added_is_logged(club, caplog):
-    def add(rows):
-        card = Card(id=2, point=Point(1, 1))
-        card.point.x = 2
-        rows.add(card)
-
-    await edited(club, lambda _: None, add)
-    assert caplog.text.count("Card.point of a new object differs from its columns") == 1
-
-
-@on_sqlite
-@pytest.mark.parametrize(("copier", "warnings"), [(deepcopy, 0), (copy, 1)])
-@pytest.mark.parametrize("is_assigned", [True, False])
-async def test_a_change_of_a_value_that_two_objects_share_is_logged(club, copier, warnings, is_assigned, caplog):
-    async def keep_history(rows):
-        card = await rows.get(Card, 1)
-        rows.add(old := Card(id=2, point=Point(0, 0), facts=copier(card.facts)))
-        await rows.flush()
-        card.facts["log"].append(1)
-        card.facts = dict(card.facts) if is_assigned else card.facts
-        old.facts["is_old"] = True
-
-    await edited(club, lambda card: card.facts.update(log=[]), keep_history)
-    assert caplog.text.count("share a value") == warnings
-
-
-@on_sqlite
-async def test_a_composite_that_two_objects_share_is_logged(club, caplog):
-    async def reuse(rows):
-        (await rows.get(Card, 1)).point = point = Point(7, 7)
-        point.x = -7
-        rows.add(Card(id=2, point=point))
-
-    await edited(club, lambda _: None, reuse)
-    assert caplog.text.count("Card.point and Card.point of another object share a value") == 1
-
-
-@on_sqlite
 @pytest.mark.parametrize("is_part_last", [True, False])
-async def test_of_a_part_and_its_column_the_later_change_is_stored_and_logged(club, is_part_last, caplog):
+async def test_of_a_part_and_its_column_the_later_change_is_stored(club, is_part_last):
     def edit(card):
         first, last = (card, card.point) if is_part_last else (card.point, card)
         first.x, last.x = 4, 5
 
     assert (await edited(club, edit)).point == Point(5, 2)
-    assert caplog.text.count("Card.point and the same column") == 1
 
 
 @on_sqlite
-async def test_a_change_of_a_composite_whose_columns_were_incomplete_is_logged(club, caplog):
-    def add(rows):
-        rows.add(card := Card(id=2, x=1))
-        card.point.y = 2
-
-    with pytest.raises(ProjectionParkedError, match="NOT NULL"):
-        await edited(club, lambda _: None, add)
-    assert "Card.point of a new object differs" in caplog.text
-
-
-@on_sqlite
-@pytest.mark.parametrize(("copied", "warnings"), [(lambda facts: facts, 1), (dict, 1), (deepcopy, 0)])
+@pytest.mark.parametrize(("copied", "shared"), [(lambda facts: facts, 1), (dict, 1), (deepcopy, 0)])
 @pytest.mark.parametrize("is_new", [True, False], ids=["a new object", "an assignment"])
-async def test_a_change_of_a_value_that_another_object_has_just_got_is_logged(club, copied, warnings, is_new, caplog):
-    in_place._warn_once.cache_clear()
-
+async def test_a_change_of_a_value_that_another_object_has_just_got_is_stored(club, copied, shared, is_new):
     async def share(rows):
         rows.add(Card(id=2, point=Point(0, 0), facts={}))
         (card := await rows.get(Card, 1)).facts["list"] = []
@@ -298,22 +228,4 @@ async def test_a_change_of_a_value_that_another_object_has_just_got_is_logged(cl
         other.facts["list"].append(1)
         rows.add(other)
 
-    assert (await edited(club, lambda _: None, share)).facts["list"] == [1] * warnings
-    assert caplog.text.count("share a value") == warnings
-
-
-@on_sqlite
-@pytest.mark.parametrize(("copied", "warnings"), [(dict, 1), (deepcopy, 0)])
-@pytest.mark.parametrize("moved", [lambda facts: facts, dict], ids=["whole", "in parts"])
-async def test_a_value_that_moves_is_logged_only_if_its_object_keeps_a_part(club, copied, warnings, moved, caplog):
-    in_place._warn_once.cache_clear()
-
-    async def move(rows):
-        (card := await rows.get(Card, 1)).facts["list"] = []
-        await rows.flush()
-        other, card.facts = Card(id=2, point=Point(0, 0), facts=moved(card.facts)), copied(card.facts)
-        other.facts["list"].append(1)
-        rows.add(other)
-
-    assert (await edited(club, lambda _: None, move)).facts["list"] == [1] * warnings
-    assert caplog.text.count("share a value") == warnings
+    assert (await edited(club, lambda _: None, share)).facts["list"] == [1] * shared

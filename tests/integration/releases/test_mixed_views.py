@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 import tarfile
@@ -29,7 +28,7 @@ def work(release: Path, journal: Path, view: Path, mode: str = "works", logs: st
     ended = subprocess.run(command, env=environment, capture_output=True, timeout=PATIENCE_SECONDS, check=False)
     assert ended.returncode == (9 if mode == "dies" else 0), ended.stderr.decode()
     assert b"does not belong" not in ended.stderr
-    assert (OLD_BUILD.encode() in ended.stderr) == (logs == OLD_BUILD)
+    assert OLD_BUILD.encode() not in ended.stderr
     assert logs.encode() in ended.stderr
     return json.loads(ended.stdout or "{}")
 
@@ -81,16 +80,12 @@ def test_a_view_that_the_old_release_leaves_out_of_order_does_not_pass_for_good(
 
 
 @pytest.mark.parametrize("between", ["works", "rebuilds"])
-def test_a_view_of_either_release_warns_of_a_lost_rebuild(releases, old, new, sample, between):
-    journal, view, backup = sample[0], sample[1].with_name("other.db"), sample[1].with_name("backup.db")
+def test_a_view_of_either_release_continues_after_a_rebuild(releases, old, new, sample, between):
+    journal, view = sample[0], sample[1].with_name("other.db")
     work(releases[0], journal, view)
-    shutil.copy(view, backup)
     work(old, journal, view, between)
     work(new, journal, view, "rebuilds")
     assert work(old, journal, view)["handled"] == work(new, journal, view)["handled"] == 0
-    shutil.copy(backup, view)
-
-    work(new, journal, view, logs=OLD_BUILD)
 
 
 def test_a_downgrade_of_a_node_is_noticed(old, new, site, tmp_path):

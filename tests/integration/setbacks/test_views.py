@@ -251,7 +251,7 @@ async def test_a_silent_database_holds_no_waiter_and_is_logged(tmp_path, monkeyp
         for _ in range(2):
             await view.wait_for(1)
         may_answer.set()
-    assert caplog.text.count("gave no answer") == 1
+    assert not caplog.text
 
 
 @pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])

@@ -11,6 +11,7 @@ from calliope.domain import (
     InMemory,
     JournalOffsets,
     Projection,
+    ProjectionError,
     ProjectionOutdatedError,
     Repository,
     Transaction,
@@ -261,3 +262,16 @@ async def test_an_erasure_that_comes_after_later_events_is_logged(tmp_path, capl
                 await people.persist(Registered("ada", "returned"))
             await projection.catch_up()
     assert (emails, caplog.text.count("gets erasures that it has missed")) == ({}, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_verify_returns_no_rows_of_a_forgotten_person(tmp_path):
+    async with opened(tmp_path) as journal, SqlView(tmp_path / "view.db", TABLE) as view:
+        await journal.event_stream("people", Registered).persist(Registered("ada", ADA))
+        await (projection := addresses(journal, view)).catch_up()
+        await journal.forget("ada")
+        with pytest.raises(ProjectionError, match="awaits an erasure"):
+            await projection.verify()
+        await projection.catch_up()
+        assert await projection.verify() == []

@@ -67,6 +67,10 @@ _HIDING = text(
     FROM {COUNTERPARTS} WHERE old.relrowsecurity AND new.relkind IN ('r', 'p')
     """
 )
+_LOCKS = text(
+    f"SELECT format('LOCK TABLE %s', old.oid::regclass) FROM {COUNTERPARTS}"
+    " WHERE old.relkind IN ('r', 'p') AND NOT old.relispartition ORDER BY 1"
+)
 _FORCED = text(
     "SELECT oid::regclass::text FROM unnest(CAST(:tables AS text[])) AS name JOIN pg_class ON oid = to_regclass(name)"
     " WHERE row_security_active(oid) AND pg_has_role(relowner, 'USAGE')"
@@ -85,6 +89,8 @@ async def hide_copy(connection: AsyncConnection, schema: str) -> None:
 
 async def read_protection(connection: AsyncConnection, schema: str) -> Sequence[str]:
     """Return the statements to run when the objects of a schema have replaced the current ones."""
+    for lock in await connection.scalars(_LOCKS, {"schema": schema}):  # a policy that is added later would be missed
+        await run_sql(connection, lock)
     return (await connection.scalars(_PROTECTION, {"schema": schema})).all()
 
 

@@ -1,25 +1,16 @@
 """A small view, and the SQL with which tests replace its tables."""
 
-import json
-from pathlib import Path
-
 import pytest
 
 from calliope.domain import Projection, SqlView
 from tests.integration.backups.shop import Bought, buy
-from tests.integration.reaching.batches.parts import SQLITE
 from tests.integration.reaching.parts import DRIVERS
-
-WARNING = "were replaced or emptied"
 
 ITEM = "CREATE TABLE IF NOT EXISTS item (name TEXT)"
 OTHER = "CREATE TABLE IF NOT EXISTS other (name TEXT)"
-WORDS = "CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (name)"
 
-SAMPLE = json.loads((Path(__file__).parents[3] / "data/stored/table-files-1.json").read_text())
 
 on_postgres = pytest.mark.parametrize("view", DRIVERS, indirect=True)
-on_sqlite = pytest.mark.parametrize("view", SQLITE, indirect=True)
 
 
 class Shop:

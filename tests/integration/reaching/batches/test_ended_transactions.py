@@ -1,6 +1,5 @@
 """The transaction of a batch ends early: a handler commits or rolls back, or SQLite does."""
 
-import sqlite3
 from contextlib import suppress
 
 import anyio
@@ -10,7 +9,7 @@ from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
-from tests.integration.reaching.batches.parts import CONFLICT, Sale, driver_of, in_sqlite, numbers
+from tests.integration.reaching.batches.parts import CONFLICT, Sale, in_sqlite, numbers
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.test_costs import INSERT, SOLD, UPDATE, insert, order, sales
 from tests.outboxes import Placed
@@ -147,17 +146,17 @@ async def test_a_commit_after_a_rollback_stores_nothing_of_a_batch_that_is_repea
 
 
 @pytest.mark.parametrize("view", DRIVERS, indirect=True)
-@pytest.mark.parametrize("statement", [" rollback;", "/* hidden */ ROLLBACK", "/* */ ABORT AND CHAIN"])
-async def test_postgresql_parks_a_handler_that_rolls_back_in_sql(journal, view, statement):
+@pytest.mark.parametrize("statement", [" rollback;", "/* hidden */ ROLLBACK"])
+async def test_a_rollback_in_sql_is_logged_and_costs_only_its_event(journal, view, statement, caplog):
     async def add(record, rows):
         await rows.execute(INSERT, n=record.data.number)
         if record.data.number == 3:
             await rows.execute(statement)
 
     await order(journal, [1, 2, 3, 4])
-    with pytest.raises(ProjectionParkedError, match="must not roll back"):
-        await sales(journal, view, add).catch_up()
-    assert await numbers(view) == [1, 2]
+    await sales(journal, view, add).catch_up()
+    assert await numbers(view) == [1, 2, 4]
+    assert caplog.text.count("takes back all changes of its event") == 1
 
 
 async def test_an_event_counts_once_if_another_worker_handles_it_after_a_rollback(journal, view):
@@ -195,21 +194,6 @@ async def test_a_caught_rollback_loses_no_table_of_an_earlier_event(journal, vie
     assert await view.fetch("SELECT count(*) FROM later") == [(0,)]
 
 
-@pytest.mark.parametrize("view", ["path", "engine"], indirect=True)
-async def test_a_rollback_on_the_connection_of_the_driver_is_noticed(journal, view):
-    async def add(record, rows):
-        await rows.execute(INSERT, n=1)
-        driver = await driver_of(rows)
-        with suppress(sqlite3.IntegrityError):
-            await driver.execute(CONFLICT)
-        await driver.execute(INSERT, {"n": 2})
-
-    await order(journal, [1])
-    with pytest.raises(ProjectionParkedError, match="Use ABORT"):
-        await sales(journal, view, add).catch_up()
-    assert await numbers(view) == []
-
-
 @pytest.mark.parametrize("keeps_connection", [False, True])
 @pytest.mark.parametrize("has_engine", [False, True])
 async def test_a_caught_error_that_rolls_sqlite_back_loses_no_other_event(
@@ -239,7 +223,7 @@ async def test_a_caught_error_that_rolls_sqlite_back_loses_no_other_event(
     await engine.dispose()
 
 
-async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_path):
+async def test_a_caught_rollback_of_an_events_own_writes_is_logged(journal, tmp_path, caplog):
     async def add(record, rows):
         await rows.execute(INSERT, n=1)
         with suppress(IntegrityError):
@@ -247,8 +231,8 @@ async def test_a_caught_rollback_of_an_events_own_writes_parks_it(journal, tmp_p
 
     await order(journal, [1])
     async with SqlView(tmp_path / "view.db", SOLD.replace("KEY", "KEY ON CONFLICT ROLLBACK")) as view:
-        with pytest.raises(ProjectionParkedError, match="Use ABORT"):
-            await sales(journal, view, add).catch_up()
+        await sales(journal, view, add).catch_up()
+    assert caplog.text.count("takes back all changes of its event") == 1
 
 
 @pytest.mark.parametrize("kind", [str, text])

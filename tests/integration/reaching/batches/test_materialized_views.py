@@ -50,11 +50,11 @@ async def people(journal, view):
         yield projection
 
 
-async def test_a_rebuild_names_them_and_does_not_wait_for_their_readers(people, caplog):
+async def test_a_rebuild_does_not_wait_for_their_readers(people, caplog):
     async with people.target.reading() as connection:
         await connection.exec_driver_sql('SELECT * FROM "Mailing"')
         await people.rebuild()
-    assert [f"{NAMED} may not show its new rows" in each.message for each in caplog.records] == [True]
+    assert not caplog.text
 
 
 async def test_an_erasure_names_them(journal, people, caplog):

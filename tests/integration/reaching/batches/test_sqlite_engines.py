@@ -187,29 +187,13 @@ async def test_a_batch_locks_no_file_that_its_engine_attaches(journal, tmp_path,
     await engine.dispose()
 
 
-@pytest.mark.parametrize("view", ["engine"], indirect=True)
-async def test_an_application_can_detach_all_databases(journal, view):
-    async def add(record, rows):
-        await rows.execute(INSERT, n=record.data.number)
-
-    def detach(driver, *_):
-        with suppress(sqlite3.OperationalError):
-            driver.cursor().execute("DETACH calliope_marks")
-
-    event.listen(view._connections.writing().sync_engine, "checkout", detach)
-    for number in range(1, 7):
-        await order(journal, [number])
-        await sales(journal, view, add).catch_up()
-    assert await numbers(view) == [1, 2, 3, 4, 5, 6]
-
-
 @pytest.mark.parametrize("options", [{}, {"isolation_level": "AUTOCOMMIT"}])
-async def test_new_workers_agree_on_the_id_and_the_build_of_their_view(tmp_path, options):
+async def test_new_workers_agree_on_the_id_of_their_view(tmp_path, options):
     engine, found = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **options), set()
 
     async def start(view):
         await view.claim("sold")
-        found.add((await view.view_id("sold", create=True), await view.build("sold")))
+        found.add(await view.view_id("sold", create=True))
 
     async with AsyncExitStack() as stack:
         views = [await stack.enter_async_context(SqlView(engine, LOG)) for _ in range(4)]

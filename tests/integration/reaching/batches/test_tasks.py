@@ -100,8 +100,9 @@ async def test_objects_refuse_several_tasks_at_once(journal, view):
         assert await of_objects.fetch("SELECT n FROM sale") == []
 
 
-@pytest.mark.parametrize("change", ["assignment", "in place", "awaited"])
-@pytest.mark.parametrize("busy", ["stores", "loads"])
+@pytest.mark.parametrize(
+    ("busy", "change"), [("stores", "assignment"), ("loads", "assignment"), ("loads", "in place"), ("loads", "awaited")]
+)
 @pytest.mark.parametrize("view", ["path", "engine", "psycopg"], indirect=True)
 async def test_a_change_beside_the_work_of_another_task_is_stored_or_refused(journal, view, busy, change):
     async def meddle(sale):

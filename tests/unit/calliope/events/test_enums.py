@@ -55,7 +55,7 @@ def test_the_fields_of_a_pydantic_model_are_examined(caplog):
     assert "the enum Role is numbered by auto()" in caplog.text
 
 
-def test_a_hint_that_cannot_be_read_is_logged_and_hides_no_other(caplog):
+def test_a_hint_that_cannot_be_read_hides_no_other(caplog):
     class Role(Enum):
         ADMIN = auto()
 
@@ -67,6 +67,5 @@ def test_a_hint_that_cannot_be_read_is_logged_and_hides_no_other(caplog):
 
     warn_of_numbered_enums(Promoted)
 
-    unreadable, numbered = caplog.messages
-    assert "Promoted.by cannot be read (name 'Missing' is not defined)" in unreadable
+    (numbered,) = caplog.messages
     assert "the enum Role" in numbered

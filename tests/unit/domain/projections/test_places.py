@@ -151,11 +151,11 @@ async def send_mails(journal, offsets, *numbers):
 
 
 @pytest.mark.parametrize("has_lineage", [False, True])
-async def test_an_offset_store_that_cannot_notice_a_restore_is_logged_once(journal, has_lineage, caplog):
+async def test_an_offset_store_of_the_user_causes_no_warning(journal, has_lineage, caplog):
     store = Elsewhere()
     offsets = store if has_lineage else SimpleNamespace(load_offset=store.load_offset, save_offset=store.save_offset)
     assert [await send_mails(journal, offsets, n) for n in (1, 2, 3)] == [[1], [2], [3]]
-    assert caplog.text.count("LineageStore") == (0 if has_lineage else 1)
+    assert not caplog.text
 
 
 async def test_offsets_elsewhere_are_refused_for_another_journal_even_if_it_is_longer(offsets_elsewhere, journal):

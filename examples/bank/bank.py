@@ -52,6 +52,7 @@ class Bank:
             deliver=self._accounts.execute,
             instance=instance,
             takeover_seconds=TAKEOVER_SECONDS,
+            strict_order=True,
         )
         self._projection, self._view = revenue_of(journal)
 

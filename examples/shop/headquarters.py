@@ -41,6 +41,7 @@ async def headquarters(around: Surroundings) -> AsyncIterator[Subsystem]:
         commands=OrderingCommand,
         deliver=repository.execute,
         instance="headquarters",
+        strict_order=True,
         wall_clock=around.wall_clock,
         clock=around.clock,
     )

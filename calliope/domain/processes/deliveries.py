@@ -119,7 +119,7 @@ class ProcessDeliveries:
         """Deliver the commands that other managers did not finish, until cancelled."""
         while True:
             for takeover in await self._agenda.next_due(_TAKEOVERS_MAX):
-                instance = await self._current(takeover.process_id)
+                instance = await self.current(takeover.process_id)
                 if instance is None:
                     continue
                 if takeover.command_id not in instance.undelivered or instance.parked is not None:
@@ -196,14 +196,14 @@ class ProcessDeliveries:
             await self._decide(parked, CommandSkipped)
 
     async def _decide(self, parked: Parked, event_class: type[CommandRetried] | type[CommandSkipped]) -> None:
-        instance = await self._current(self._parts.streams.key_in(parked.stream_id) or "")
+        instance = await self.current(self._parts.streams.key_in(parked.stream_id) or "")
         if instance is not None and instance.parked is not None:
             event = event_class(next(iter(instance.undelivered)))
             event_id = derived_id(parked.stream_id, parked.position, event_class.__name__)
             await self._appended(instance, event, event_id)
         await self._log.recover(parked.position)
 
-    async def _current(self, process_id: str) -> ProcessInstance[Any, Any] | None:
+    async def current(self, process_id: str) -> ProcessInstance[Any, Any] | None:
         """Return a process with everything that its stream holds now, or None if the stream cannot be read."""
         try:
             return await self._parts.outages.through(lambda: self._instances.current(process_id))

@@ -25,7 +25,8 @@ Example: an order must be paid within fifteen minutes after it was confirmed; ot
     async def serve(journal: Journal, **clocks: Any) -> None:
         orders = Repository(journal, order, event_type=Confirmed | Paid | Shipped | Cancelled)
         await ProcessManager(
-            journal, "payment", payment, events=OrderEvent, commands=Ship | Cancel, deliver=orders.execute, **clocks
+            journal, "payment", payment, events=OrderEvent, commands=Ship | Cancel, deliver=orders.execute,
+            strict_order=True, **clocks
         ).run()
 
 `Confirmed` and `Paid` are events of the aggregate, with the id of the order. `PaymentMissed` comes only from the
@@ -111,9 +112,8 @@ class ProcessManager(Generic[State, Event]):
     other error, the command is tried again with growing pauses. If all attempts fail, the command is *parked*, together
     with the ones after it, until `retry`.
 
-    An event that cannot be read, or for which a function of the process raises an error, is parked too. All other
-    events are still received, including those of the same process. `ParkedEvents` and `calliope parked` list, retry and
-    skip parked events. An event that is retried is received late, after events that came after it.
+    An event that cannot be read, or for which a function of the process raises an error, is parked too. Other
+    processes go on. `ParkedEvents` and `calliope parked` list, retry and skip parked events.
 
     Args:
         journal: holds the events, and the processes' own streams, `calliope:process:<name>:<process id>`.
@@ -146,6 +146,8 @@ class ProcessManager(Generic[State, Event]):
             the service is available again, and is not parked.
         skip_removed: continue with the events that are left if unhandled ones were archived or deleted. Otherwise the
             run ends with `EventsRemovedError`.
+        strict_order: hold the later events and deadlines of a process until its parked event is retried or skipped.
+            Otherwise they overtake it. An event that cannot be read or correlated has no process, and holds none.
     """
 
     def __init__(
@@ -173,6 +175,7 @@ class ProcessManager(Generic[State, Event]):
         stop_seconds: float = STOP_SECONDS,
         is_outage: Callable[[BaseException], bool] = is_outage,
         skip_removed: bool = False,
+        strict_order: bool = False,
     ) -> None:
         self.name = checked_text("name", name, NAME_BYTES_MAX)
         if prefix:
@@ -209,6 +212,7 @@ class ProcessManager(Generic[State, Event]):
             outages=outages,
             prefix=prefix,
             skip_removed=skip_removed,
+            strict_order=strict_order,
         )
 
     async def status(self, process_id: str) -> ProcessStatus[State]:

@@ -62,6 +62,7 @@ class ProcessParts(Generic[State, Event]):
         outages: waits while the journal is unavailable.
         prefix: how the ids of the streams start whose events the processes receive.
         skip_removed: whether removed events are skipped.
+        strict_order: whether a process waits at its parked event.
     """
 
     journal: Journal
@@ -81,6 +82,7 @@ class ProcessParts(Generic[State, Event]):
     outages: Outages
     prefix: str
     skip_removed: bool = False
+    strict_order: bool = False
 
     @cached_property
     def streams(self) -> OwnStreams:

@@ -3,6 +3,7 @@
 import logging
 from collections import deque
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Generic, TypeVar
 
@@ -11,16 +12,18 @@ from anyio.abc import TaskGroup
 
 from calliope.domain.processes.deadlines import ProcessDeadlines
 from calliope.domain.processes.deliveries import PARKED_COMMAND, ProcessDeliveries
+from calliope.domain.processes.events import CommandRetried, CommandSkipped
 from calliope.domain.processes.instance import ProcessInstance
 from calliope.domain.processes.instances import ProcessInstances
 from calliope.domain.processes.parts import ProcessParts
 from calliope.domain.processes.reactions import Reactions, with_cause
 from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.following import CHUNK_RECORDS_MAX, Following
-from calliope.domain.reacting.parked import Parked, ends_run, parked_at
+from calliope.domain.reacting.parked import Parked, ends_run, parked_at, storable
 from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.events.recorded_event import RecordedEvent
+from calliope.limits import STREAM_ID_BYTES_MAX
 from calliope.runtime.submitting import outcomes_of
 from calliope.streams.many_writes import persisted_together
 
@@ -33,7 +36,8 @@ _logger = logging.getLogger(__name__)
 class ProcessRun(Generic[State, Event]):
     """Receives events in the order of their positions, for many processes at the same time.
 
-    An event that cannot be received is parked, and all others are received. Only errors of the journal end the run.
+    An event that cannot be received is parked. With `strict_order`, the later events of its process are *held*: the log
+    records them, and `run_decisions` hands them back in order. Only errors of the journal end the run.
 
     Args:
         parts: the parts of the manager.
@@ -96,6 +100,7 @@ class ProcessRun(Generic[State, Event]):
         decide = partial(self._log.run_decisions, self._stop, self._retry, self._deliveries.skip)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._parts.outages.through, decide)
+            tasks.start_soon(self._stop.unless_requested, partial(self._parts.outages.through, self._watch_recoveries))
             await self._following.run()
         await self._deliveries.wait_until_done()
         self._tasks.cancel_scope.cancel()
@@ -105,7 +110,21 @@ class ProcessRun(Generic[State, Event]):
         open_ids = await self._following.load()
         if self._following.is_new:
             self._following.position = await first_position(self._parts.journal, self._log, self._parts.after)
+        await self._log.load()
+        self._log.recovered = {key: at for key, at in self._log.recovered.items() if at > self._following.position}
         return open_ids
+
+    async def _watch_recoveries(self) -> None:
+        """Attend to processes that have received an event late. Only the log tells other managers of that."""
+        while True:
+            changed = self._log.next_change()
+            for process_id, position in list(self._log.recovered.items()):
+                async with self._receiving:
+                    if (instance := await self._deliveries.current(process_id)) is not None:
+                        self._attend(process_id, instance)
+                    if self._log.recovered.get(process_id) == position:
+                        del self._log.recovered[process_id]
+            await changed()
 
     async def _receive_all(self, records: Sequence[RecordedEvent[Any]]) -> None:
         causes: dict[str, list[RecordedEvent[Any]]] = {}
@@ -142,26 +161,41 @@ class ProcessRun(Generic[State, Event]):
         reactions = {}
         for process_id, cause in causes.items():
             try:
+                if self._log.known and await self._hold_back(process_id, cause):
+                    continue
+                if process_id in self._log.recovered:
+                    await instances[process_id].refresh()
                 reaction = await self._reactions.reaction(instances[process_id], cause)
                 if reaction is not None:
                     reactions[process_id] = reaction
             except Exception as error:
-                await self._park(cause, error)
+                await self._park(process_id, cause, error)
         incomplete = []
         for process_id, outcome in zip(reactions, await persisted_together(list(reactions.values())), strict=True):
             cause, instance = causes[process_id], instances[process_id]
             if isinstance(outcome, Exception):
-                await self._park(cause, outcome)
+                await self._park(process_id, cause, outcome)
             elif not instance.absorb_next(with_cause(cause, outcome.records)):
                 incomplete.append(instance)
         for unread in await outcomes_of([instance.refresh() for instance in incomplete]):
             if unread is not None:
                 raise unread
 
-    async def _park(self, cause: RecordedEvent[Any], error: Exception) -> None:
+    async def _hold_back(self, process_id: str, cause: RecordedEvent[Any]) -> bool:
+        """Return whether a record must not be received now. Hold it if an earlier one of its process waits."""
+        if not self._parts.strict_order or isinstance(cause.data, (CommandRetried, CommandSkipped)):
+            return False
+        if cause.position in self._log.known:  # it is read again after a kill, or another manager was first
+            return True
+        if is_behind := any(position < cause.position for position in self._log.waiting.get(process_id, ())):
+            await self._log.hold(cause, process_id)
+        return is_behind
+
+    async def _park(self, process_id: str, cause: RecordedEvent[Any], error: Exception) -> None:
         if ends_run(error):
             raise error
-        await self._log.park(parked_at(cause, error, hide=self._hide))
+        process_id = storable(process_id, STREAM_ID_BYTES_MAX)  # an invalid id may be the error
+        await self._log.park(replace(parked_at(cause, error, hide=self._hide), process_id=process_id))
 
     async def _loaded(
         self, causes: Mapping[str, Sequence[RecordedEvent[Any]]]
@@ -180,7 +214,8 @@ class ProcessRun(Generic[State, Event]):
             _logger.error("%s cannot load process %r", self._log.title, process_id, exc_info=self._hide(outcome))
             self._open[process_id] = None  # the next run tries again
             for cause in causes[process_id]:
-                await self._log.park(parked_at(cause, outcome, hide=self._hide))
+                if not await self._hold_back(process_id, cause):
+                    await self._park(process_id, cause, outcome)
         return loaded
 
     def _attend(self, process_id: str, instance: ProcessInstance[State, Event]) -> None:
@@ -199,18 +234,18 @@ class ProcessRun(Generic[State, Event]):
             await self._deliveries.retry(parked)
             return
         for found in await self._log.read_or_park(parked.position, self._parts.cause(parked.position)):
-            cause = found
+            cause, process_id = found, None
             try:
                 cause = self._parts.typed(found)
                 process_id = self._parts.process_of(cause)
                 async with self._receiving:
                     if process_id is not None:
                         instance = await self._instances.current(process_id)
-                        await self._reactions.react(instance, cause, is_late=True)
+                        await self._reactions.react_late(instance, cause)
                         self._attend(process_id, instance)
             except Exception as error:
-                if ends_run(error):
-                    raise
-                await self._log.park(parked_at(cause, error, hide=self._hide))
+                await self._park(process_id or "", cause, error)
                 return
+            await self._log.recover(parked.position)
+        if parked.position in self._log.held:  # this code no longer receives its type or its stream
             await self._log.recover(parked.position)

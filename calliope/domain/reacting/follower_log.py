@@ -63,6 +63,9 @@ class FollowerLog:
         follower: its kind and name, as in `Parked.follower`.
         known: the positions of all events that were ever parked.
         parked: the events that are parked, by position, as of the last `load`.
+        held: the events that wait behind a parked one of their process, by position. They need no decision.
+        waiting: the positions of the parked and the held events of each process that has some.
+        recovered: for each process, the position of the record that says that it has received an event late.
         skipped: the positions of skipped events.
         started_at: the position after which the follower started; None if that was not recorded.
     """
@@ -72,6 +75,9 @@ class FollowerLog:
         self.follower = f"{kind}:{name}"
         self.known: set[int] = set()
         self.parked: dict[int, Parked] = {}
+        self.waiting: dict[str, set[int]] = {}
+        self.recovered: dict[str, int] = {}
+        self.held: dict[int, Parked] = {}
         self.skipped: set[int] = set()
         self.started_at: int | None = None
         self._outages = outages or Outages(self.title)
@@ -115,6 +121,7 @@ class FollowerLog:
             self._setbacks_known, self._seen, self.started_at = known, 0, None
             for facts in (self.known, self.parked, self.skipped, self._left_out, self._decisions):
                 facts.clear()
+            self.held, self.waiting, self.recovered = {}, {}, {}
         async for record in self._stream.records(self._seen):
             if known == len(setbacks):
                 self._note(record)
@@ -132,6 +139,12 @@ class FollowerLog:
         what = f"{kind} of stream {parked.stream_id!r} is parked at position {parked.position}"
         _logger.error("%s: %s: %s", self.title, what, parked.error, exc_info=parked.cause)
         await self._outages.through(lambda: self.record_parked(parked))
+
+    async def hold(self, record: RecordedEvent[object], process_id: str) -> None:
+        """Record that an event waits behind an earlier one of its process. Wait as `park` does."""
+        reason = "it waits for an earlier event of its process"
+        event = EventParked(record.position, record.type, record.stream_id, reason, 0, process_id=process_id)
+        await self._outages.through(lambda: self._record(event, record.position, "held"))
 
     async def read_or_park(self, position: int, source: Source[T]) -> list[T]:
         """Return the record that `source` reads at a position, as a list.
@@ -167,19 +180,23 @@ class FollowerLog:
         )
         if isinstance(event, ProjectionParked):
             event = replace(event, is_rebuild=parked.is_rebuild)
+        else:  # an event that cannot be read any more still belongs to its process
+            earlier = self.parked.get(position) or self.held.get(position) or parked
+            event = replace(event, process_id=parked.process_id or earlier.process_id)
         await self._record(event, position, "parked", self._decisions.get(position, ""))
 
     async def recover(self, position: int) -> None:
-        """Record that a parked event was handled later; do nothing if it is not parked. Wait as `park` does."""
+        """Record that a parked or held event was handled later; do nothing for others. Wait as `park` does."""
         await self._outages.through(self.load)
-        if position in self.parked:
+        if position in self.parked or position in self.held:
             cause = (position, "recovered", self._decisions.get(position, ""))
             await self._outages.through(lambda: self._record(EventRecovered(position), *cause))
 
-    async def recover_all(self, stream_id: str) -> None:
-        """Record that all parked events of a stream were handled later."""
+    async def recover_all(self, stream_id: str, event_type: str) -> None:
+        """Record that all parked events of a type in a stream were handled later."""
         for parked in [parked for parked in self.parked.values() if parked.stream_id == stream_id]:
-            await self.recover(parked.position)
+            if parked.event_type == event_type:
+                await self.recover(parked.position)
 
     async def retry(self, position: int) -> None:
         """Ask the running follower, or the next one that starts, to try a parked event again.
@@ -221,7 +238,8 @@ class FollowerLog:
 
         Args:
             stop: the request to stop.
-            retry: tries an event again, and records the outcome with `recover` or `park`.
+            retry: tries an event again, and records the outcome with `recover` or `park`. It also gets each held event
+                that no longer has an earlier one to wait for.
             skip: called for each skipped event, including those skipped before this run.
         """
         await self.load()
@@ -232,6 +250,9 @@ class FollowerLog:
                 parked = self.parked.get(position)
                 if parked is not None and parked.is_retried and not stop.requested:
                     await retry(parked)
+            for process_id in list(self.waiting):
+                while (held := self.held.get(min(self.waiting.get(process_id, [0])))) and not stop.requested:
+                    await retry(held)
             while self._left_out and skip is not None:
                 await skip(self._left_out[0])
                 del self._left_out[0]  # not the last one: more may have been added meanwhile
@@ -263,32 +284,48 @@ class FollowerLog:
             return
         self._seen = record.sequence_number
         match record.data:
-            case EventParked(position, event_type, stream_id, error, attempts, traceback):
-                if self._kind == "projection":
-                    self.parked.clear()  # a projection stops at a parked event, so it has handled all earlier ones
-                self.known.add(position)
-                if position not in self.skipped:
-                    is_rebuild = isinstance(record.data, ProjectionParked) and record.data.is_rebuild
-                    self.parked[position] = Parked(
-                        position,
-                        event_type,
-                        stream_id,
-                        error,
-                        attempts,
-                        self.follower,
-                        traceback=traceback,
-                        is_rebuild=is_rebuild,
-                    )
+            case EventParked() as event if event.attempts or event.position not in self.known:  # a hold can come late
+                self._add(event)
             case EventRetried(position):
                 self._decisions[position] = record.id
                 if position in self.parked:
                     self.parked[position] = replace(self.parked[position], is_retried=True)
             case EventRecovered(position):
                 self._decisions[position] = record.id
-                self.parked.pop(position, None)
+                if (parked := self._remove(position)) is not None and parked.process_id:
+                    self.recovered[parked.process_id] = record.position
             case EventSkipped(position):
                 self.skipped.add(position)
-                if position in self.parked:
-                    self._left_out.append(self.parked.pop(position))
+                if (parked := self._remove(position)) is not None:
+                    self._left_out.append(parked)
             case FollowerStarted(position):
                 self.started_at = min(position, record.position)  # a copy of the journal may have lower positions
+
+    def _add(self, event: EventParked) -> None:
+        if self._kind == "projection":
+            self.parked.clear()  # a projection stops at a parked event, so it has handled all earlier ones
+        self.known.add(position := event.position)
+        if position in self.skipped:
+            return
+        self._remove(position)
+        (self.held if event.process_id and not event.attempts else self.parked)[position] = Parked(
+            position,
+            event.event_type,
+            event.stream_id,
+            event.error,
+            event.attempts,
+            self.follower,
+            traceback=event.traceback,
+            is_rebuild=isinstance(event, ProjectionParked) and event.is_rebuild,
+            process_id=event.process_id,
+        )
+        if event.process_id:
+            self.waiting.setdefault(event.process_id, set()).add(position)
+
+    def _remove(self, position: int) -> Parked | None:
+        parked = self.parked.pop(position, None) or self.held.pop(position, None)
+        if parked is not None and parked.process_id:
+            self.waiting[parked.process_id].remove(position)
+            if not self.waiting[parked.process_id]:
+                del self.waiting[parked.process_id]
+        return parked

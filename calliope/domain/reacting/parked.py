@@ -30,6 +30,7 @@ class Parked:
         cause: the error itself, in the process where it was raised.
         traceback: where the error was raised, as text.
         is_rebuild: whether a rebuild of a projection failed at the event, which the current view may include.
+        process_id: the process that should receive the event; empty if there is none, or it is unknown.
     """
 
     position: int
@@ -42,6 +43,7 @@ class Parked:
     cause: Exception | None = field(default=None, repr=False, compare=False)
     traceback: str = field(default="", repr=False, compare=False)
     is_rebuild: bool = field(default=False, repr=False, compare=False)
+    process_id: str = field(default="", repr=False, compare=False)
 
 
 def in_words(error: BaseException) -> str:

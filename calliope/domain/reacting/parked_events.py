@@ -20,8 +20,9 @@ class EventParked:
         event_type: its stored type name; empty if the record is damaged.
         stream_id: its stream; empty if the record is damaged.
         error: the text of the last error.
-        attempts: how often the event was tried.
+        attempts: how often the event was tried. 0: it is *held*, because an earlier event of its process is parked.
         traceback: where the last error was raised; empty in events of releases before 0.2.
+        process_id: the process that should receive the event; empty if there is none, or it is unknown.
     """
 
     position: int
@@ -30,6 +31,7 @@ class EventParked:
     error: str
     attempts: int
     traceback: str = field(default="", compare=False, repr=False)
+    process_id: str = field(default="", compare=False, repr=False, kw_only=True)
 
 
 @event("calliope.event-skipped")

@@ -317,9 +317,9 @@ class StorageError(JournalError):
 class CorruptJournalError(JournalError):
     """Stored data are damaged; damaged data are not returned."""
 
-    def __init__(self, detail: str) -> None:
+    def __init__(self, detail: str, *, is_missing: bool = False) -> None:
         self.detail = detail
-        super().__init__(f"the journal is damaged: {detail}")
+        super().__init__(f"the journal is {'missing' if is_missing else 'damaged'}: {detail}")
 
 
 class CorruptRecordError(CorruptJournalError):

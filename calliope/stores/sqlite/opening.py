@@ -72,7 +72,7 @@ def opened(path: Path, vfs: str, *, durable: bool) -> OpenedJournal:
 
 
 def _opened(path: Path, vfs: str, *, durable: bool) -> OpenedJournal:
-    identify(path)
+    identify(path, completes_dump=True)
     given = path.absolute()
     path = Path(os.path.realpath(path))  # the files next to a journal have the name of the real file, not of a link
     _check_own_name(path)
@@ -190,9 +190,11 @@ def _check_beside(path: Path, marked: Marked | None, vfs: str) -> None:
     has_log = _has_frames(Path(f"{path}-wal"))
     if (has_log or marked is not None) and not (path.exists() and path.stat().st_size):
         left = f"{path}-wal" if has_log else f"{path}-mark"
+        names = [path.name + suffix for suffix in ("-mark", "-wal", "-shm") if Path(f"{path}{suffix}").exists()]
         raise CorruptJournalError(
-            f"{left} was left by a journal that no longer exists; restore {path},"
-            " or move away the files next to it to start a new journal"
+            f"{left} was left by a journal that no longer exists. If you still need its events, restore {path.name}."
+            f" To start a new journal, delete {' and '.join(names)} too",
+            is_missing=True,
         )
     if has_log and marked is not None and _journal_id_without_log(path, vfs) not in (None, marked.journal_id):
         raise CorruptJournalError(

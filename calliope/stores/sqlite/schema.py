@@ -49,6 +49,7 @@ from contextlib import AbstractContextManager, closing
 from functools import cache
 from pathlib import Path
 from typing import cast
+from urllib.parse import quote
 
 import apsw
 import msgspec
@@ -159,8 +160,10 @@ HEAD_OF_STREAM = """coalesce(
 _SCHEMA = "SELECT name, sql FROM sqlite_schema"
 
 
-def identify(path: Path) -> None:
-    """Raise an error if a path is not a journal of this format. Only the file's header is read, and nothing changes.
+def identify(path: Path, *, completes_dump: bool = False) -> None:
+    """Raise an error if a path is not a journal of this format. A file that is refused stays as it is.
+
+    A journal from an SQL dump lacks its header. With `completes_dump` it gets one, and is then a copy like any other.
 
     The header is read through SQLite's file layer: closing a file descriptor of our own would drop the locks that other
     connections of this process hold (https://sqlite.org/howtocorrupt.html, section 2.2).
@@ -184,6 +187,14 @@ def identify(path: Path) -> None:
         raise JournalFormatError(f"{path} cannot be opened; check that this user may read it") from error
     if len(header) < _HEADER_BYTES or not header.startswith(b"SQLite format 3\0"):
         raise JournalFormatError(f"{path} is not a journal: it does not start like an SQLite database")
+    if not any(header[68:72]) and _has_own_tables(path):
+        if not completes_dump:
+            raise JournalFormatError(
+                f"{path} is a journal from an SQL dump. Open it once for writing, with Journal.open: that checks all"
+                " its events and completes the file"
+            )
+        _complete_dump(path)
+        header = _header(path)
     if int.from_bytes(header[68:72], "big") != APPLICATION_ID:
         raise JournalFormatError(f"{path} is an SQLite database, but not a Calliope journal")
     _check_version(path, int.from_bytes(header[60:64], "big"))
@@ -313,6 +324,33 @@ class _Transaction(msgspec.Struct):
         finally:
             if self.connection.in_transaction:
                 self.connection.execute("ROLLBACK")
+
+
+def _has_own_tables(path: Path) -> bool:
+    """Look without a lock or a log: this may be the database of another program."""
+    name, flags = f"file:{quote(str(path))}?immutable=1", apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+    try:
+        with closing(apsw.Connection(name, flags=flags)) as connection:
+            return not changed_tables(connection)
+    except apsw.Error:
+        return False
+
+
+def _complete_dump(path: Path) -> None:
+    """Give the pages room for their checksums, and write the header last, so that a kill leaves a dump."""
+    with closing(apsw.Connection(str(path))) as connection:
+        connection.set_busy_timeout(int(SWITCH_SECONDS_MAX * 1000))
+        with transaction(connection, "EXCLUSIVE"):
+            if connection.pragma("application_id"):  # another process was first
+                return
+            connection.pragma("locking_mode", "exclusive")
+        connection.pragma("page_size", PAGE_BYTES)  # first, because it resets the bytes that VACUUM reserves
+        connection.reserve_bytes("main", RESERVED_BYTES)
+        connection.execute("VACUUM")
+        with transaction(connection):
+            is_first_format = not connection.table_exists("main", "removed_range")  # the later two have equal tables
+            connection.pragma("user_version", FORMAT_WITHOUT_REMOVALS if is_first_format else FORMAT_VERSION)
+            connection.pragma("application_id", APPLICATION_ID)
 
 
 def _header(path: Path) -> bytes:

@@ -1,6 +1,6 @@
 """Finds the class of an event for a reader across streams that does not name its classes."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from calliope.errors import UnknownEventTypeError
@@ -18,13 +18,16 @@ class KnownTypes:
     Args:
         codecs: the codecs of the journal's streams; more may be added later.
         keyring: decrypts personal data.
+        searched: the classes that one reader searches for. They decode the types that `codecs` lack.
 
     Attributes:
         keyring: as given.
     """
 
-    def __init__(self, codecs: Mapping[Any, EventCodec[Any]], keyring: Keyring | None = None) -> None:
-        self._codecs = codecs
+    def __init__(
+        self, codecs: Mapping[Any, EventCodec[Any]], keyring: Keyring | None = None, searched: Sequence[Any] = ()
+    ) -> None:
+        self._codecs, self._searched = codecs, searched
         self.keyring = keyring
         self._by_type: dict[StoredType, EventCodec[Any]] = {}
         self._codecs_seen = 0
@@ -55,6 +58,7 @@ class KnownTypes:
             ValueError: two classes of one codec are stored under one name.
         """
         used = [codec.class_of(name) for codec in list(self._codecs.values())]  # another thread may add one
+        used = used if any(used) else [EventCodec(each).class_of(name) for each in self._searched]
         found = [event_class for event_class in used if event_class is not None] or decorated_classes(name)
         return list({place_of(event_class): event_class for event_class in found}.values())
 

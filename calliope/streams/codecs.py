@@ -1,5 +1,6 @@
 """`Codecs`: the codecs and decoders of one journal. All handles on streams with one event type share a codec."""
 
+from functools import lru_cache, partial
 from typing import Any
 
 from calliope.events.across_streams import AcrossStreams
@@ -10,6 +11,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.personal.keyring import Keyring
 from calliope.personal.sharing import Encrypting
 from calliope.streams.decoding import RecordDecoder, recorded_event_decoder
+from calliope.streams.selecting import each_type
 
 
 class Codecs:
@@ -30,6 +32,7 @@ class Codecs:
         self._names = NamesInUse()
         self._codecs: dict[Any, EventCodec[Any]] = {}
         self._across: dict[Any, AcrossStreams[Any]] = {}
+        self._searching = lru_cache(256)(partial(KnownTypes, self._codecs, keyring))
         self.known = KnownTypes(self._codecs, keyring)
         self.known_without_keys = KnownTypes(self._codecs)
 
@@ -48,13 +51,16 @@ class Codecs:
             codec = self._codecs[key] = EventCodec(event_type, self._names, self._keyring, self.sharing)
         return codec
 
-    def decoder(self, event_type: Any, prefix: str, journal_id: str) -> RecordDecoder[RecordedEvent[Any]]:
+    def decoder(
+        self, event_type: Any, prefix: str, journal_id: str, types: Any = ()
+    ) -> RecordDecoder[RecordedEvent[Any]]:
         """Return the decoder for records of many streams.
 
         A caller that passes a prefix knows which types those streams have.
         """
         if event_type is None:
-            return recorded_event_decoder(self.known, journal_id)
+            classes = tuple([each for each in each_type(types) if not isinstance(each, str)])
+            return recorded_event_decoder(self._searching(classes) if classes else self.known, journal_id)
         codec = self.plain(event_type)
         if prefix or event_type is UntypedEvent:
             return recorded_event_decoder(codec, journal_id)

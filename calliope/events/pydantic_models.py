@@ -9,12 +9,9 @@ from typing import Any
 
 import msgspec
 
+from calliope.events.values.texts import with_texts
 from calliope.limits import REQUEST_BYTES_MAX
 from crdts.causality.bounded import TooLargeError, encode_within
-
-_measure_into = msgspec.msgpack.Encoder(
-    enc_hook=lambda part: part.__dict__ if hasattr(part, "__pydantic_fields_set__") else None
-).encode_into
 
 
 def is_pydantic(payload_type: Any) -> bool:
@@ -30,17 +27,29 @@ def dumper_of(model_class: Any, bytes_max: int) -> Callable[[Any], Any]:
     """
     held_max = max(bytes_max, REQUEST_BYTES_MAX)
     direct_class = model_class if _is_inherited(model_class, "model_dump") else None
+    has_other_types = False  # until one is met, the data need no further pass
+
+    def fields_of(part: Any) -> Any:
+        nonlocal has_other_types
+        if hasattr(part, "__pydantic_fields_set__"):
+            return part.__dict__
+        has_other_types = True
+        return None
+
+    measure_into = msgspec.msgpack.Encoder(enc_hook=fields_of).encode_into
 
     def dump(model: Any) -> Any:
         try:
-            encode_within(model, held_max, _measure_into)
+            encode_within(model, held_max, measure_into)
         except TooLargeError:
             raise TooLargeError(f"it has more than {held_max} bytes, at most {bytes_max} are allowed") from None
         except (TypeError, ValueError, OverflowError, RecursionError):  # its serializer may know how to store that part
             pass
         if type(model) is direct_class:
-            return model.__pydantic_serializer__.to_python(model, by_alias=True, round_trip=True, warnings=False)
-        return model.model_dump(by_alias=True, round_trip=True, warnings=False)
+            data = model.__pydantic_serializer__.to_python(model, by_alias=True, round_trip=True, warnings=False)
+        else:
+            data = model.model_dump(by_alias=True, round_trip=True, warnings=False)
+        return with_texts(data) if has_other_types else data
 
     return dump
 

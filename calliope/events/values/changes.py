@@ -22,7 +22,7 @@ _FLAT = frozenset({type(None), bool, int, float, str, bytes})
 
 _COLLECTIONS = (list, tuple, set, frozenset, dict)
 
-_encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
+_encode_sorted = msgspec.msgpack.Encoder(order="deterministic", enc_hook=repr).encode
 
 
 class StoredAsInt(int):

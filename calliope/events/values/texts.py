@@ -1,0 +1,26 @@
+"""The values in a pydantic model that msgpack lacks: URLs, IP addresses, paths, time zones and patterns."""
+
+import re
+from typing import Any
+
+from calliope.stores.record import encode_plain
+
+_TEXT_MODULES = ("pydantic.networks", "pydantic_core", "ipaddress", "pathlib", "zoneinfo")
+"""Their values are stored as text, from which pydantic reads them. `str` of any other value may hide a part of it."""
+
+
+def with_texts(data: Any) -> Any:
+    """Return the data of a model with texts in place of these values."""
+    kind = type(data)
+    if kind is dict:
+        return {with_texts(key): with_texts(item) for key, item in data.items()}
+    if kind in (list, tuple, set, frozenset):
+        return kind(map(with_texts, data))
+    if kind is re.Pattern:
+        return data.pattern
+    return str(data) if any(each.__module__.startswith(_TEXT_MODULES) for each in kind.__mro__) else data
+
+
+def encode_part(part: Any) -> bytes:
+    """Encode a part of a model, to find the one that cannot be stored."""
+    return encode_plain(with_texts(part))

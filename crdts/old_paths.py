@@ -60,6 +60,43 @@ MOVED = {
     "calliope.domain.projection_stop": "calliope.domain.reacting.stop",
     "calliope.domain.projection_target": "calliope.domain.projections.target",
     "calliope.domain.projection_testing": "calliope.domain.testing.projection_subject",
+    "calliope.domain.projections.sql.batch.guard": "calliope.domain.views.batch.guard",
+    "calliope.domain.projections.sql.batch.sources": "calliope.domain.views.batch.sources",
+    "calliope.domain.projections.sql.batch.task_lock": "calliope.domain.views.batch.task_lock",
+    "calliope.domain.projections.sql.batch.together": "calliope.domain.views.engines.together",
+    "calliope.domain.projections.sql.batch.values": "calliope.domain.views.batch.values",
+    "calliope.domain.projections.sql.claims": "calliope.domain.views.tables.claims",
+    "calliope.domain.projections.sql.connecting.cancellation": "calliope.domain.views.engines.cancellation",
+    "calliope.domain.projections.sql.connecting.connections": "calliope.domain.views.access.connections",
+    "calliope.domain.projections.sql.connecting.entry_reads": "calliope.domain.views.access.entry_reads",
+    "calliope.domain.projections.sql.definitions": "calliope.domain.views.tables.definitions",
+    "calliope.domain.projections.sql.engine": "calliope.domain.views.engines.engine",
+    "calliope.domain.projections.sql.enums": "calliope.domain.views.tables.enums",
+    "calliope.domain.projections.sql.foreign_keys": "calliope.domain.views.tables.foreign_keys",
+    "calliope.domain.projections.sql.lost_tables": "calliope.domain.views.tables.lost_tables",
+    "calliope.domain.projections.sql.moments": "calliope.domain.views.access.moments",
+    "calliope.domain.projections.sql.offsets": "calliope.domain.views.tables.offsets",
+    "calliope.domain.projections.sql.one_connection": "calliope.domain.views.engines.one_connection",
+    "calliope.domain.projections.sql.orm.copies": "calliope.domain.views.orm.copies",
+    "calliope.domain.projections.sql.orm.creation": "calliope.domain.views.orm.creation",
+    "calliope.domain.projections.sql.orm.effects": "calliope.domain.views.orm.effects",
+    "calliope.domain.projections.sql.orm.guards": "calliope.domain.views.orm.guards",
+    "calliope.domain.projections.sql.orm.in_place": "calliope.domain.views.orm.in_place",
+    "calliope.domain.projections.sql.orm.mapped": "calliope.domain.views.orm.mapped",
+    "calliope.domain.projections.sql.orm.objects": "calliope.domain.views.orm.objects",
+    "calliope.domain.projections.sql.orm.relationships": "calliope.domain.views.orm.relationships",
+    "calliope.domain.projections.sql.orm.routines": "calliope.domain.views.orm.routines",
+    "calliope.domain.projections.sql.places": "calliope.domain.projections.erasures.places",
+    "calliope.domain.projections.sql.postgres": "calliope.domain.views.engines.postgres",
+    "calliope.domain.projections.sql.postgres_engines": "calliope.domain.views.engines.postgres_engines",
+    "calliope.domain.projections.sql.postgres_pool": "calliope.domain.views.engines.postgres_pool",
+    "calliope.domain.projections.sql.postgres_shape": "calliope.domain.views.tables.postgres_shape",
+    "calliope.domain.projections.sql.postgres_switch": "calliope.domain.views.switching.postgres_switch",
+    "calliope.domain.projections.sql.published": "calliope.domain.views.tables.published",
+    "calliope.domain.projections.sql.purging": "calliope.domain.views.switching.purging",
+    "calliope.domain.projections.sql.sqlite_driver": "calliope.domain.views.engines.sqlite_driver",
+    "calliope.domain.projections.sql.sqlite_place": "calliope.domain.views.engines.sqlite_place",
+    "calliope.domain.projections.sql.sqlite_switch": "calliope.domain.views.switching.sqlite_switch",
     "calliope.domain.reacting.turns": "calliope.domain.reacting.leader_election",
     "calliope.domain.receptor": "calliope.domain.receptors.receptor",
     "calliope.domain.receptor_events": "calliope.domain.receptors.events",
@@ -69,9 +106,9 @@ MOVED = {
     "calliope.domain.schedule": "calliope.domain.jobs.schedule",
     "calliope.domain.scheduler": "calliope.domain.jobs.scheduler",
     "calliope.domain.scheduler_run": "calliope.domain.jobs.run",
-    "calliope.domain.sql_engine": "calliope.domain.projections.sql.engine",
-    "calliope.domain.sql_offsets": "calliope.domain.projections.sql.offsets",
-    "calliope.domain.sql_switch": "calliope.domain.projections.sql.sqlite_switch",
+    "calliope.domain.sql_engine": "calliope.domain.views.engines.engine",
+    "calliope.domain.sql_offsets": "calliope.domain.views.tables.offsets",
+    "calliope.domain.sql_switch": "calliope.domain.views.switching.sqlite_switch",
     "calliope.domain.timer_events": "calliope.domain.jobs.timer_events",
     "calliope.domain.timers": "calliope.domain.jobs.timers",
     "calliope.event_log.guarding": "calliope.event_log.csv_formulas",
@@ -286,6 +323,9 @@ MOVED = {
 }
 """Old module to new module."""
 
+_EMPTIED = [f"calliope.domain.projections.sql{each}" for each in ("", ".batch", ".connecting", ".orm")]
+"""Folders that are gone. They import as empty packages, because Python imports a module's package first."""
+
 
 def install() -> None:
     """Let the import system find moved modules. Python asks this finder last, so other imports cost nothing."""
@@ -316,6 +356,8 @@ class _MovedFinder:
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        if fullname in _EMPTIED:
+            return ModuleSpec(fullname, None, is_package=True)
         if fullname not in MOVED:
             return None
         return ModuleSpec(fullname, _MovedLoader(MOVED[fullname]))  # type: ignore[arg-type] # it has a loader's methods

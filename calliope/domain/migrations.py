@@ -6,9 +6,9 @@ from typing import Any
 
 from sqlalchemy import Connection, FromClause, column, inspect, select, table
 
-from calliope.domain.projections.sql.definitions import shadow_tables, table_names
-from calliope.domain.projections.sql.offsets import OFFSETS, owned_in
-from calliope.domain.projections.sql.orm.mapped import definitions_in
+from calliope.domain.views.orm.mapped import definitions_in
+from calliope.domain.views.tables.definitions import shadow_tables, table_names
+from calliope.domain.views.tables.offsets import OFFSETS, owned_in
 
 __all__ = ["alembic_filter"]
 

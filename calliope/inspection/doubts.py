@@ -5,8 +5,8 @@ A report says what a view was when its worker last saw it. Only a running worker
 
 from collections.abc import Collection
 
+from calliope.domain.projections.erasures.places import shown
 from calliope.domain.projections.erasures.reports import IN_MEMORY, Heartbeat, ViewReport, database_reports, heartbeats
-from calliope.domain.projections.sql.places import shown
 from calliope.domain.reacting.partitions import Divisions
 from calliope.domain.reacting.workers import living_workers
 from calliope.inspection.foreign_views import foreign_views

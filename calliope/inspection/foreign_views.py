@@ -7,8 +7,8 @@ foreign view is a doubt, and no erasure waits for it.
 
 from typing import NamedTuple
 
+from calliope.domain.projections.erasures.places import lasting
 from calliope.domain.projections.erasures.reports import IN_MEMORY, database_reports, note_entry, unknown_entries
-from calliope.domain.projections.sql.places import lasting
 from calliope.journal import Journal
 from calliope.personal.view_list import ListedView, ViewList, listed_journals
 

@@ -104,3 +104,10 @@ def test_an_old_path_names_the_new_one_and_is_the_same_module():
 
 def test_every_module_that_moved_exists():
     assert all(importlib.util.find_spec(new) for new in MOVED.values())
+
+
+@pytest.mark.filterwarnings("ignore:.*has moved")
+def test_the_modules_of_a_removed_folder_keep_their_paths():
+    moved = {old: new for old, new in MOVED.items() if old.startswith("calliope.domain.projections.sql.")}
+    assert moved
+    assert all(importlib.import_module(old) is importlib.import_module(new) for old, new in moved.items())

@@ -9,8 +9,8 @@ import anyio
 import pytest
 from sqlalchemy import event
 
-from calliope.domain.projections.sql.sqlite_driver import connect
 from calliope.domain.sql_view import SqlView
+from calliope.domain.views.engines.sqlite_driver import connect
 
 pytestmark = pytest.mark.anyio
 

@@ -53,7 +53,7 @@ async def test_a_view_is_filled_and_rebuilt_behind_a_pooler(postgres_url: str, j
 
 @pytest.mark.parametrize("sessions", [1, 2])
 async def test_a_rebuild_with_too_few_sessions_is_refused(postgres_url, journal, monkeypatch, sessions):
-    monkeypatch.setattr("calliope.domain.projections.sql.postgres.SESSION_SECONDS", 0.5)
+    monkeypatch.setattr("calliope.domain.views.engines.postgres.SESSION_SECONDS", 0.5)
     await persist(journal, 1, 2)
     with database(postgres_url) as url, pgbouncer(url.replace("&schema=orders", ""), size=sessions) as pooled:
         async with SqlView(pooled, NUMBER) as view:

@@ -11,9 +11,9 @@ from sqlalchemy.ext.asyncio import AsyncEngine
 
 from calliope import Journal, RecordedEvent, event
 from calliope.domain import Projection, ProjectionError
-from calliope.domain.projections.sql.postgres import schema_beside
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
+from calliope.domain.views.engines.postgres import schema_beside
 from tests.integration.domain.view_engines import DRIVERS, engine_for, engine_in_new_schema, with_driver
 
 pytestmark = pytest.mark.anyio

@@ -53,7 +53,7 @@ async def test_readers_and_the_writer_take_turns_on_a_single_connection(in_memor
     reader = asyncio.create_task(read())
     async with in_memory.transaction("numbers", 0) as batch:
         await batch.view.execute(ADD, n=1)
-        monkeypatch.setattr("calliope.domain.projections.sql.one_connection.TURN_SECONDS", 0)
+        monkeypatch.setattr("calliope.domain.views.engines.one_connection.TURN_SECONDS", 0)
         has_written.set()
         with pytest.raises(StorageError, match="only connection"):
             await reader

@@ -24,7 +24,7 @@ from sqlalchemy.exc import IntegrityError
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, relationship
 
 from calliope.domain import Projection, ProjectionError, ProjectionParkedError, SqlView
-from calliope.domain.projections.sql.engine import transaction
+from calliope.domain.views.engines.engine import transaction
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_objects import Step, on_postgres, on_sqlite, run, stepping
 

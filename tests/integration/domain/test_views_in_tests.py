@@ -78,7 +78,7 @@ class Views(TransactionTestCase):
 IN_A_TRANSACTION = """
 class InATransaction(TestCase):
     def test_is_refused(self):
-        from calliope.domain.projections.sql import sqlite_driver
+        from calliope.domain.views.engines import sqlite_driver
 
         sqlite_driver.LOCKED_SECONDS = 0.1
         connection.cursor().execute("CREATE TABLE other (n)")

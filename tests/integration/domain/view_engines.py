@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from sqlalchemy import NullPool, create_engine, make_url
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
-from calliope.domain.projections.sql.postgres_engines import postgres_engine
+from calliope.domain.views.engines.postgres_engines import postgres_engine
 from tests.postgres import new_schema
 
 DRIVERS = ["psycopg"] if find_spec("psycopg") else ["asyncpg", "psycopg2"]

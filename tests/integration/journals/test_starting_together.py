@@ -8,8 +8,8 @@ import pytest
 from sqlalchemy.exc import OperationalError
 
 from calliope import EventsRemovedError, Journal
-from calliope.domain.projections.sql import engine
 from calliope.domain.sql_view import SqlView
+from calliope.domain.views.engines import engine
 from calliope.stores.nats import streams
 from tests import nats, postgres
 from tests.integration.journals import first_starts

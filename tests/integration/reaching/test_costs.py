@@ -14,10 +14,10 @@ from sqlalchemy.exc import ResourceClosedError
 from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.projections.lineage import Lineage
-from calliope.domain.projections.sql import postgres_engines, postgres_pool
-from calliope.domain.projections.sql.connecting import entry_reads
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.sql_view import SqlView
+from calliope.domain.views.access import entry_reads
+from calliope.domain.views.engines import postgres_engines, postgres_pool
 from tests.counting_proxy import counting_proxy
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import PATIENCE_SECONDS, Place, until

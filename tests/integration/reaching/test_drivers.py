@@ -9,9 +9,9 @@ from sqlalchemy import create_engine, event, text
 from sqlalchemy.exc import DBAPIError
 
 from calliope import Journal
-from calliope.domain.projections.sql.postgres_engines import postgres_engine
 from calliope.domain.reacting.outages import is_outage, is_postgres_away
 from calliope.domain.sql_view import SqlView
+from calliope.domain.views.engines.postgres_engines import postgres_engine
 from calliope.stores.postgres.client.drivers import Route
 from tests.integration.reaching.parts import DRIVERS, OUTBOX, SOLD, Placed, sales
 from tests.integration.reaching.places import Place, sql, until

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from calliope.domain import InMemory, Projection, ProjectionError, SqlView
-from calliope.domain.projections.sql.connecting import sorted_rows
+from calliope.domain.views.access import sorted_rows
 from tests.integration.views.shop import INSERT, SALE, insert, on_postgres, on_sqlite
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]

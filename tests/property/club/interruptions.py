@@ -17,8 +17,9 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain import sql_view
 from calliope.domain.outbox.table import Table
-from calliope.domain.projections.sql import engine, purging
 from calliope.domain.reacting import leader_election
+from calliope.domain.views.engines import engine
+from calliope.domain.views.switching import purging
 from calliope.personal.keyring import Keyring
 from calliope.stores.postgres.store import PostgresStore
 from calliope.stores.sqlite import SqliteStore

@@ -7,7 +7,7 @@ from pathlib import Path
 import psycopg
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
-from calliope.domain.projections.sql.postgres import schema_beside
+from calliope.domain.views.engines.postgres import schema_beside
 from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import KeyStore
 from calliope.personal.postgres_keys import PostgresKeys

@@ -10,6 +10,7 @@ from uuid import uuid4
 
 import anyio
 
+from calliope.domain.projections.erasures.places import has_file, is_on_this_host, lasting, shown
 from calliope.domain.projections.erasures.reports import (
     HEARTBEAT_PREFIX,
     IN_MEMORY,
@@ -27,7 +28,6 @@ from calliope.domain.projections.erasures.reports import (
     save_erasure_report,
     save_worker_report,
 )
-from calliope.domain.projections.sql.places import has_file, is_on_this_host, lasting, shown
 from calliope.domain.projections.target import Claimable, InMemory
 from calliope.domain.reacting.program import this_program
 from calliope.domain.reacting.workers import keep_renewed

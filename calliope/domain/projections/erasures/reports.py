@@ -28,7 +28,7 @@ from weakref import WeakKeyDictionary
 
 import anyio
 
-from calliope.domain.projections.sql.places import shown
+from calliope.domain.projections.erasures.places import shown
 from calliope.domain.reacting.program import this_program
 from calliope.domain.reacting.workers import LEAVE_SECONDS_MAX, has_expired
 from calliope.errors import JournalError, ReadOnlyJournalError

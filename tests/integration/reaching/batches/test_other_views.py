@@ -9,7 +9,7 @@ from sqlalchemy import column, insert, select, table
 
 from calliope import Journal
 from calliope.domain import InMemory, Projection, SqlView
-from calliope.domain.projections.sql.batch import sources
+from calliope.domain.views.batch import sources
 from tests.unit.personal.people import ADA, Moved, Registered, opened
 
 pytestmark = pytest.mark.anyio

@@ -7,7 +7,7 @@ import pytest
 
 from calliope import StorageError
 from calliope.domain import Projection
-from calliope.domain.projections.sql import postgres_switch
+from calliope.domain.views.switching import postgres_switch
 from tests.integration.reaching.batches.replacing import ITEM, OTHER, Shop, on_postgres
 from tests.integration.reaching.places import PATIENCE_SECONDS
 from tests.outboxes import until

@@ -9,7 +9,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, SqlView
 from calliope.domain.projections import builds
-from calliope.domain.projections.sql.connecting import entry_reads
+from calliope.domain.views.access import entry_reads
 from tests.integration.reaching.batches.replacing import ITEM, Shop
 from tests.integration.reaching.parts import DRIVERS
 

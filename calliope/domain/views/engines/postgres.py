@@ -1,0 +1,205 @@
+"""Support for `SqlView` on PostgreSQL: concurrent creation of tables, and a separate schema for rebuilding a view.
+
+A rebuild fills tables with the same names in another schema, which comes first in the search path of its transactions.
+So handlers and definitions work unchanged, if they name tables without a schema. `postgres_switch.py` explains how
+the rebuilt tables replace the old ones.
+"""
+
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from hashlib import blake2s
+from typing import TypeVar
+
+import anyio
+from sqlalchemy import Connection, Table, event, text
+from sqlalchemy.exc import DBAPIError
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
+
+from calliope.domain.projections.errors import ProjectionError
+from calliope.domain.views.engines.engine import run_sql, transaction, translated
+from calliope.stores.postgres.client.outages import sqlstate_of
+
+T = TypeVar("T")
+
+DIALECT = "postgresql"
+
+TRY_SECONDS = 0.2
+"""The pause between attempts to start a rebuild while another process rebuilds the same view."""
+
+SESSION_SECONDS = 30.0
+"""How long a rebuild waits for a further session while it keeps others. A pooler may have none, and never say so."""
+
+CONNECTIONS_MAX = 32
+"""The maximum number of pooled connections that may have prepared a query before its tables were replaced."""
+
+_LOCK_DEFINITIONS = text("SELECT pg_advisory_xact_lock(hashtextextended('calliope view', 0))")
+_TRY_REBUILD = text("SELECT pg_try_advisory_xact_lock(hashtextextended(:schema, 1))")
+_LIFT_TIMEOUTS = text(
+    "SELECT set_config(name, '0', true) FROM pg_settings"
+    " WHERE name IN ('statement_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout')"
+)
+_SERVING = text("SELECT current_schema(), current_setting('search_path')")
+
+_USE_PATH = "Choose the schema with the search path instead, as in postgresql://…?options=-csearch_path%3Dshop"
+
+_INSUFFICIENT_PRIVILEGE = "42501"
+
+_NOT_SUPPORTED = "0A000"
+"""PostgreSQL's code for the error "cached plan must not change result type"."""
+
+_QUALIFIED = re.compile(
+    r"\s*CREATE\s+(?:\w+\s+)*?(?:TABLE|VIEW)\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:\"(?:[^\"]|\"\")+\"|\w+)\s*\.", re.IGNORECASE
+)
+
+
+def is_postgres(place: AsyncEngine | AsyncConnection) -> bool:
+    """Return whether an engine or a connection belongs to PostgreSQL."""
+    return place.dialect.name == DIALECT
+
+
+def is_denied(error: DBAPIError) -> bool:
+    """Return whether PostgreSQL has refused a statement because the role lacks a privilege."""
+    return sqlstate_of(error) == _INSUFFICIENT_PRIVILEGE
+
+
+async def lock_definitions(connection: AsyncConnection) -> None:
+    """Wait until no other session defines a view, and make others wait until this transaction ends.
+
+    If several sessions run `CREATE TABLE IF NOT EXISTS` at the same moment, it fails in all but one.
+    """
+    await connection.execute(_LOCK_DEFINITIONS)
+    await run_sql(connection, "SELECT FROM pg_class LIMIT 0")  # makes the session see what was defined while it waited
+
+
+def schema_beside(serving: str, name: str) -> str:
+    """Return the name of the schema in which a projection's view in schema `serving` is rebuilt."""
+    return f"calliope_rebuild_{blake2s(f'{serving}/{name}'.encode(), digest_size=8).hexdigest()}"
+
+
+@asynccontextmanager
+async def engine_beside(
+    engine: AsyncEngine, name: str, definitions: Sequence[Table | str]
+) -> AsyncIterator[tuple[AsyncEngine, str]]:
+    """Provide an engine whose tables are in an empty schema, and the name of that schema; drop the schema afterwards.
+
+    Only one process at a time rebuilds a view; others wait here. The remains of a killed rebuild are dropped first.
+
+    Args:
+        engine: the engine of the current view.
+        name: the projection.
+        definitions: the view's tables.
+
+    Raises:
+        ValueError: a definition or the engine names a schema, so a rebuild would write to the current tables.
+        ProjectionError: the role may not create a schema, or no second session is free.
+    """
+    for definition in definitions:
+        _check_unqualified(definition)
+    if (named := translated(engine, None)) is not None:
+        raise ValueError(
+            f"a view cannot be rebuilt while schema_translate_map puts its tables into {named!r}; the old view stays."
+            f" {_USE_PATH}"
+        )
+    async with _rebuilding_alone(engine, name) as (schema, path):
+        await check_spare_session(engine, name)
+        await _make(engine, schema, name)
+        try:
+            yield _searching(engine, f"{schema}, {path}" if path else schema), schema
+        finally:
+            with anyio.CancelScope(shield=True):
+                await _run(engine, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
+
+
+@asynccontextmanager
+async def _rebuilding_alone(engine: AsyncEngine, name: str) -> AsyncIterator[tuple[str, str]]:
+    """Hold the lock on the rebuild of a view. Provide the schema of the rebuild and the present search path.
+
+    A waiting process ends its transaction after each attempt. Otherwise a few of them would take all sessions of a
+    pooler, and the process that has the lock could never finish.
+    """
+    while True:
+        async with transaction(engine) as holding:
+            await allow_any_time(holding)
+            serving, path = (await holding.execute(_SERVING)).one()
+            schema = schema_beside(serving, name)
+            if (await holding.execute(_TRY_REBUILD, {"schema": schema})).scalar_one():
+                # A query keeps its snapshot until the next statement. CREATE INDEX CONCURRENTLY would wait for that.
+                await run_sql(holding, "SHOW search_path")
+                yield schema, path
+                return
+        await anyio.sleep(TRY_SECONDS)
+
+
+async def check_spare_session(engine: AsyncEngine, name: str) -> None:
+    """Raise `ProjectionError` if a rebuild gets no further session. It would wait for those that it keeps itself."""
+    with anyio.move_on_after(SESSION_SECONDS):
+        async with transaction(engine) as connection:
+            await run_sql(connection, "SELECT 1")
+        return
+    raise ProjectionError(
+        name,
+        f"needs three sessions of the database at once for its rebuild, but waited {SESSION_SECONDS:g} seconds for one;"
+        " the old view stays. Make the pool or the pooler larger",
+    )
+
+
+async def drop_beside(engine: AsyncEngine, name: str) -> None:
+    """Drop the remains of a killed rebuild of a projection's view."""
+    async with transaction(engine) as connection:
+        schema = schema_beside((await connection.execute(_SERVING)).one()[0], name)
+        await run_sql(connection, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
+
+
+async def allow_any_time(connection: AsyncConnection) -> None:
+    """Disable all timeouts of the server, the database or the role for the current transaction."""
+    await connection.execute(_LIFT_TIMEOUTS)
+
+
+async def until_planned_anew(fetch: Callable[[], Awaitable[T]]) -> T:
+    """Return the result of a query, even if its tables were replaced after its connection had prepared it.
+
+    In that case each connection of the pool rejects the query once.
+    """
+    for _ in range(CONNECTIONS_MAX):
+        try:
+            return await fetch()
+        except DBAPIError as error:
+            if sqlstate_of(error) != _NOT_SUPPORTED:
+                raise
+    return await fetch()
+
+
+def _check_unqualified(definition: Table | str) -> None:
+    if isinstance(definition, Table) and definition.schema is not None:
+        raise ValueError(f"table {definition.fullname!r} names a schema, so its view cannot be rebuilt. {_USE_PATH}")
+    if isinstance(definition, str) and _QUALIFIED.match(definition):
+        raise ValueError(f"{definition!r} names a schema, so its view cannot be rebuilt. {_USE_PATH}")
+
+
+def _searching(engine: AsyncEngine, path: str) -> AsyncEngine:
+    """Return the same engine with another search path in each transaction. The connections are shared."""
+    searching = engine.execution_options()
+
+    @event.listens_for(searching.sync_engine, "begin")
+    def set_path(connection: Connection) -> None:
+        connection.exec_driver_sql(f"SET LOCAL search_path TO {path}", execution_options={"no_parameters": True})
+
+    return searching
+
+
+async def _make(engine: AsyncEngine, schema: str, name: str) -> None:
+    try:
+        await _run(engine, f"DROP SCHEMA IF EXISTS {schema} CASCADE", f"CREATE SCHEMA {schema}")
+    except DBAPIError as error:
+        if not is_denied(error):
+            raise
+        raise ProjectionError(
+            name, "needs a schema for its rebuild, which this role may not create: GRANT CREATE ON DATABASE … TO …"
+        ) from error
+
+
+async def _run(engine: AsyncEngine, *statements: str) -> None:
+    async with transaction(engine) as connection:
+        for statement in statements:
+            await run_sql(connection, statement)

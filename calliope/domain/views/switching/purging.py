@@ -1,0 +1,138 @@
+"""Erases the deleted rows of a view, which a database keeps until it needs their space."""
+
+import logging
+import re
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+import anyio
+from sqlalchemy import text
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
+
+from calliope.domain.views.engines.engine import quoted, run_sql, sqlite_engine, transaction
+from calliope.domain.views.switching.postgres_switch import WAIT_MILLISECONDS
+from calliope.domain.views.switching.sqlite_switch import pin_row_numbers
+from calliope.domain.views.tables.postgres_shape import materialized_over
+
+READERS_SECONDS = 2.0
+"""How long one attempt waits for transactions that can still read the deleted rows."""
+
+_LOOK_SECONDS = 0.05
+
+_FULL_TEXT = re.compile(r"CREATE\s+VIRTUAL\s+TABLE\b.*?\bUSING\s+fts[345]\b", re.IGNORECASE | re.DOTALL)
+
+_NEXT_TRANSACTION = text("SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS xid) AS text)")
+_OLDER = text(
+    "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
+    " AND backend_type IS DISTINCT FROM 'autovacuum worker'"
+    " AND age(backend_xmin) > age(CAST(CAST(:next AS text) AS xid)) LIMIT 1"  # asyncpg takes no text for an xid
+)
+_OWNED = text(
+    "SELECT oid::regclass::text AS name, pg_has_role(relowner, 'USAGE') AS is_owner FROM pg_class"
+    " WHERE oid IN (to_regclass(quote_ident(:name)), to_regclass(:qualified))"
+)
+_SAMPLED = text(
+    "SELECT DISTINCT quote_ident(pg_attribute.attname), format_type(atttypid, atttypmod)"
+    " || CASE attcollation WHEN 0 THEN '' ELSE ' COLLATE ' || attcollation::regcollation::text END"
+    " FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
+    " JOIN pg_stats ON schemaname = nspname AND tablename = relname"
+    " JOIN pg_attribute ON attrelid = pg_class.oid AND pg_attribute.attname = pg_stats.attname"
+    " WHERE pg_class.oid = CAST(:table AS regclass)"
+)
+
+# A refresh here would make the erasure of the tables wait for the readers of these views, and fail with it.
+_NOT_REFRESHED = (
+    "the materialized views %s may keep data of forgotten people, and `remains_of` overlooks them. Refresh and ANALYZE"
+    " them now, each after those that it reads. If one is then empty, drop it and create it again, which also deletes"
+    " its statistics"
+)
+
+_logger = logging.getLogger(__name__)
+
+
+async def purge_file(path: Path, tables: Collection[str]) -> None:
+    """Write a SQLite file again and empty its log. `secure_delete` would leave copies of rows that were moved.
+
+    Raises:
+        TimeoutError: a reader keeps the log from being emptied.
+    """
+    with anyio.CancelScope(shield=True):
+        engine = sqlite_engine(path, begin="IMMEDIATE")
+        try:
+            async with transaction(engine) as connection:
+                await _forget_words(connection, tables)
+                await pin_row_numbers(connection)
+            async with engine.connect() as connection:
+                driver: Any = (await connection.get_raw_connection()).driver_connection  # no transaction may be open
+                # First find out whether a reader is in the way: each VACUUM would add the whole file to the log.
+                await _empty_log(driver)
+                await driver.execute_fetchall("VACUUM")
+                await _empty_log(driver)
+        finally:
+            await engine.dispose()
+
+
+async def purge_tables(engine: AsyncEngine, tables: Collection[str]) -> None:
+    """Remove the deleted rows of PostgreSQL tables, and the samples of them in the planner's statistics.
+
+    Raises:
+        TimeoutError: a transaction can still read the rows.
+        PermissionError: the role does not own a table.
+    """
+    async with transaction(engine, level="AUTOCOMMIT") as connection:
+        await _wait_for_readers(connection)
+        owned: list[str] = []
+        for table in sorted(tables):
+            qualified = ".".join(map(quoted, table.split(".", 1)))
+            for found in await connection.execute(_OWNED, {"name": table, "qualified": qualified}):
+                if not found.is_owner:  # VACUUM would only warn
+                    raise PermissionError(f"cannot vacuum {found.name}, because its role does not own it")
+                owned.append(found.name)
+        for table in owned:
+            await run_sql(connection, f"VACUUM (ANALYZE, INDEX_CLEANUP ON) {table}")
+        if outdated := await materialized_over(connection, tables):
+            _logger.warning(_NOT_REFRESHED, outdated)
+    for table in owned:
+        async with transaction(engine) as connection:
+            await _forget_samples(connection, table)
+
+
+async def _forget_words(connection: AsyncConnection, tables: Collection[str]) -> None:
+    """Merge full-text indexes, which keep deleted words until then, and delete the planner's samples of rows."""
+    for found in (await run_sql(connection, "SELECT name, sql FROM sqlite_schema WHERE type = 'table'")).all():
+        name, sql = found.name, found.sql
+        if name.lower() in tables and _FULL_TEXT.match(sql):
+            await run_sql(connection, f"INSERT INTO {quoted(name)} ({quoted(name)}) VALUES ('optimize')")
+        elif name == "sqlite_stat4":
+            await run_sql(connection, "DELETE FROM sqlite_stat4")
+
+
+async def _empty_log(driver: Any) -> None:
+    """Empty the log. While SQLite waits for readers it blocks writers, so each attempt waits only for a moment."""
+    (usual,), deadline = (
+        (await driver.execute_fetchall("PRAGMA busy_timeout"))[0],
+        anyio.current_time() + READERS_SECONDS,
+    )
+    await driver.execute_fetchall("PRAGMA busy_timeout = 50")
+    while (await driver.execute_fetchall("PRAGMA wal_checkpoint(TRUNCATE)"))[0][0]:  # "busy" is a row, not an error
+        if anyio.current_time() > deadline:
+            raise TimeoutError("cannot erase deleted rows from its file while a long transaction uses it")
+        await anyio.sleep(_LOOK_SECONDS)
+    await driver.execute_fetchall(f"PRAGMA busy_timeout = {usual}")
+
+
+async def _wait_for_readers(connection: AsyncConnection) -> None:
+    following, deadline = (await connection.execute(_NEXT_TRANSACTION)).scalar(), anyio.current_time() + READERS_SECONDS
+    while (await connection.execute(_OLDER, {"next": following})).first() is not None:
+        if anyio.current_time() > deadline:
+            raise TimeoutError("cannot vacuum deleted rows while a long transaction can still read them")
+        await anyio.sleep(_LOOK_SECONDS)
+
+
+async def _forget_samples(connection: AsyncConnection, table: str) -> None:
+    """Delete the statistics of an empty table, which ANALYZE leaves alone. Setting the same type again does that."""
+    if (await run_sql(connection, f"SELECT 1 FROM {table} LIMIT 1")).first() is None:
+        await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
+        for column, kind in (await connection.execute(_SAMPLED, {"table": table})).all():
+            await run_sql(connection, f"ALTER TABLE {table} ALTER COLUMN {column} TYPE {kind}")

@@ -1,0 +1,1 @@
+"""The tables of a view: `definitions.py` creates them, `offsets.py` and `claims.py` record who fills them."""

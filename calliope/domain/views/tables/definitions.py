@@ -1,0 +1,218 @@
+"""The definitions of a view: creates what they define, and tells which tables they name."""
+
+import re
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from hashlib import blake2s
+from typing import NamedTuple
+
+from sqlalchemy import Connection, Executable, Table, text
+from sqlalchemy import Sequence as SqlSequence
+from sqlalchemy.exc import DBAPIError
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
+from sqlalchemy.schema import CreateIndex, CreateTable
+
+from calliope.domain.views.engines.engine import run_sql, schema_map, translated
+from calliope.domain.views.engines.postgres import is_postgres, lock_definitions
+from calliope.domain.views.tables.foreign_keys import late_actions
+from calliope.domain.views.tables.lost_tables import disown_views_of, missing_tables
+from calliope.domain.views.tables.offsets import OFFSETS, other_entries, upgrade
+from calliope.domain.views.tables.published import warn_of_missing_identities
+from calliope.stores.postgres.client.outages import sqlstate_of
+
+Definition = Table | str
+"""A SQLAlchemy table, or SQL that creates a table or an index if it does not exist."""
+
+_UNESCAPED_COLON = re.compile(r"(?<![:\w\\]):(?=\w)")
+"""Matches what SQLAlchemy would treat as a parameter. Definitions have none, but may contain text such as ' :night'."""
+
+NAME = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|'[^']+'|[\w$]+)"""
+"""Matches a name in SQL, with its quotes."""
+
+_GAP = r"(?:\s|--[^\n]*\n|/\*.*?\*/)"
+_QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+
+_SHADOW_ENDS = {
+    ("fts5",): ("config", "content", "data", "docsize", "idx"),
+    ("fts3", "fts4"): ("content", "docsize", "segdir", "segments", "stat"),
+    ("rtree", "rtree_i32", "geopoly"): ("node", "parent", "rowid"),
+}
+
+_TABLE = re.compile(
+    rf"(?:^|;){_GAP}*CREATE\s+(?:UNLOGGED\s+|VIRTUAL\s+)?TABLE{_GAP}*(?:IF\s+NOT\s+EXISTS{_GAP}*)?"
+    rf"(?:({NAME})\s*\.\s*)?({NAME})",
+    re.IGNORECASE | re.DOTALL,
+)
+
+_SEQUENCE = re.compile(rf"(?i)\bCREATE\s+(?:\w+\s+)?SEQUENCE\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:{NAME}\.)?({NAME})")
+
+_IF_MISSING = re.compile(
+    rf"{_GAP}*CREATE\s+(?:UNLOGGED\s+|UNIQUE\s+)?(?:TABLE|INDEX)\s+IF\s+NOT\s+EXISTS\s+({NAME})"
+    rf"(?:\s+ON\s+({NAME})(?:\s+USING\s+\w+)?)?\s*\([^;]*;?\s*",
+    re.IGNORECASE | re.DOTALL,
+)
+"""Matches one statement that creates a table or an index, and names no schema."""
+
+_PRESENT = text(
+    "SELECT relname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
+    " WHERE nspname = current_schema()"
+)
+
+_CHANGES_BEHAVIOUR = re.compile(rf"{_GAP}*CREATE\s+(?:OR\s+REPLACE|(?:\w+\s+)?TRIGGER)\b", re.IGNORECASE | re.DOTALL)
+
+_OF_ANOTHER_VERSION = ("42703", "42883", "42P01", "42P16")
+"""PostgreSQL's codes for a missing column, function or table, and for a SQL view whose columns would change."""
+
+
+class Defined(NamedTuple):
+    """What `define` has done.
+
+    Attributes:
+        is_complete: whether nothing was left out because of `may_differ`.
+        created: the places of the tables that it has created. It may lack those that a projection has claimed.
+    """
+
+    is_complete: bool
+    created: Sequence[str] = ()
+
+
+async def define(connection: AsyncConnection, definitions: Sequence[Definition], *, may_differ: bool) -> Defined:
+    """Create what does not exist yet.
+
+    Args:
+        connection: a connection with an open transaction.
+        definitions: the definitions.
+        may_differ: whether the tables may be those of another version. Then leave out what would change how they
+            behave, and what names a column that they lack.
+    """
+    present: frozenset[str] = frozenset()
+    if is_postgres(connection):
+        await lock_definitions(connection)
+        present = await _present(connection)
+    for statement in _statements(OFFSETS, present):
+        await connection.execute(statement)
+    await upgrade(connection)
+    known = list((await other_entries(connection, "")).values())
+    entries = known if may_differ else []
+    shape, tables = shape_of(definitions), table_names(definitions, keeps_case=is_postgres(connection))
+    if any(f"-{shape}" in entry.shapes for entry in entries):
+        return Defined(is_complete=False)
+    may_differ, fitting = bool(entries), definitions
+    if any(tables & (entry.owned or frozenset()) and shape not in entry.shapes for entry in entries):
+        fitting = [each for each in definitions if not (isinstance(each, str) and _CHANGES_BEHAVIOUR.match(each))]
+    is_complete = len(fitting) == len(definitions)
+    filled = {table for entry in known if entry.position for table in entry.owned or ()}
+    late = late_actions(connection, [each for each in fitting if isinstance(each, Table)])
+    places = table_places(connection, definitions)
+    unclaimed = tables.difference(*(entry.owned or () for entry in known))
+    missing = await missing_tables(connection, unclaimed | (tables & filled) | {table for table, _ in late}, places)
+    await connection.run_sync(_create_sequences, definitions)
+    for statement in [statement for definition in fitting for statement in _statements(definition, present)]:
+        try:
+            async with connection.begin_nested() if may_differ and is_postgres(connection) else nullcontext():
+                await connection.execute(statement)
+        except DBAPIError as error:
+            if not may_differ or not (sqlstate_of(error) in _OF_ANOTHER_VERSION or "no such column" in str(error.orig)):
+                raise
+            is_complete = False
+    for table, addition in late:
+        if table in missing:
+            await run_sql(connection, addition)
+    if created := missing and missing - await missing_tables(connection, missing, places):
+        await disown_views_of(connection, created)
+    if is_postgres(connection):
+        await warn_of_missing_identities(connection, places.values())
+    return Defined(is_complete, [places[each] for each in created & places.keys()])
+
+
+def table_names(definitions: Sequence[Definition], *, keeps_case: bool) -> frozenset[str]:
+    """Return the names of the tables, as "name" or "schema.name". `keeps_case`: whether quotes keep upper case."""
+    names: set[str] = set()
+    for definition in definitions:
+        if isinstance(definition, Table):
+            names.add(definition.fullname)
+        else:
+            names |= {_joined(parts, _unquoted) for parts in _TABLE.findall(definition)}
+    return frozenset(names if keeps_case else {name.lower() for name in names})
+
+
+def table_places(place: AsyncEngine | AsyncConnection, definitions: Sequence[Definition]) -> dict[str, str]:
+    """Return for each of the `table_names` its name in the database, which `schema_translate_map` may change."""
+    places: dict[str, str] = {}
+    for each in definitions:
+        if isinstance(each, Table):
+            found = {each.fullname: ".".join(filter(None, (translated(place, each.schema), each.name)))}
+        else:
+            found = {_joined(parts, _unquoted): _joined(parts, _as_stored) for parts in _TABLE.findall(each)}
+        places |= found if is_postgres(place) else {name.lower(): there for name, there in found.items()}
+    return places
+
+
+def without_comments(sql: str) -> str:
+    """Return SQL with a space in place of each comment."""
+    return _QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql)
+
+
+def shadow_tables(table: str, sql: str) -> set[str]:
+    """Return the tables in which SQLite may keep the rows of a virtual table, given its `CREATE` statement."""
+    used = re.findall(r"\busing\W+(\w+)", without_comments(sql).lower())
+    ends = next((each for module in used for modules, each in _SHADOW_ENDS.items() if module in modules), ())
+    return {f"{table}_{end}" for end in ends}
+
+
+def shape_of(definitions: Sequence[Definition]) -> str:
+    """Return a fingerprint of definitions. It depends neither on their order nor on white space."""
+    texts = [
+        "".join(each.split())
+        if isinstance(each, str)
+        else repr((each.fullname, [(column.name, type(column.type).__name__) for column in each.columns]))
+        for each in definitions
+    ]
+    return blake2s("\n".join(sorted(texts)).encode(), digest_size=6).hexdigest()
+
+
+def _create_sequences(connection: Connection, definitions: Sequence[Definition]) -> None:
+    """Create the missing sequences of columns, except those that the definitions create with SQL.
+
+    Other tables may use a sequence too, so a rebuild must not replace it. It finds the sequence on its search path.
+    """
+    in_sql = {_unquoted(name) for each in definitions if isinstance(each, str) for name in _SEQUENCE.findall(each)}
+    for default in [column.default for each in definitions if isinstance(each, Table) for column in each.columns]:
+        if isinstance(default, SqlSequence) and default.name not in in_sql:
+            default.create(connection, checkfirst=True)
+
+
+async def _present(connection: AsyncConnection) -> frozenset[str]:
+    """Return the names in the current schema; none if SQLAlchemy may put tables into another one."""
+    if schema_map(connection):
+        return frozenset()
+    return frozenset((await connection.execute(_PRESENT)).scalars())
+
+
+def _statements(definition: Definition, present: frozenset[str]) -> list[Executable]:
+    """Return what creates a definition, except for the tables and indexes that are `present` in the current schema.
+
+    PostgreSQL checks the right to create before `IF NOT EXISTS`, so that would fail for a role that may only use them.
+    """
+    if isinstance(definition, str):
+        found = _IF_MISSING.fullmatch(definition)
+        if found and {_unquoted(name) for name in found.groups() if name} <= present:
+            return []
+        return [text(_UNESCAPED_COLON.sub(r"\\:", definition))]
+    if definition.schema is None and definition.name in present:
+        return [CreateIndex(index, if_not_exists=True) for index in definition.indexes if index.name not in present]
+    indexes = [CreateIndex(index, if_not_exists=True) for index in definition.indexes]
+    return [CreateTable(definition, if_not_exists=True), *indexes]
+
+
+def _unquoted(name: str) -> str:
+    return name[1:-1].replace('""', '"') if name[0] in "\"`['" else name.lower()
+
+
+def _as_stored(name: str) -> str:
+    """Return the name that a database knows. It leaves the case of letters outside ASCII alone."""
+    return _unquoted(name) if name[0] in "\"`['" else name.encode().lower().decode()
+
+
+def _joined(parts: Sequence[str], spell: Callable[[str], str]) -> str:
+    return ".".join(spell(part) for part in parts if part)

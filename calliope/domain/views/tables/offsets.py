@@ -1,0 +1,164 @@
+"""The table with a row for each projection. It is in the database of the views, so one transaction changes both."""
+
+import json
+import platform
+from dataclasses import dataclass
+from typing import Any
+from uuid import uuid4
+
+from sqlalchemy import (
+    DDL,
+    BigInteger,
+    Column,
+    MetaData,
+    Row,
+    String,
+    Table,
+    Text,
+    bindparam,
+    insert,
+    inspect,
+    select,
+    text,
+    update,
+)
+from sqlalchemy.dialects import postgresql
+from sqlalchemy.ext.asyncio import AsyncConnection
+
+from calliope.domain.projections.erasures.places import lasting
+from calliope.domain.views.engines.engine import translated
+
+METADATA = MetaData()
+
+OFFSETS = Table(
+    "calliope_projection",
+    METADATA,
+    Column("name", String(200), primary_key=True),
+    Column("position", BigInteger, nullable=False),
+    Column("lineage", String(200)),
+    Column("owned", Text),
+    Column("shapes", Text),
+    Column("view_id", String(32)),
+)
+"""The rows of `Entry`. The columns that may be null are missing in what earlier releases stored."""
+
+# Built once, because that takes longer than running them, and a projection reads its entry often while it starts.
+_ENTRY = select(OFFSETS).where(OFFSETS.c.name == bindparam("name"))
+_UPDATE = update(OFFSETS).where(OFFSETS.c.name == bindparam("projection"))
+_LOCKED_ENTRY = _ENTRY.with_for_update()
+
+_PLACE = text(
+    "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), nspname,"
+    " has_function_privilege(to_regprocedure('pg_control_system()')::oid, 'EXECUTE')"
+    " FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
+    " WHERE pg_class.oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
+)
+_SERVER = text("SELECT system_identifier::text FROM pg_control_system()")
+_HAS_DATABASE = text("SELECT true FROM pg_database WHERE datname = :name")
+_HAS_TABLE = text("SELECT true FROM pg_tables WHERE schemaname = :name AND tablename = 'calliope_projection'")
+
+
+@dataclass(frozen=True)
+class Entry:
+    """What the database knows of a projection.
+
+    Attributes:
+        position: its tables include the journal up to this position.
+        lineage: what else they reflect; see `lineage.py`.
+        owned: the names of its tables; None if it has not claimed them yet.
+        shapes: the fingerprints of the definitions that its workers have had, in the order in which they first came.
+            Those that a rebuild has replaced start with "-".
+        view_id: tells its view from those in other databases, also after a rebuild; empty until it needs one.
+        build: a word of 0.4.0 among the shapes, which starts with "@". Its workers warn if that word is lost. They also
+            write words with "#" and "&". These describe the tables, so they must not outlast a rebuild.
+    """
+
+    position: int = 0
+    lineage: str | None = None
+    owned: frozenset[str] | None = None
+    shapes: tuple[str, ...] = ()
+    view_id: str = ""
+    build: str = ""
+
+
+async def upgrade(connection: AsyncConnection) -> None:
+    """Add the columns that earlier releases did not have. Their programs can still use the table."""
+    schema = translated(connection, None)
+    columns = await connection.run_sync(lambda synchronous: inspect(synchronous).get_columns(OFFSETS.name, schema))
+    present = {column["name"] for column in columns}
+    for column in OFFSETS.columns:
+        if column.name not in present:
+            kind = column.type.compile(connection.dialect)
+            addition = DDL(f"ALTER TABLE %(fullname)s ADD COLUMN {column.name} {kind}")  # type: ignore[no-untyped-call]
+            await connection.execute(addition.against(OFFSETS))
+
+
+async def entry_of(connection: AsyncConnection, name: str, *, locked: bool = False) -> Entry:
+    """Return a projection's entry. `locked` locks its row until the transaction ends, if there are row locks."""
+    row = (await connection.execute(_LOCKED_ENTRY if locked else _ENTRY, {"name": name})).first()
+    if row is None and locked and connection.dialect.name == "postgresql":
+        # There was no row to lock, so another process may be in the first transaction of this projection too.
+        await connection.execute(postgresql.insert(OFFSETS).values(name=name, position=0).on_conflict_do_nothing())
+        row = (await connection.execute(_LOCKED_ENTRY, {"name": name})).first()
+    return Entry() if row is None else _entry(row)
+
+
+async def other_entries(connection: AsyncConnection, name: str) -> dict[str, Entry]:
+    """Return the entries of all other projections, by their names."""
+    rows = await connection.execute(select(OFFSETS).where(OFFSETS.c.name != name).order_by(OFFSETS.c.name))
+    return {row.name: _entry(row) for row in rows}
+
+
+async def keep_offset(connection: AsyncConnection, name: str, position: int, lineage: str | None = None) -> None:
+    """Save a projection's offset and its lineage; None keeps the saved lineage."""
+    await _keep(connection, name, position=position, **({} if lineage is None else {"lineage": lineage}))
+
+
+async def identify(connection: AsyncConnection, name: str) -> str:
+    """Return the id of a projection's view. If it has none, give it a random one."""
+    view_id = (await entry_of(connection, name, locked=True)).view_id
+    if not view_id:
+        await _keep(connection, name, view_id=(view_id := uuid4().hex))
+    return view_id
+
+
+async def place_on_server(connection: AsyncConnection) -> str:
+    """Return where the table is; see `places.py`. PostgreSQL names itself, because many addresses can lead to it."""
+    dialect, url, schema = connection.dialect.name, connection.engine.url, translated(connection, None)
+    if dialect != "postgresql":
+        return ascii((platform.node(), dialect, f"{url.host}:{url.port}", url.database or "", schema or ""))
+    started, database, schema, may_ask = (await connection.execute(_PLACE, {"schema": schema})).one()
+    return ascii((started, dialect, await connection.scalar(_SERVER) if may_ask else "", database, schema))
+
+
+async def has_place_on_server(connection: AsyncConnection, place: str) -> bool | None:
+    """Return whether a place still exists; None if this server cannot tell."""
+    (server, database, _), there = lasting(await place_on_server(connection)), lasting(place)
+    if connection.dialect.name != "postgresql" or not server or there[:1] != (server,):
+        return None
+    query, name = (_HAS_TABLE, there[2]) if there[1] == database else (_HAS_DATABASE, there[1])
+    return bool(await connection.scalar(query, {"name": name}))
+
+
+async def keep_entry(connection: AsyncConnection, name: str, entry: Entry) -> None:
+    """Save a projection's entry, except for the id of its view. Its row must be locked."""
+    owned = None if entry.owned is None else json.dumps(sorted(entry.owned))
+    shapes = " ".join([*entry.shapes, entry.build]).strip()
+    await _keep(connection, name, position=entry.position, lineage=entry.lineage, owned=owned, shapes=shapes)
+
+
+async def _keep(connection: AsyncConnection, name: str, **values: Any) -> None:
+    if (await connection.execute(_UPDATE, {"projection": name, **values})).rowcount == 0:
+        await connection.execute(insert(OFFSETS).values({"name": name, "position": 0, **values}))
+
+
+def owned_in(stored: str | None) -> frozenset[str] | None:
+    """Return the names of tables in a value of the column `owned`."""
+    return None if stored is None else frozenset(json.loads(stored))
+
+
+def _entry(row: Row[Any]) -> Entry:
+    words = (row.shapes or "").split()
+    shapes = tuple(word for word in words if not word.lstrip("-").startswith(("@", "#", "&")))
+    build = next((word for word in words if "@" in word), "")
+    return Entry(row.position, row.lineage, owned_in(row.owned), shapes, row.view_id or "", build)

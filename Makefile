@@ -22,7 +22,7 @@ OLDER := constraints-older.txt
 PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
 # Left out: what needs psycopg 3 itself, for a journal, for keys or for the tests' PgBouncer.
-OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/unit/domain/outbox \
+OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/integration/views tests/unit/domain/outbox \
 	$(addprefix tests/integration/domain/test_,view_objects.py view_migrations.py views_in_tests.py cancelled_statements.py) \
 	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py) \
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)

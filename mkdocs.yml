@@ -91,6 +91,7 @@ nav:
       - domain/partitions.md
       - domain/orm-classes.md
       - domain/rebuilding-a-projection.md
+      - domain/verifying-a-view.md
       - domain/erasing-from-views.md
       - domain/process-managers.md
       - domain/jobs-and-timers.md

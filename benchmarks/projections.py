@@ -3,7 +3,7 @@
 import asyncio
 import sqlite3
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -60,6 +60,30 @@ def two_statements(setting: Setting) -> Table:
                 Contender("calliope: only INSERT", _projecting(setting, journal, count, _writing), target=1 / 1.2),
             ],
             "One rows.write(…) for each event. Every second event updates the row of the event before it.",
+        )
+
+
+def verifying(setting: Setting) -> Table:
+    """Measure `verify` beside a rebuild."""
+
+    async def timed(folder: Path, step: Callable[[Projection[SqlTransaction]], Awaitable[object]]) -> float:
+        async with Journal.open(path) as journal, SqlView(folder / "view.db", CREATE) as view:
+            _writing(projection := Projection("items", journal, view))
+            await projection.catch_up()
+            began = time.perf_counter()
+            if differences := await step(projection):
+                raise RuntimeError(f"the view is wrong: {differences}")
+            return count / (time.perf_counter() - began)
+
+    verify = setting.in_folder(lambda folder: asyncio.run(timed(folder, Projection.verify)))
+    rebuild = setting.in_folder(lambda folder: asyncio.run(timed(folder, Projection.rebuild)))
+    with _stored(setting) as (count, path):
+        return compare(
+            setting,
+            f"Verifying a view of {count:,} rows in SQLite",
+            EVENTS_PER_SECOND,
+            [Contender("calliope: verify()", verify), Contender("calliope: rebuild()", rebuild, target=1 / 2)],
+            "One row for each event. Both fill a copy of the view; then one compares it, and the other switches to it.",
         )
 
 
@@ -186,4 +210,4 @@ def _check(found: int, expected: int) -> None:
         raise RuntimeError(f"the view has {found} rows, not {expected}")
 
 
-BENCHMARKS: tuple[Benchmark, ...] = (into_sqlite, two_statements, in_partitions)
+BENCHMARKS: tuple[Benchmark, ...] = (into_sqlite, two_statements, verifying, in_partitions)

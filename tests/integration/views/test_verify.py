@@ -167,3 +167,14 @@ async def test_the_checks_of_0_4_0_are_deprecated(shop):
         for method, hint in ((view.build, "build"), (view.renew_build, "renew"), (view.check_tables, "verify")):
             with pytest.warns(DeprecationWarning, match=hint):
                 await method("sales")
+
+
+@on_postgres
+async def test_a_definition_cannot_drop_what_is_in_use(shop):
+    async with shop.projection(SALE, "DROP VIEW IF EXISTS listed", "CREATE VIEW listed AS TABLE sale") as projection:
+        await projection.catch_up()
+        with pytest.raises(ProjectionError, match="would drop or alter listed"):
+            await projection.verify()
+    assert await shop.sql("SELECT count(*) FROM listed") == [(2,)]
+    async with shop.projection(SALE, "CREATE OR REPLACE VIEW listed AS TABLE sale") as projection:
+        assert await projection.verify() == []

@@ -1,10 +1,14 @@
 """`Fence`: keeps a rebuild on PostgreSQL from changing the tables in use. The locks of a batch show that."""
 
 import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from sqlalchemy import Connection, text
+from sqlalchemy.ext.asyncio import AsyncConnection
 
+from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.views.engines.postgres import schema_beside
 
 _MAY_SEE_LOCKS = text(
@@ -19,6 +23,8 @@ _LOCKED_TABLES = text("""
     )
     FROM own JOIN pg_class ON pg_class.oid = relation JOIN pg_namespace ON pg_namespace.oid = relnamespace
     WHERE relkind IN ('r', 'p') AND nspname <> :beside AND NOT starts_with(nspname, 'pg_')""")
+_VISIBLE = text("SELECT oid::bigint, relname::text FROM pg_class WHERE pg_table_is_visible(oid)")
+_ALTERED = text("SELECT relation::bigint FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock'")
 _IN_USE = "has changed the table {!r} that is in use. Name it without a schema, and leave the search path as it is"
 _READS_IN_USE = "has read or altered the table {!r} that is in use, in place of its own. Name it without a schema"
 _OUTSIDE = (
@@ -46,6 +52,21 @@ class Fence:
     tables: frozenset[str]
     is_strict: bool = False
     _warned: set[str] = field(default_factory=set)
+
+    @asynccontextmanager
+    async def defining(self, connection: AsyncConnection) -> AsyncIterator[None]:
+        """If strict, refuse definitions that reach what is in use. `DROP … IF EXISTS` finds that on the search path."""
+        if not self.is_strict or not await connection.scalar(_MAY_SEE_LOCKS):
+            yield
+            return
+        in_use = {row.oid: row.relname for row in await connection.execute(_VISIBLE)}
+        yield
+        if altered := [in_use[each] for each in await connection.scalars(_ALTERED) if each in in_use]:
+            raise ProjectionError(
+                self.name,
+                f"cannot be verified: its definitions would drop or alter {min(altered)}, which is in use; nothing was"
+                " changed. Use CREATE OR REPLACE or IF NOT EXISTS",
+            )
 
     def __call__(self, connection: Connection) -> str:
         """Return why the open transaction must not be committed, or an empty text."""

@@ -71,14 +71,14 @@ async def keep_in_postgres(connection: AsyncConnection, schema: str) -> list[str
 async def find_in_sqlite(connection: AsyncConnection) -> tuple[list[str], list[str]]:
     """Return the SQL of what the attached file `rebuilt` lacks: the plain indexes, and the rest."""
     indexes, lost = [], []
-    for sql, has_columns in await run_sql(connection, _IN_SQLITE):
+    for sql, has_columns in await connection.execute(text(_IN_SQLITE)):
         if not has_columns:
             _logger.info(_UNFIT, sql)
         elif sql.startswith("CREATE INDEX"):
             indexes.append(sql)
         else:
             lost.append(sql)
-    for old, new in await run_sql(connection, _TABLES_IN_SQLITE):  # SQLite has no list of constraints
+    for old, new in await connection.execute(text(_TABLES_IN_SQLITE)):  # SQLite has no list of constraints
         before, after = (Counter(_CONSTRAINTS.findall(without_comments(sql).upper())) for sql in (old, new))
         lost += [f"a {word} constraint of {' '.join(old.split())}" for word in before - after]
     return indexes, lost

@@ -1,15 +1,11 @@
 """Handlers that replace their tables, and engines that are locked, read-only or in memory."""
 
-from contextlib import asynccontextmanager
-
 import anyio
 import pytest
 from sqlalchemy import AsyncAdaptedQueuePool, event
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, SqlView
-from calliope.domain.projections import builds
-from calliope.domain.views.access import entry_reads
 from tests.integration.reaching.batches.replacing import ITEM, Shop
 from tests.integration.reaching.parts import DRIVERS
 
@@ -18,30 +14,9 @@ pytestmark = pytest.mark.anyio
 COPY = ["CREATE TABLE copy AS SELECT * FROM other", "DROP TABLE other", "ALTER TABLE copy RENAME TO other"]
 
 
-@pytest.fixture(autouse=True)
-def only_batches_check(monkeypatch):
-    monkeypatch.setattr(builds, "WATCH_SECONDS", 3600)
-    monkeypatch.setattr(entry_reads, "BESIDE_SECONDS", 3600)
-
-
 @pytest.fixture
 def shop(journal, view):
     return Shop(journal, view)
-
-
-@asynccontextmanager
-async def worker(shop):
-    """Provide a function that lets a running worker handle one batch. Check the tables again at the end."""
-
-    async def handle(*statements):
-        shop.statements = statements
-        await shop.buy()
-        await items.wait_for(await shop.journal.head())
-
-    async with shop.opened() as view, (items := shop.items(view)).running():
-        await handle()  # so the check at the start is over
-        yield handle
-        await view.offset("items")
 
 
 @pytest.mark.parametrize("view", ["path", *DRIVERS], indirect=True)

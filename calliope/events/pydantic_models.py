@@ -9,8 +9,8 @@ from typing import Any
 
 import msgspec
 
-from calliope.events.values.texts import with_texts
 from calliope.limits import REQUEST_BYTES_MAX
+from calliope.runtime.text_values import with_texts
 from crdts.causality.bounded import TooLargeError, encode_within
 
 

@@ -19,6 +19,7 @@ from typing import Annotated, Any, NamedTuple, NewType, TypeVar, Union, get_args
 import msgspec
 
 from calliope.runtime.hints import is_alias, unaliased, written_hints
+from calliope.runtime.text_values import with_texts
 from calliope.stores.record import decode_plain, encode_plain
 
 C = TypeVar("C", bound=type)
@@ -161,7 +162,7 @@ def _mark(event_class: type, name: str, mark: Personal, hint: Any, keys: dict[st
             f" Personal({mark.subjects[0]!r}, forgotten=…)"
         )
     subjects = tuple([(subject, keys[subject]) for subject in mark.subjects])
-    return Mark(name, keys[name], subjects, decode_plain(encode_plain(forgotten)))
+    return Mark(name, keys[name], subjects, decode_plain(encode_plain(with_texts(forgotten))))
 
 
 def _hints_of(event_class: type) -> dict[str, Any]:

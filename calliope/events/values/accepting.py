@@ -25,9 +25,9 @@ from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import may_have_offsets, with_offsets
 from calliope.events.values.proofs import offsets_proof_for, proof_for, proves_nothing, small_proof_for
 from calliope.events.values.sameness import comparison_for
-from calliope.events.values.texts import encode_part
 from calliope.events.values.untyped import is_partly_untyped
 from calliope.limits import NESTING_MAX
+from calliope.runtime.text_values import with_texts
 from calliope.stores.record import Decode, encode_plain
 from crdts.causality.bounded import TooLargeError, encode_within
 
@@ -117,7 +117,7 @@ def _examined(to_data: _ToData, decode: Decode, bytes_max: int, value: Any) -> b
     except TooLargeError as error:
         raise EventEncodingError(value, str(error)) from None
     except Exception as error:
-        encode = encode_plain if to_data is None else encode_part
+        encode = encode_plain if to_data is None else lambda part: encode_plain(with_texts(part))
         raise EventEncodingError(value, reason_of(error, value, encode)) from error
     if len(payload) > bytes_max:
         raise EventEncodingError(value, f"it has {len(payload)} bytes, at most {bytes_max} are allowed")

@@ -122,3 +122,22 @@ async def test_a_worker_under_forced_security_replaces_all_rows(shop, role, defi
     await shop.deploy(definition, version=2)
     assert await shop.sql("SELECT n FROM sale ORDER BY n") == [(1,), (2,)]
     assert await seen_by(shop, role) == ["acme"]
+
+
+async def test_grants_revocations_and_policies_among_the_definitions_count(shop, role):
+    await shop.deploy(SALE, *PROTECT, f"GRANT DELETE ON sale TO {role}")
+    rules = (
+        f"GRANT SELECT ON sale TO {role}",
+        f"GRANT UPDATE (extra) ON sale TO {role}",
+        f"REVOKE DELETE ON sale FROM {role}",
+        "DROP POLICY IF EXISTS own ON sale",
+        "CREATE POLICY own ON sale USING (extra IS NULL AND n = 2)",
+    )
+    await shop.deploy(WIDER, *rules, version=2)
+    assert await seen_by(shop, role, "UPDATE sale SET extra = NULL RETURNING tenant") == ["globex"]
+    with pytest.raises(DBAPIError, match="permission denied"):
+        await seen_by(shop, role, "DELETE FROM sale")
+    await shop.deploy(
+        SALE, "DROP POLICY IF EXISTS own ON sale", "ALTER TABLE sale DISABLE ROW LEVEL SECURITY", version=3
+    )
+    assert await seen_by(shop, role) == ["acme", "globex"]

@@ -4,7 +4,7 @@ import ipaddress
 import re
 from datetime import datetime, timedelta, timezone
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Annotated, Any
 from zoneinfo import ZoneInfo
 
 import pydantic
@@ -13,6 +13,8 @@ import pytest
 from calliope import EventEncodingError
 from calliope.events.payload import checked_encoder, current_decoder
 from calliope.events.values.keys import decode_untyped
+from calliope.personal import Personal
+from tests.unit.personal.people import files_with, opened
 
 TEXTS = [
     (pydantic.HttpUrl, "https://example.org/hook?a=1"),
@@ -57,3 +59,21 @@ def test_what_would_not_come_back_is_still_refused(kind, value):
     model = model_of(path=Path, value=kind)
     with pytest.raises(EventEncodingError, match="value is"):
         checked_encoder(model, 10_000)(model(path="a", value=value))
+
+
+@pytest.mark.anyio
+@pytest.mark.slow
+async def test_an_address_can_be_personal(tmp_path):
+    class Visited(pydantic.BaseModel):
+        user: str
+        page: pydantic.HttpUrl
+        address: Annotated[pydantic.IPvAnyAddress | None, Personal("user")]
+        avatar: Annotated[Path, Personal("user", forgotten=Path("nobody.png"))]
+
+    event = Visited(user="7", page="https://example.org/", address="192.0.2.1", avatar="ada.png")
+    async with opened(tmp_path) as journal:
+        await (stream := journal.event_stream("visits", Visited)).persist(event)
+        assert await stream.query().run_first() == event
+        await journal.forget("7")
+        assert await stream.query().run_first() == Visited(user="7", page=event.page, address=None, avatar="nobody.png")
+    assert files_with("192.0.2.1", tmp_path) == []

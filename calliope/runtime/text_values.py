@@ -3,8 +3,6 @@
 import re
 from typing import Any
 
-from calliope.stores.record import encode_plain
-
 _TEXT_MODULES = ("pydantic.networks", "pydantic_core", "ipaddress", "pathlib", "zoneinfo")
 """Their values are stored as text, from which pydantic reads them. `str` of any other value may hide a part of it."""
 
@@ -19,8 +17,3 @@ def with_texts(data: Any) -> Any:
     if kind is re.Pattern:
         return data.pattern
     return str(data) if any(each.__module__.startswith(_TEXT_MODULES) for each in kind.__mro__) else data
-
-
-def encode_part(part: Any) -> bytes:
-    """Encode a part of a model, to find the one that cannot be stored."""
-    return encode_plain(with_texts(part))

@@ -109,6 +109,7 @@ MOVED = {
     "calliope.domain.sql_engine": "calliope.domain.views.engines.engine",
     "calliope.domain.sql_offsets": "calliope.domain.views.tables.offsets",
     "calliope.domain.sql_switch": "calliope.domain.views.switching.sqlite_switch",
+    "calliope.domain.threads": "calliope.domain.reacting.threads",
     "calliope.domain.timer_events": "calliope.domain.jobs.timer_events",
     "calliope.domain.timers": "calliope.domain.jobs.timers",
     "calliope.event_log.guarding": "calliope.event_log.csv_formulas",

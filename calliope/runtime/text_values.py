@@ -16,4 +16,9 @@ def with_texts(data: Any) -> Any:
         return kind(map(with_texts, data))
     if kind is re.Pattern:
         return data.pattern
-    return str(data) if any(each.__module__.startswith(_TEXT_MODULES) for each in kind.__mro__) else data
+    return str(data) if is_stored_as_text(kind) else data
+
+
+def is_stored_as_text(kind: type) -> bool:
+    """Return whether a model stores the values of a class as their `str`."""
+    return any(each.__module__.startswith(_TEXT_MODULES) for each in kind.__mro__)

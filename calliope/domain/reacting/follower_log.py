@@ -135,7 +135,8 @@ class FollowerLog:
 
     async def park(self, parked: Parked) -> None:
         """Record that an event could not be handled. While the journal is unavailable, wait."""
-        kind = "a command" if parked.event_type.startswith("calliope.") else parked.event_type or "a damaged event"
+        is_command = parked.event_type.startswith("calliope.") and not parked.process_id
+        kind = "a command" if is_command else parked.event_type or "a damaged event"
         what = f"{kind} of stream {parked.stream_id!r} is parked at position {parked.position}"
         _logger.error("%s: %s: %s", self.title, what, parked.error, exc_info=parked.cause)
         await self._outages.through(lambda: self.record_parked(parked))

@@ -7,6 +7,7 @@ from typing import Any
 from calliope.errors import shortened
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.parts import parts_of
+from calliope.runtime.text_values import is_stored_as_text
 
 _FIELD = re.compile(r"at `\$\.(\w+)")
 
@@ -19,7 +20,8 @@ def reason_of(error: Exception, value: Any, encode: Callable[[Any], bytes]) -> s
     if isinstance(error, RecursionError):
         return TOO_DEEP if is_too_deep(value) else f"it is nested, and too many function calls are active: {error}"
     path, part = _unencodable(value, encode)
-    return f"{error} ({path.removeprefix('.')} is {shortened(part)})" if path else str(error)
+    remedy = "; declare a str, or use pydantic's BaseModel for the event" if is_stored_as_text(type(part)) else ""
+    return f"{error} ({path.removeprefix('.')} is {shortened(part)}){remedy}" if path else str(error)
 
 
 def _unencodable(value: Any, encode: Callable[[Any], bytes]) -> tuple[str, Any]:

@@ -234,7 +234,7 @@ async def test_one_look_tells_all_waiters_of_a_loss(tmp_path, monkeypatch):
     assert (len(looks), answers) == (1, [True] * 200)
 
 
-async def test_a_silent_database_holds_no_waiter_and_is_logged(tmp_path, monkeypatch, caplog):
+async def test_a_silent_database_holds_no_waiter(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("calliope.domain.projections.progress.FRESH_SECONDS", 0)
     monkeypatch.setattr(stored_view, "ANSWER_SECONDS", 0)
 

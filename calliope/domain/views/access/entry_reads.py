@@ -1,8 +1,8 @@
 """`EntryReads`: reads the entries of projections outside of batches. A crowd of callers shares one read."""
 
 from collections import defaultdict
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
 import anyio
 from sqlalchemy import StaticPool
@@ -22,6 +22,7 @@ class EntryReads:
     def __init__(self, connections: ViewConnections) -> None:
         self._connections = connections
         self._shared = defaultdict[str, SharedReads[Entry]](SharedReads)
+        self._locked: dict[str, Entry] = {}
 
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[AsyncConnection]:
@@ -32,8 +33,19 @@ class EntryReads:
             with anyio.CancelScope(shield=is_fragile):
                 yield connection
 
+    @contextmanager
+    def answering(self, name: str, entry: Entry) -> Iterator[None]:
+        """Answer with an entry that the caller has locked. A read could wait behind VACUUM FULL, which waits for it."""
+        self._locked[name] = entry
+        try:
+            yield
+        finally:
+            del self._locked[name]
+
     async def latest(self, name: str) -> Entry:
         """Return a projection's entry as of this call or later."""
+        if name in self._locked:
+            return self._locked[name]
 
         async def read() -> Entry:
             async with self.connection() as connection:

@@ -49,7 +49,7 @@ _LOCK_NOT_AVAILABLE = "55P03"
 _REFUSALS = ("0A", "22", "2B", "42")
 """The classes of PostgreSQL's errors that mean an invalid statement, a dependent object or a missing right."""
 
-_DEPENDENT = "This role must own it. Drop what depends on it, and create that again after the switch"
+_DEPENDENT = "If other objects depend on it, drop them, and create them again after the switch"
 _UNPROTECTED = "The rebuilt view must be protected like the old one: change that rule, or give this role the right"
 
 

@@ -66,6 +66,6 @@ async def test_a_cancelled_read_leaves_a_database_in_memory_alone(journal):
         await shop.items(view).catch_up()
         with anyio.CancelScope() as scope:
             event.listen(engine.sync_engine, "before_cursor_execute", lambda *_: scope.cancel(), once=True)
-            await view.check_tables("items")
+            await view.offset("items")
         assert await view.fetch("SELECT name FROM item") == [("x",)]
     await engine.dispose()

@@ -77,3 +77,12 @@ async def test_an_address_can_be_personal(tmp_path):
         await journal.forget("7")
         assert await stream.query().run_first() == Visited(user="7", page=event.page, address=None, avatar="nobody.png")
     assert files_with("192.0.2.1", tmp_path) == []
+
+
+def test_a_dataclass_with_such_a_field_gets_a_remedy():
+    @pydantic.dataclasses.dataclass
+    class Linked:
+        url: pydantic.HttpUrl
+
+    with pytest.raises(EventEncodingError, match="use pydantic's BaseModel"):
+        checked_encoder(Linked, 10_000)(Linked("https://example.org/"))

@@ -24,7 +24,7 @@ async def copies(shop):
 
 
 async def test_a_correct_view_has_no_differences_even_if_it_is_behind(shop, caplog):
-    caplog.set_level(logging.INFO, "calliope")
+    caplog.set_level(logging.INFO, "calliope.domain.projections")
     await shop.deploy()
     await shop.sell("acme", 3)
     async with shop.projection() as projection:

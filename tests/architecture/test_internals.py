@@ -30,7 +30,7 @@ USES = {
     },
     "ctypes": {"calliope.stores.sqlite.files.changes", "calliope.stores.sqlite.files.emptying"},
     "patches": {
-        "calliope.domain.projections.sql.postgres_engines",  # the dialect of our own engine
+        "calliope.domain.views.engines.postgres_engines",  # the dialect of our own engine
         "calliope.events.position",  # YAML
         "calliope.web.documents.editing.copies",  # pycrdt
         "calliope.web.documents.editing.removals",
@@ -38,8 +38,8 @@ USES = {
 }
 
 HARMLESS_SETTERS = {
-    "calliope.domain.projections.sql.batch.values",
-    "calliope.domain.projections.sql.orm.in_place",
+    "calliope.domain.views.batch.values",
+    "calliope.domain.views.orm.in_place",
     "calliope.event",
     "calliope.events.tag_recipe",
     "calliope.personal.marks",

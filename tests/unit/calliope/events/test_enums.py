@@ -67,5 +67,5 @@ def test_a_hint_that_cannot_be_read_hides_no_other(caplog):
 
     warn_of_numbered_enums(Promoted)
 
-    [numbered] = caplog.messages
+    (numbered,) = caplog.messages
     assert "the enum Role" in numbered

@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 
 from calliope.runtime.recent import Recent
+from replication.errors import PLANNED_PAUSES
 
 LENGTH_MAX = 1_000
 """Characters. Longer text is cut."""
@@ -52,6 +53,13 @@ class Complaints:
         self._last[matter] = (self._now(), 0)
         again = f" (and {left_out} times since this was last logged)" if left_out else ""
         self._logger.warning("peer %s: %s%s", printable(who), printable(what), again)
+
+    def add_refusal(self, who: str, reason: str) -> None:
+        """Add the reason for a refused connection. A hub's planned pause ends by itself, so it is only logged."""
+        if any(words in reason for words in PLANNED_PAUSES):
+            self._logger.info("peer %s: %s", printable(who), printable(reason))
+        else:
+            self.add(who, reason)
 
     def _may_log(self) -> bool:
         if self._now() - self._lines_since >= QUIET_SECONDS:

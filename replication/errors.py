@@ -299,6 +299,10 @@ class ConnectionLostError(PeerError):
     """The connection is lost, or was never made. The last message may have arrived or not."""
 
 
+PLANNED_PAUSES = "the hub stops", "' has closed", "' is being restored", "' is moving to"
+"""Words of the refusals during a restart, a restore or a move of a hub. A refusal carries only its text."""
+
+
 class PeerRefusedError(PeerError):
     """The peer does not fit this replica, or refuses it.
 
@@ -320,8 +324,7 @@ class PeerRefusedError(PeerError):
     @property
     def is_passing(self) -> bool:
         """Whether a hub refuses only during a restart, a restore or a move, so that it is worth trying again soon."""
-        passing = "the hub stops", "' has closed", "' is being restored", "' is moving to", "' has moved to"
-        return any(words in self.reason for words in passing)  # a refusal carries only its text
+        return any(words in self.reason for words in (*PLANNED_PAUSES, "' has moved to"))
 
 
 class MalformedMessageError(PeerError):

@@ -5,6 +5,7 @@ Start reading at `hub.py`.
     device ──► `reception` (handshake) ──► `guard` (what it may send) ──► the node of its space
     HTTP   ──► `routes` (token) ─────────────────────────────────────────► the HTTP API of that node
     `registry`: spaces, devices, secrets     `open_spaces`, `space`: open and close nodes     `due`: when to wake one
+    `sleep`, `triage`: idle devices need no open space, not even after a restart
     `restores`: what devices may bring back after a restore     `backups`: backups, restores and moves
 """
 

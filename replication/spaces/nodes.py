@@ -9,6 +9,7 @@ from calliope.errors import ReadOnlyJournalError
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from crdts import VersionVector
+from replication import wire
 from replication.node import Node
 from replication.restarts.mark import Mark
 from replication.restarts.node_lock import file_of, lock_file_of
@@ -112,6 +113,17 @@ class SpaceNode(Node):
             return False
         count = self._core.member_count
         return count / 2 < 1 + sum(map(self._core.peer_reports.is_member, self.peers)) < count
+
+    def last_digest(self) -> tuple[bytes, list[str]] | None:
+        """Return the digest of the closed node, and the members that it knows to hold the same entries.
+
+        Return None if no device may sleep on it: it is outdated, or the node has a fork or silent devices to handle.
+        """
+        digest, core = self._core.summary(), self._core
+        may_remove = self.settings.remove_silent_after_seconds is not None and core.member_count > 2
+        if digest.own.vector != self.held or core.forks or may_remove:
+            return None
+        return wire.encode(digest), [each.replica_id for each in self._engine.members()[1:] if each.vector == self.held]
 
     def hears(self, device: str) -> bool:
         """Return whether a writing device is connected, and counts as alive."""

@@ -108,6 +108,10 @@ class OpenSpaces:
         """Return whether a space is opening or open."""
         return space_id in self._open and not self._open[space_id].closing.is_set()
 
+    def are_many_open(self) -> bool:
+        """Return whether so many spaces are open that idle devices keep none open."""
+        return sum(not space.closing.is_set() for space in self._open.values()) > AWAKE_MAX
+
     def lobby(self, space_id: str) -> Lobby:
         """Return the lobby of a space. It exists while a connection or the open space refers to it."""
         return self._lobbies.get(space_id) or self._lobbies.setdefault(space_id, Lobby())
@@ -227,9 +231,6 @@ class OpenSpaces:
         self._waiting += 1
         await self._one_closed.wait()
 
-    def _are_many_open(self) -> bool:
-        return sum(not space.closing.is_set() for space in self._open.values()) > AWAKE_MAX
-
     def _has_just_failed(self, row: SpaceRow) -> bool:
         return anyio.current_time() - self._failed_at.get(row.id, float("-inf")) < FAILED_SECONDS
 
@@ -237,7 +238,7 @@ class OpenSpaces:
         lobby, self._full_since = self.lobby(row.id), inf
         lobby.let_in()
         space = self._open[row.id] = OpenSpace(
-            row, self._registry, self._rules, lobby, lambda: self._is_crowded, self._are_many_open
+            row, self._registry, self._rules, lobby, lambda: self._is_crowded, self.are_many_open
         )
         # In the caller's context, all events of the application would get the metadata and the trace of one request.
         self._context.run(lambda: self._tasks.start_soon(self._run, space, name=f"space {row.name}"))

@@ -250,7 +250,7 @@ class Registry:
 
         def delete(connection: sqlite3.Connection) -> str:
             space_id = row_of(connection, space).id
-            for table in ("devices", "restores", "settled", "sightings"):
+            for table in ("devices", "restores", "settled", "sightings", "digests"):
                 connection.execute(f"DELETE FROM {table} WHERE space = ?", (space_id,))
             connection.execute("UPDATE spaces SET is_deleted = 1, token = NULL, due = NULL WHERE id = ?", (space_id,))
             return space_id

@@ -28,6 +28,9 @@ REGISTRY_REMEDY = (
     " `calliope hub revoke`, `secret`, `token`, `move-out` and `delete-space` since its backup"
 )
 
+UNSETTLED = "SELECT 1 FROM restores WHERE space = ?1 EXCEPT SELECT 1 FROM settled WHERE space = ?1 AND name = ?2"
+"""Selects a row if a device (the second value) is unsettled in a space (the first)."""
+
 
 def unsettle_members(connection: sqlite3.Connection, space_id: str) -> None:
     """Note a restore before the space opens. The fences that the registry has by then are as exact as they were."""
@@ -137,6 +140,4 @@ class Homecoming:
         await self._tables.rows(query, self._space_id, self._device)
 
     async def _is_unsettled(self, device: str) -> bool:
-        settled = "SELECT 1 FROM settled s WHERE s.space = r.space AND name = ?"
-        query = f"SELECT 1 FROM restores r WHERE space = ? AND NOT EXISTS ({settled})"
-        return bool(await self._tables.rows(query, self._space_id, device))
+        return bool(await self._tables.rows(UNSETTLED, self._space_id, device))

@@ -12,14 +12,15 @@ Invariant: a device sleeps only while its space is closed, and holds what the sp
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from math import inf
 
 import anyio
 from msgspec.structs import replace
 
 from calliope.runtime.background_tasks import single_error
+from calliope.runtime.waking import Changes
 from replication import wire
 from replication.core.messages import Heartbeat
 from replication.engine.greeting import (
@@ -48,6 +49,7 @@ class Lobby:
         alarm: wakes the devices that have fallen asleep since the last `wake`.
         files: describes the files of the journal while devices sleep; otherwise None.
         writers: the connections of the devices that may write.
+        writer_changes: announces that a writer has connected or gone.
     """
 
     def __init__(self) -> None:
@@ -55,8 +57,25 @@ class Lobby:
         self.alarm = asyncio.Event()
         self.files: object = None
         self.writers: set[WebSocketConnection] = set()
+        self.writer_changes = Changes()
         self._opened_at = -inf
         self._queueing: set[anyio.CancelScope] = set()
+
+    @property
+    def has_opened(self) -> bool:
+        """Whether the space has begun to open since this lobby was made."""
+        return self._opened_at > -inf
+
+    @contextmanager
+    def writing(self, connection: WebSocketConnection) -> Iterator[None]:
+        """Count a connection among the writers during a block."""
+        self.writers.add(connection)
+        self.writer_changes.announce()
+        try:
+            yield
+        finally:
+            self.writers.discard(connection)
+            self.writer_changes.announce()
 
     @asynccontextmanager
     async def turn(self, queue: asyncio.Semaphore) -> AsyncIterator[None]:
@@ -93,7 +112,6 @@ class Visit:
 
     Attributes:
         active_at: when a message was last sent or received, by the clock of the event loop.
-        is_resumed: whether the connection has slept before this visit.
     """
 
     def __init__(self, connection: WebSocketConnection, *, is_resumed: bool = False) -> None:
@@ -101,7 +119,7 @@ class Visit:
         self.connection = connection
         self._time = asyncio.get_running_loop().time
         self.active_at = self._time()
-        self.is_resumed = self._awaits_echo = is_resumed
+        self._owes_again = self._awaits_echo = is_resumed
         self._early: tuple[bytes, float] | None = None
         self._allows_sleep: bool | None = None
         self._alarm: asyncio.Event | None = None
@@ -118,16 +136,20 @@ class Visit:
         """Whether the visit has ended without its connection."""
         return self._alarm is not None
 
+    async def greeting(self) -> Greeting:
+        """Read the greeting ahead of the space. After a long wait, its time would make the device's clock look slow."""
+        if self._early is None:
+            await self.begin()
+            self._early = await self._next(), self._time()
+        return _greeting(self._early[0])
+
     @asynccontextmanager
     async def queueing(self) -> AsyncIterator[None]:
-        """Keep the line of a new device quiet during a block. Signs of life from a long queue would occupy the hub.
-
-        The greeting is read first. After a long wait, the time in it would make the device's clock look slow.
-        """
-        self._early = await self.connection.receive(), self._time()
+        """Keep the line quiet during a block. Signs of life from a long queue would occupy the hub."""
+        greeting = await self.greeting()
         with single_error():
             async with anyio.create_task_group() as tasks:
-                if _greeting(self._early[0]).allows_sleep:
+                if greeting.allows_sleep:
                     self.line.is_quiet = True
                     await self.connection.send(SLEEPS)
                     tasks.start_soon(self._hear_signs)
@@ -136,7 +158,8 @@ class Visit:
 
     async def begin(self) -> None:
         """Tell a device that has slept to begin again."""
-        if self.is_resumed:
+        if self._owes_again:
+            self._owes_again = False
             await self.connection.send(AGAIN)
 
     async def send(self, message: bytes) -> None:
@@ -147,10 +170,8 @@ class Visit:
 
     async def receive(self) -> bytes:
         """Return the next message of this visit."""
-        while self._awaits_echo:
-            self._awaits_echo = await self.connection.receive() != AGAIN
         early, self._early = self._early, None
-        data = await self.connection.receive() if early is None else early[0]
+        data = await self._next() if early is None else early[0]
         self.active_at = self._time()
         if self._alarm is not None:
             self._has_dropped = True
@@ -186,23 +207,32 @@ class Visit:
                     await self._alarm.wait()
                     tasks.cancel_scope.cancel()
 
+    def is_routine(self, data: bytes) -> bool:
+        """Return whether a message of a sleeping device needs no open space."""
+        if len(data) > ASLEEP_BYTES_MAX or is_greeting(data):
+            return len(data) <= ASLEEP_BYTES_MAX
+        try:
+            message = wire.decode(data)
+        except MalformedMessageError:
+            return False
+        # After a restart of the hub, a device tells for some seconds whom it has heard before.
+        return isinstance(message, Heartbeat) and replace(message, heard=()) == Heartbeat(self._fingerprint)
+
+    async def _next(self) -> bytes:
+        while self._awaits_echo:
+            self._awaits_echo = await self.connection.receive() != AGAIN
+        return await self.connection.receive()
+
     async def _hear_signs(self) -> None:
         await self.connection.receive()
         raise PeerRefusedError("", "this device has sent a message before the greeting of the hub")
 
     async def _listen(self, sleep: anyio.CancelScope) -> None:
         """Answer the hourly greeting and ignore the hourly heartbeat. Any other message ends the sleep."""
-        while self._is_routine(data := await self.connection.receive()):
+        while self.is_routine(data := await self.connection.receive()):
             if is_greeting(data):
                 await self.connection.send(replace(OUR_GREETING, time=time.time()).encoded())
         sleep.cancel()
-
-    def _is_routine(self, data: bytes) -> bool:
-        try:
-            is_small = len(data) <= ASLEEP_BYTES_MAX
-            return is_small and (is_greeting(data) or wire.decode(data) == Heartbeat(self._fingerprint))
-        except MalformedMessageError:
-            return False
 
 
 def _greeting(data: bytes) -> Greeting:

@@ -6,6 +6,7 @@ Invariant: the registry says that a space is due now before its journal opens, a
 
 import json
 import logging
+import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
@@ -78,12 +79,12 @@ class Rules:
     settings: Settings | None
 
 
-def files_of(folder: Folder, space_id: str) -> object:
-    """Return a value that changes when another process writes to a closed journal."""
+def files_of(folder: Folder, space_id: str) -> str:
+    """Return a text that changes when another process writes to a closed journal."""
     try:
-        return folder.stamp(space_id), folder.file_bytes(space_id)
+        return f"{folder.stamp(space_id)} {folder.file_bytes(space_id)}"
     except OSError as error:
-        return error.errno
+        return f"error {error.errno}"
 
 
 class OpenSpace:
@@ -405,4 +406,13 @@ class OpenSpace:
         # A hub without the application fires no timers. A stamp that fits no journal makes the next hub look again.
         stamp = "has work" if self._has_left_work else self._folder.stamp(self.row.id)
         values = self.failure is None, None if due == inf else due, stamp, self.row.id
-        await self._tables.rows(f"{query} WHERE id = ? AND NOT is_deleted", *values)
+        last = self.node.last_digest() if self.failure is None and self.ready.is_set() else None
+        files = files_of(self._folder, self.row.id)
+
+        def note(connection: sqlite3.Connection) -> None:
+            connection.execute("DELETE FROM digests WHERE space = ?", (self.row.id,))
+            if connection.execute(f"{query} WHERE id = ? AND NOT is_deleted", values).rowcount and last is not None:
+                row = self.row.id, files, last[0], json.dumps(last[1])
+                connection.execute("INSERT INTO digests VALUES (?, ?, ?, ?)", row)
+
+        await self._tables.transaction(note)

@@ -73,6 +73,12 @@ _ADDED = (
         space TEXT, path BLOB, noted_at REAL NOT NULL, PRIMARY KEY (space, path)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS told_erasures (space TEXT PRIMARY KEY, erasure TEXT NOT NULL) WITHOUT ROWID",
+    """CREATE TABLE IF NOT EXISTS digests (
+        space TEXT PRIMARY KEY,
+        files TEXT NOT NULL,                      -- sizes and time of the closed journal
+        digest BLOB NOT NULL,                     -- as on the wire
+        up_to_date TEXT NOT NULL                  -- the devices that have confirmed all of it, in JSON
+    )""",
     # A hub opens a space only after it has made it due.
     """CREATE TRIGGER IF NOT EXISTS keep_paused BEFORE UPDATE OF due ON spaces
         WHEN NOT new.is_deleted AND EXISTS (SELECT 1 FROM details WHERE space = new.id AND pause != '')

@@ -8,10 +8,12 @@ are nodes on SQLite files in this process. Each space begins as a copy of one sm
 journals would take most of the time. The exit code is 1 if an acknowledged write is missing after the kill.
 
 With --connected, the hub has its default settings, and each space is empty and has one idle `LightDevice`. The hub is
-killed and started again, and the devices return by themselves.
+stopped and started again, then killed and started again, and the devices return by themselves. Each time, three real
+nodes have a change and call `sync`: at the start, and when a third and two thirds of the idle devices are back.
 """
 
 import argparse
+import asyncio
 import os
 import resource
 import shutil
@@ -44,6 +46,7 @@ from replication.transports.websocket_connection import WebSocketConnection
 
 PATIENCE_SECONDS = 120.0
 HANDSHAKES_MAX = 100
+WORKING_COUNT = 3
 PROGRESS_SECONDS = 60.0
 IDLE_SECONDS = 2
 """After how long the hub closes an unused space."""
@@ -180,7 +183,7 @@ class LightDevice:
     """The transport, dialling and protocol core of a node, without its journal and its gossip rounds.
 
     Attributes:
-        is_served: set when the hub's node in the space has said what it holds.
+        is_served: set when the hub has said what the space holds.
     """
 
     def __init__(self, space: str, secret: str, address: str, turns: anyio.Semaphore) -> None:
@@ -225,26 +228,52 @@ async def report_arrival(title: str, devices: list[LightDevice], process_id: int
     print(f"{title}: all are served after {seconds:.0f} s; {costs}", flush=True)
 
 
+async def seconds_for_change(node: Node, address: str, devices: list[LightDevice], share: float) -> float:
+    """Connect a node with a change when a share of the idle devices is back. Return how long its `sync` takes."""
+    while sum(each.is_served.is_set() for each in devices) < share * len(devices):  # noqa: ASYNC110 - there is no event
+        await anyio.sleep(0.1)
+    await add(node, str(began := time.monotonic()), replicas=1)
+    node.add_peer(address)
+    await node.sync()
+    node.remove_peer(address)
+    return time.monotonic() - began
+
+
+async def report_return(
+    title: str, devices: list[LightDevice], working: list[Node], process_id: int, address: str, began: float
+) -> None:
+    changes = [seconds_for_change(node, address, devices, n / len(working)) for n, node in enumerate(working)]
+    _, *times = await asyncio.gather(report_arrival(title, devices, process_id, began), *changes)
+    print(f"{title}: devices with a change are served in {', '.join(f'{each:.1f}' for each in times)} s", flush=True)
+
+
 async def measure_connected(folder: Path, space_count: int, seconds: float) -> None:
-    secrets, turns = {}, anyio.Semaphore(HANDSHAKES_MAX)
+    secrets, turns = [], anyio.Semaphore(HANDSHAKES_MAX)
     async with Registry.open(folder / "hub") as registry:
-        for name in map("space-{}".format, range(space_count)):
+        for name in map("space-{}".format, range(space_count + WORKING_COUNT)):
             await registry.add_space(name)
-            secrets[name] = await registry.add_device(name, "device")
-    async with anyio.create_task_group() as tasks:
+            secrets.append(await registry.add_device(name, "device"))
+    async with anyio.create_task_group() as tasks, AsyncExitStack() as stack:
+        working = [await stack.enter_async_context(device(folder, n, secrets[n])) for n in range(WORKING_COUNT)]
         with hub_process(folder) as (process, address):
-            devices = [LightDevice(name, secret, address, turns) for name, secret in secrets.items()]
+            devices = [LightDevice(f"space-{n}", secrets[n], address, turns) for n in range(len(working), len(secrets))]
             began = time.monotonic()
             for each in devices:
                 tasks.start_soon(each.links.run)
-            await report_arrival(f"{space_count:,} light devices in new spaces", devices, process.pid, began)
-            await report("while they are idle", process.pid, seconds)
+            await report_return(f"{space_count:,} new spaces", devices, working, process.pid, address, began)
+            await report("while the devices are idle", process.pid, seconds)
             print(f"{sum(len(each.links.connections) for each in devices):,} are connected")
-        killed_at = time.monotonic()
-        for each in devices:
-            each.is_served = anyio.Event()
-        with hub_process(folder, listen=address) as (process, _):
-            await report_arrival("after a kill", devices, process.pid, killed_at)
+            began = time.monotonic()
+            process.terminate()
+            await anyio.to_thread.run_sync(process.wait)
+            print(f"a clean stop takes {time.monotonic() - began:.0f} s")
+        for title in "after a clean stop", "after a kill":
+            began = time.monotonic()
+            for each in devices:
+                each.is_served = anyio.Event()
+            with hub_process(folder, listen=address) as (process, _):
+                await report_return(title, devices, working, process.pid, address, began)
+        await stack.aclose()
         tasks.cancel_scope.cancel()
 
 

@@ -33,6 +33,11 @@ T = TypeVar("T")
 
 _MIB = 2**20
 
+_DELETIONS_RETURN = (
+    "devices will repeat their later changes, deletions included. To get deleted records back, insert them again:"
+    ' see "Get deleted records back" in the manual'
+)
+
 _folder_option = click.option(
     "--data", required=True, envvar="CALLIOPE_HUB", metavar="FOLDER", help="The folder of the hub. [or CALLIOPE_HUB]"
 )
@@ -191,8 +196,8 @@ def revoke(data: str, space: str, device: str) -> None:
 def restored(data: str, space: str | None) -> None:
     """Tell the hub that SPACE, or every space, was restored.
 
-    The hub notices restored files by itself, but not a disk image. Each writing device may then bring back, once,
-    removals and the writes of removed devices.
+    Run it whenever you put files or a disk image back; `restore` needs none. Each writing device may then bring back,
+    once, removals and the writes of removed devices.
     """
     _call(data, lambda registry: registry.note_restore(space))
     note("the devices may now bring back what the hub has lost")
@@ -271,7 +276,7 @@ def restore(
     """Restore SPACE from BACKUP, while the other spaces are served.
 
     The space keeps its present devices, tokens and keys. Its replaced files stay in the folder `replaced` of the hub.
-    If the command is interrupted, run it again.
+    Devices repeat their later changes, deletions included. If the command is interrupted, run it again.
     """
     if everything == (space is not None):
         raise click.UsageError("Give either SPACE or --all.")
@@ -283,6 +288,7 @@ def restore(
         one = partial(restore_space, backup=backup, space=space, keys=keys, without_keys=without_keys)
         _call(data, one, create=True, doing="restoring the space")
         note(f"space {space} restored")
+    echo(_DELETIONS_RETURN, err=True)
 
 
 @hub.command("move-out")
@@ -353,8 +359,14 @@ def _device_cells(device: Device) -> list[str]:
     cells = [device.name, "reader" if device.is_reader else "writer", device.state]
     if device.last_seen is not None:
         seen = "connected" if device.is_connected else f"last seen {device.last_seen:%Y-%m-%dT%H:%M:%SZ}"
-        cells.append(seen + {True: ", behind", False: ", up to date", None: ""}[device.is_behind])
+        cells.append(", ".join([seen, *_standing(device)]))
     return cells
+
+
+def _standing(device: Device) -> list[str]:
+    gaps = [text for text, applies in (("behind", device.is_behind), ("has unsent writes", device.is_ahead)) if applies]
+    is_known = device.is_behind is not None and device.state == "admitted"  # a revoked one cannot show its writes
+    return gaps or (["up to date"] if is_known else [])
 
 
 def _as_json(item: object) -> bytes:

@@ -53,6 +53,7 @@ class RunningNode:
     _whole_log: WholeLog
     _confirmations: Confirmations
     _syncing: Syncing
+    _reports_silence = True
     _key_exchange: KeyExchange | None = None
     _confirming: Confirming | None = None
 
@@ -92,7 +93,8 @@ class RunningNode:
         Args:
             timeout: how many seconds to wait at most. None: wait as long as the exchange goes on, however slowly, and
                 give up after 15 seconds without a connection or with one that keeps failing. A node that does not
-                listen gives up at once if every address refuses it, or cannot be reached at the call.
+                listen gives up at once if every address refuses it, or cannot be reached at the call. A device that
+                waits in the queue of its hub does not give up.
 
         Raises:
             QuorumTimeoutError: the exchange is not complete; `reasons` says why. The node keeps trying.

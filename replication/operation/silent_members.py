@@ -16,6 +16,7 @@ import anyio
 
 from calliope.errors import CalliopeError, JournalClosedError
 from replication.complaints import printable
+from replication.connections.hubs import is_device
 from replication.core.agreement import Agreement
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
@@ -39,9 +40,11 @@ class SilentMembers:
 
     Args:
         settings: when to report a member, and when to remove it.
+        reports: whether to log silent members. A device never does: it is made to be offline, and may remove no member.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, *, reports: bool = True) -> None:
+        self._reports = reports
         self._settings = settings
         self._pause_seconds = settings.dead_after_seconds / 4
         self._checked_at: float | None = None
@@ -101,7 +104,8 @@ class SilentMembers:
         if members[0].state == "removed":
             return []
         silent = [member for member in members if member.state in ("suspect", "dead")]
-        self._report(silent)
+        if self._reports and not is_device(members):
+            self._report(silent)
         passed = 0.0 if self._checked_at is None else min(max(0.0, now - self._checked_at), 2 * self._pause_seconds)
         self._checked_at = now
         heard = {member.replica_id for member in members if member.state == "alive"}

@@ -18,6 +18,7 @@ from calliope.runtime.background_tasks import single_error
 from calliope.stores.replica.log_state import is_node_log
 from calliope.stores.replica_store import ReplicaStore
 from crdts import VersionVector
+from replication.connections.hubs import HUB_ID
 from replication.connections.links import Links
 from replication.core.replica import ReplicaCore
 from replication.engine.engine import Engine
@@ -109,7 +110,12 @@ class Syncing:
                 await step(inf)
                 tasks.cancel_scope.cancel()
                 return
-        await step(0.0)  # without time, it raises the error that says why
+        try:
+            await step(0.0)  # without time, it raises the error that says why
+        except QuorumTimeoutError as error:
+            if self._core.is_removed or not self._is_queued():
+                raise
+            raise QuorumTimeoutError(2, error.acknowledged, ["hub is busy: this device waits in its queue"]) from None
 
     async def _fetch(self, timeout: float) -> None:
         core = self._core
@@ -146,7 +152,7 @@ class Syncing:
                 call.has_begun = True
             elif not self._listens and self._has_failed_everywhere(call):
                 break
-            if progress() != reached:
+            if progress() != reached or self._is_queued():
                 reached, exchanges, moved_at, unbroken_at = progress(), [], now, now
             exchanges = exchanges or current
             if any(each in exchanges for each in current):
@@ -154,6 +160,14 @@ class Syncing:
             if self._engine.sent_bytes >= sent_bytes + STALLED_BYTES or self._is_busy():
                 sent_bytes, moved_at = self._engine.sent_bytes, now
         scope.cancel()
+
+    def _is_queued(self) -> bool:
+        """Return whether the hub has accepted this device, and has not opened its space yet.
+
+        The connection ends if the hub stops sending signs of life.
+        """
+        is_refused = HUB_ID in self._engine.agreement.refusals
+        return HUB_ID in self._links.connections and HUB_ID not in self._engine.connected and not is_refused
 
     def _has_failed_everywhere(self, call: _Call) -> bool:
         """Return whether dialling has failed at every address, also at those of members that are not sought yet."""

@@ -1,9 +1,9 @@
 """Tells the core of a restore, or of signs of one. No peer may be able to show that entries were lost.
 
 A journal records a restore by `calliope restore` or by SQLite. A plain copy of its files shows in the node's lock file:
-each start and each stop changes that file, and the journal remembers the time of this change, which no program can set
-or copy. A journal that was only moved to another disk, or given another owner or mode, looks the same. So it is only
-doubted (`core/quorums/recovery.py`).
+each start and each stop changes that file, and the journal remembers the time of this change, which no copy keeps
+(`file_times.py`). A journal that was only moved to another disk looks the same. So it is only doubted
+(`core/quorums/recovery.py`).
 """
 
 import os
@@ -19,6 +19,7 @@ from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
+from replication.restarts.file_times import written_ns
 from replication.restarts.node_lock import file_of, lock_file_of
 
 KNOWN_RESTORE = "known_restore"
@@ -87,7 +88,7 @@ async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
 
 
 def _changed(lock: Path) -> bytes:
-    return str(lock.stat().st_ctime_ns).encode()
+    return str(written_ns(lock)).encode()
 
 
 async def _remember(store: EventStore, facts: dict[str, bytes], name: str, fact: bytes) -> None:

@@ -10,14 +10,12 @@ from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from crdts import VersionVector
 from replication import wire
+from replication.connections.hubs import HUB_ID as HUB_ID
 from replication.node import Node
 from replication.restarts.mark import Mark
 from replication.restarts.node_lock import file_of, lock_file_of
 from replication.restarts.restores import KNOWN_RESTORE, LOCK_CHANGED, fits_lock
 from replication.transports.protocol import Accept, Connection
-
-HUB_ID = "hub"
-"""The replica id of the hub in every space."""
 
 AHEAD_REMEDY = (
     "the hub takes nothing from a reader. Unless a writing device brings them back, keep the reader's journal,"
@@ -68,16 +66,18 @@ class SpaceNode(Node):
     Attributes:
         on_restore: called if the journal was restored or copied, before the start overwrites the signs of that.
         was_touched: whether the file may be a copy. It decides for an empty file, and for a journal of release 0.3.0.
+        has_gone_back: whether the file is older than the one that the hub closed last.
     """
 
     on_restore: Callable[[], Awaitable[None]]
-    was_touched = False
+    was_touched = has_gone_back = False
+    _reports_silence = False  # `Sightings` does, also for closed spaces
 
     async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = self.journal.store
         facts, is_copy = await cast(ReplicaStore, store).remembered(), self.was_touched
         if LOCK_CHANGED in facts and (file := file_of(store)) is not None:
-            is_copy = not fits_lock(facts[LOCK_CHANGED], lock_file_of(file))
+            is_copy = self.has_gone_back or not fits_lock(facts[LOCK_CHANGED], lock_file_of(file))
         if is_copy or (await last_restore(store)).name.encode() != facts.get(KNOWN_RESTORE, b""):
             await self.on_restore()
         await super()._start(stack, mark, watch)
@@ -124,6 +124,10 @@ class SpaceNode(Node):
         if digest.own.vector != self.held or core.forks or may_remove:
             return None
         return wire.encode(digest), [each.replica_id for each in self._engine.members()[1:] if each.vector == self.held]
+
+    def has_forked_from(self, device: str) -> bool:
+        """Return whether a device holds another branch of a log."""
+        return device in self._core.forks
 
     def hears(self, device: str) -> bool:
         """Return whether a writing device is connected, and counts as alive."""

@@ -158,7 +158,7 @@ class Registry:
         await self._change(space, revoke)
 
     async def note_restore(self, space: str | None = None) -> None:
-        """Tell the hub of a restore that its files do not show, such as that of a disk image. None means all spaces.
+        """Tell the hub of restored files or a restored disk image, which it may not notice. None means all spaces.
 
         Each writing device may then bring back, once, removals and the writes of removed devices.
 

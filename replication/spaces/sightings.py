@@ -1,7 +1,7 @@
 """`Sightings`: when each device was last connected, and what it has confirmed.
 
 The hub collects this in memory, and stores all changes in one commit, so no connection waits for the registry. The row
-with the hub's own id says what the space holds. Only the list of devices reads these rows; no decision depends on them.
+with the hub's own id says what the space holds. The rows can lag, so they serve only reports and the order of a queue.
 """
 
 import json
@@ -10,7 +10,7 @@ import sqlite3
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 
 import anyio
@@ -25,6 +25,14 @@ STORE_SECONDS = 1.0
 
 REFRESH_SECONDS = 300.0
 """How often the time of connected devices is stored. After a kill, it is too early by at most this."""
+
+ABSENT_SECONDS = 7 * 86_400
+"""After how long the hub reports a writing device that has not connected."""
+
+_ABSENT = """SELECT s.name || '/' || d.name FROM sightings JOIN devices d USING (space, name)
+    JOIN spaces s ON id = space LEFT JOIN details USING (space)
+    WHERE seen_at < ? AND NOT (is_connected OR is_reader OR is_revoked)
+    AND fence IS NULL AND coalesce(pause, '') = ''"""
 
 _STORE = """INSERT INTO sightings SELECT id, ?, ?, ?, ? FROM spaces WHERE id = ? AND NOT is_deleted
     ON CONFLICT (space, name) DO UPDATE
@@ -43,6 +51,7 @@ class Sightings:
         self._unstored: dict[tuple[str, str], tuple[float, VersionVector | None]] = {}
         self._storing = anyio.Lock()
         self._must_reset = self._is_failing = False
+        self._absent: set[str] = set()
 
     @contextmanager
     def connected(self, space_id: str, device: str) -> Iterator[None]:
@@ -81,6 +90,21 @@ class Sightings:
                 await anyio.sleep(STORE_SECONDS)
             for key in self._connections:
                 self.note(*key)
+            with suppress(StorageError):  # the hub's own look at the registry logs it
+                await self._report_absent()
+
+    async def _report_absent(self) -> None:
+        """Name each writer that has been away for long, once in each run of the hub."""
+        absent = {name for (name,) in await self._tables.rows(_ABSENT, time.time() - ABSENT_SECONDS)}
+        if new := sorted(absent - self._absent):
+            _log.warning(
+                "erasures and the cleanup of deleted data wait for devices that have been away for %d days (%d):"
+                " %.1000s. If one will not return, run `calliope hub revoke`",
+                ABSENT_SECONDS // 86_400,
+                len(new),
+                ", ".join(new),
+            )
+        self._absent = absent
 
     async def store(self) -> None:
         """Store the changes. If that fails, log a warning and keep them."""
@@ -123,9 +147,10 @@ def devices_of(connection: sqlite3.Connection, space_id: str, *, has_hub: bool) 
         query, (has_hub, HUB_ID, space_id)
     ):
         seen = None if at is None else datetime.fromtimestamp(time.time() if is_connected else at, UTC)
-        is_behind = None
+        is_behind = is_ahead = None
         if held is not None and of_hub is not None:
-            lacking = VersionVector(json.loads(of_hub)).beyond(VersionVector(json.loads(held)))
-            is_behind = any(replica_of(log_id) != name for log_id in lacking)  # it need not confirm its own writes
-        devices.append(Device(name, bool(is_reader), state, seen, bool(is_connected), is_behind))
+            ours, theirs = VersionVector(json.loads(of_hub)), VersionVector(json.loads(held))
+            is_behind = any(replica_of(log) != name for log in ours.beyond(theirs))  # it need not confirm its own
+            is_ahead = not ours.descends(theirs)
+        devices.append(Device(name, bool(is_reader), state, seen, bool(is_connected), is_behind, is_ahead))
     return devices

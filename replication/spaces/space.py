@@ -333,6 +333,7 @@ class OpenSpace:
             mark_file=None if rules.marks is None else rules.marks / space_id,
         )
         node.was_touched = bool(self.row.stamp) and not folder.is_untouched(space_id, self.row.stamp)
+        node.has_gone_back = folder.is_older(space_id, self.row.stamp)
         node.on_restore = self._note_restore
         return node
 

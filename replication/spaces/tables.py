@@ -140,8 +140,9 @@ class Device:
         last_seen: when it was last connected, in UTC; None if the hub has no record of that.
         is_connected: whether it is connected now.
         is_behind: whether the space has entries that the device has not confirmed; None if that is unknown.
+        is_ahead: whether the device had writes that the space lacks, such as refused ones; None if that is unknown.
 
-    Comparisons ignore the last three.
+    Comparisons ignore the last four.
     """
 
     name: str
@@ -150,6 +151,7 @@ class Device:
     last_seen: datetime | None = field(default=None, compare=False)
     is_connected: bool = field(default=False, compare=False)
     is_behind: bool | None = field(default=None, compare=False)
+    is_ahead: bool | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -175,14 +175,6 @@ async def move_in(registry: Registry, folder: str | os.PathLike[str], *, anyway:
             " erasures: run `calliope hub move-out` here, then there, and move that last folder in",
             space.name,
         )
-    elif not manifest.to and not anyway:
-        _log.warning(
-            "%s names no hub, so a second hub can serve %s too, and miss its writes and revocations. Check that none"
-            " does, and name the hub in later moves: `calliope hub move-out --to %s`",
-            folder,
-            space.name,
-            registry.folder.name,
-        )
     return space.name
 
 

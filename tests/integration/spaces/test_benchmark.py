@@ -17,7 +17,9 @@ def test_the_benchmark_runs_and_no_acknowledged_write_is_missing(tmp_path):
 
 
 @pytest.mark.soak(seconds=10)
-def test_light_devices_return_after_a_kill():
+def test_light_devices_return_after_a_stop_and_after_a_kill():
     command = [sys.executable, "-m", "benchmarks.spaces", "--connected", "3", "--seconds", "0.1"]
     result = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=True)
-    assert "after a kill: all are served" in result.stdout
+    for title in "after a clean stop", "after a kill":
+        assert f"{title}: all are served" in result.stdout
+        assert f"{title}: devices with a change are served" in result.stdout

@@ -38,14 +38,15 @@ async def test_only_the_hub_that_a_move_names_takes_it(tmp_path, caplog):
         await move_in(one, tmp_path / "move", anyway=True)
 
 
-async def test_a_move_that_names_no_hub_warns_and_a_stored_one_names_its_hub(tmp_path, caplog):
+async def test_a_move_that_names_no_hub_warns_only_if_it_is_undone_and_a_stored_one_names_its_hub(tmp_path, caplog):
     async with Registry.open(tmp_path / "hub") as registry, Registry.open(tmp_path / "2") as two:
         await registry.add_space("zeta")
         await move_out(registry, "zeta", tmp_path / "move")
         await move_in(registry, tmp_path / "move")
         assert "has undone the move" in caplog.text
+        caplog.clear()
         await move_in(two, tmp_path / "move")
-        assert "names no hub" in caplog.text
+        assert not caplog.text
         shutil.copy(SAMPLES / "hub-move-1.json", tmp_path / "move" / "hub-backup.json")
         with pytest.raises(SpaceError, match="is for the hub two:/var/lib/hub"):
             await move_in(registry, tmp_path / "move")

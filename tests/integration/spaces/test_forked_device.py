@@ -29,6 +29,10 @@ async def test_a_forked_device_is_reported_and_learns_of_its_removal(tmp_path, c
         async with till("image") as node, hub.space("acme") as space:
             await until(lambda: space.node.forks and node.forks)
             assert [await space.node.why_not_ready()] == space.node.forks
+        await until(lambda: not hub.registry.sightings._connections)
+        assert (await hub.registry.devices("acme"))[0].is_ahead
+        async with till("image") as node, hub.space("acme") as space:
+            await until(lambda: node.forks)
             await space.node.remove("till")
             await until(lambda: "replica till was removed" in caplog.text)
             assert space.node.forks == node.forks == []

@@ -54,17 +54,19 @@ def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
     """
     lock_changed = folder.lock_changed()
     known = connection.execute("SELECT lock_changed FROM folder").fetchone()
+    [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
+    last, written = folder.last_change(), connection.execute("SELECT written FROM last_change").fetchone()
+    is_same_file = written is not None and folder.has_kept_time("last-change", written[0])
+    # A backup that is copied over the whole folder keeps the lock file, and brings a number that fits its registry.
+    is_overwritten = written is not None and not is_same_file and number == last
     if known is None:
         connection.execute("INSERT INTO folder VALUES (?, NULL, 0)", (lock_changed,))
-    elif not folder.has_kept_time("hub.lock", known[0]):
+    elif is_overwritten or not folder.has_kept_time("hub.lock", known[0]):
         connection.execute(
             "UPDATE folder SET lock_changed = ?, noted_at = ?, must_warn = 1", (lock_changed, time.time())
         )
         for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
             unsettle_members(connection, space_id)
-    [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
-    last, written = folder.last_change(), connection.execute("SELECT written FROM last_change").fetchone()
-    is_same_file = written is not None and folder.has_kept_time("last-change", written[0])
     if number < last or (written and not is_same_file):
         connection.execute("UPDATE folder SET noted_at = ?, must_warn = 1", (time.time(),))
     if number < last:

@@ -53,7 +53,6 @@ class RunningNode:
     _whole_log: WholeLog
     _confirmations: Confirmations
     _syncing: Syncing
-    _reports_silence = True
     _key_exchange: KeyExchange | None = None
     _confirming: Confirming | None = None
 

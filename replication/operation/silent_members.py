@@ -40,7 +40,7 @@ class SilentMembers:
 
     Args:
         settings: when to report a member, and when to remove it.
-        reports: whether to log silent members. A device never does: it is made to be offline, and may remove no member.
+        reports: whether to log silent members. A device never does; its hub reports after days (`spaces/sightings.py`).
     """
 
     def __init__(self, settings: Settings, *, reports: bool = True) -> None:

@@ -1,9 +1,9 @@
 """Tells the core of a restore, or of signs of one. No peer may be able to show that entries were lost.
 
 A journal records a restore by `calliope restore` or by SQLite. A plain copy of its files shows in the node's lock file:
-each start and each stop changes that file, and the journal remembers the time of this change, which no copy keeps
-(`file_times.py`). A journal that was only moved to another disk looks the same. So it is only doubted
-(`core/quorums/recovery.py`).
+each start and each stop changes that file, and the journal remembers the time of this change, which no program can set
+or copy. A journal that was only moved to another disk, or given another owner or mode, looks the same. So it is only
+doubted (`core/quorums/recovery.py`). A hub has further signs in its registry, so it ignores a new owner or mode.
 """
 
 import os
@@ -46,7 +46,9 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
         await _remember(store, facts, KNOWN_RESTORE, name)
 
 
-async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> None:
+async def doubt_copy(
+    store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool, is_hub: bool = False
+) -> None:
     """Doubt this replica if its journal may be an older copy.
 
     Args:
@@ -54,9 +56,10 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
         facts: what the journal remembers. This call keeps it current.
         replica_id: this replica.
         has_missed_mark: whether a mark file names another entry than the journal's last.
+        is_hub: whether this replica is the hub of a space.
     """
     lock = None if (file := file_of(store)) is None else lock_file_of(file)
-    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock)
+    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock, is_hub=is_hub)
     if (is_copy or has_missed_mark) and "members" in facts:
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)
@@ -64,9 +67,11 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
     await _outdate_copies(store, facts)
 
 
-def fits_lock(fact: bytes, lock: Path) -> bool:
+def fits_lock(fact: bytes, lock: Path, *, is_hub: bool = False) -> bool:
     """Return whether the last change of a lock file is one that the fact `LOCK_CHANGED` names."""
     changed, (known, _, attempt) = _changed(lock), fact.partition(b"@")
+    if is_hub and changed != known:
+        changed = b"%d" % written_ns(lock)
     return changed == known or (attempt.isdigit() and abs(int(changed) - int(attempt)) < STOP_SECONDS * 1e9)
 
 
@@ -88,7 +93,7 @@ async def _outdate_copies(store: EventStore, facts: dict[str, bytes]) -> None:
 
 
 def _changed(lock: Path) -> bytes:
-    return str(written_ns(lock)).encode()
+    return str(lock.stat().st_ctime_ns).encode()
 
 
 async def _remember(store: EventStore, facts: dict[str, bytes], name: str, fact: bytes) -> None:

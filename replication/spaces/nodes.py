@@ -69,15 +69,16 @@ class SpaceNode(Node):
         has_gone_back: whether the file is older than the one that the hub closed last.
     """
 
+    has_gone_back = False
     on_restore: Callable[[], Awaitable[None]]
-    was_touched = has_gone_back = False
-    _reports_silence = False  # `Sightings` does, also for closed spaces
+    was_touched = False
+    _is_hub = True
 
     async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = self.journal.store
         facts, is_copy = await cast(ReplicaStore, store).remembered(), self.was_touched
         if LOCK_CHANGED in facts and (file := file_of(store)) is not None:
-            is_copy = self.has_gone_back or not fits_lock(facts[LOCK_CHANGED], lock_file_of(file))
+            is_copy = self.has_gone_back or not fits_lock(facts[LOCK_CHANGED], lock_file_of(file), is_hub=True)
         if is_copy or (await last_restore(store)).name.encode() != facts.get(KNOWN_RESTORE, b""):
             await self.on_restore()
         await super()._start(stack, mark, watch)

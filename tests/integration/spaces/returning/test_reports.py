@@ -16,7 +16,7 @@ from replication.commands.hub import hub as hub_command
 from replication.operation.silent_members import SilentMembers
 from replication.records import Records
 from replication.restarts import file_times
-from replication.spaces import back_up_hub, sightings
+from replication.spaces import back_up_hub, reception, sightings
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items_at, told, until
 from tests.integration.spaces.test_full import LIMIT, fill
 from tests.integration.spaces.test_restores import Site
@@ -49,7 +49,7 @@ async def site(tmp_path) -> Site:
 async def test_a_new_owner_or_mode_is_no_restore(site, caplog):
     if not file_times._born_ns(site.folder):
         pytest.skip("this file system has no birth times")
-    for path in site.folder.rglob("*"):
+    for path in (site.folder / "hub").rglob("*"):
         os.chown(path, os.getuid(), os.getgid())
         path.chmod(path.stat().st_mode | 0o060)
     async with site.hub() as hub:
@@ -98,6 +98,20 @@ async def test_only_the_hub_reports_a_device_and_only_once_after_days(tmp_path, 
             await two_rounds()
             [line] = caplog.messages
             assert "7 days (1): acme/ben." in line
+
+
+async def test_a_device_that_loses_its_power_before_a_write_causes_no_warning(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(reception, "_PATIENCE", replace(reception._PATIENCE, alive=0.05))
+    async with hub_in(tmp_path) as hub:
+        [secret] = await admitted(hub, "acme", "ana")
+        async with device(hub, "acme", "ana", secret) as ana, hub.space("acme") as acme:
+            await ana.sync(PATIENCE)
+            [connection] = hub._spaces.lobby(acme.folder.name).writers
+            connection.line.data_received = lambda _: None
+            connection._patience = replace(connection._patience, silence=0.05)
+            await add(acme.node, "milk")
+            await until(lambda: "was silent" in connection._lost)
+    assert not caplog.text
 
 
 async def test_a_stopping_hub_causes_no_warning_and_a_failed_sync_names_only_it(tmp_path, caplog):

@@ -90,7 +90,7 @@ async def test_a_device_among_many_names_what_is_wrong_with_its_hub(tmp_path):
             await last.sync()
             await hub.registry.new_secret("acme", "last")
             error = await error_with("the secrets differ", lambda: write(last, 2, 0.05))
-            assert len(error.reasons) > 5
+            assert [reason.split()[0] for reason in error.reasons] == [hub.address, "hub"]
             with pytest.raises(HandoverError, match=r"connected with no member: .* the secrets differ"):
                 await last.leave(0)
 

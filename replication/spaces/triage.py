@@ -124,7 +124,7 @@ class Triage:
             changed = self._lobby.writer_changes.next()
             names = {each.replica_id for each in self._lobby.writers} - {self._device.name}
             if (neighbours := tuple(sorted(names)[:NEIGHBOURS_MAX])) != ours.neighbours:
-                ours = replace(ours, neighbours=neighbours, claims=())
+                ours = replace(ours, neighbours=neighbours)  # without the claims, the device would send its own
                 await self._connection.send(wire.encode(ours))
                 await anyio.sleep(TELLING_SECONDS)
             await changed.wait()

@@ -21,18 +21,21 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 @pytest.fixture
 async def nodes(tmp_path):
-    """Return two writers and a reader that hold all that their stopped hub holds."""
+    """Return two writers and a reader that hold all that their stopped hub holds. A third writer is switched off."""
     async with AsyncExitStack() as stack:
         async with hub_in(tmp_path) as hub:
             secrets = [
                 *await admitted(hub, "acme", "ana", "ben"),
                 await hub.registry.add_device("acme", "tv", reader=True),
             ]
+            async with device(hub, "acme", "van", await hub.registry.add_device("acme", "van")) as absent:
+                await add(absent, "milk", replicas=2)
             settings = replace(QUICK, suspect_after_seconds=0.3)
             nodes = [
                 await stack.enter_async_context(device(hub, "acme", name, secret, kind=kind, settings=settings))
                 for name, secret, kind in zip(["ana", "ben", "tv"], secrets, [Node, Node, Reader], strict=True)
             ]
+            await nodes[0].sync(PATIENCE)
             await add(nodes[0], "milk", replicas=3)
             async with hub.space("acme") as acme:
                 await until(lambda: all(acme.node.is_level_with(each.replica_id) for each in nodes))
@@ -78,9 +81,12 @@ async def test_idle_devices_sleep_on_and_see_each_other_until_one_writes(nodes, 
         await until(lambda: not ana._core.is_alive("ben"))
         await fall_asleep(hub, ben)
         await until(lambda: ana._core.is_alive("ben") and ben._core.is_alive("ana"))
-        await ben.wait_until_held("all", PATIENCE)
+        await ben.wait_until_held(3, PATIENCE)
+        for _ in range(2):  # each gossip round could send a message that wakes the space
+            rounds = {node: node._core.next_tick for node in nodes}
+            await until(lambda rounds=rounds: all(node._core.next_tick > at for node, at in rounds.items()))
         assert not hub.open_spaces
-        assert {(d.is_connected, d.is_behind, d.is_ahead) for d in await hub.registry.devices("acme")} == {
+        assert {(d.is_connected, d.is_behind, d.is_ahead) for d in (await hub.registry.devices("acme"))[:3]} == {
             (True, False, False)
         }
         await add(ana, "tea", replicas=3)

@@ -285,6 +285,13 @@ class Membership:
             self._meet(link, digest.introductions[: self._settings.introductions_max], now, effects)
         self.fence_all(own or digest.fences, effects)
 
+    def raise_doubted_fences(self, link: Link, effects: Effects) -> None:
+        """Raise the fences in doubt to what a member holds. It is not told of them, so it cannot raise them itself."""
+        members, held = self._members, link.holdings.vector
+        if (doubted := members.inherited.record.doubted) and link.peer in members:
+            logs = [(replica_of(log_id), VersionVector({log_id: number})) for log_id, number in held.items()]
+            self.fence_all([Fence(writer, last) for writer, last in logs if writer in doubted], effects)
+
     def hear_removed(self, peer: str, digest: Digest, effects: Effects) -> None:
         """Note if a peer without a link has removed this replica, as this replica has removed it."""
         removed = {fence.replica_id for fence in digest.fences}

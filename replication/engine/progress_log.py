@@ -23,10 +23,16 @@ class ProgressLog:
     def __init__(self) -> None:
         self._logged: SnapshotProgress | None = None
         self._logged_at = 0.0
+        self._has_warned = False
         self._slow_at: dict[tuple[str, str], float] = {}
 
     def note(self, progress: SnapshotProgress | None, now: float) -> None:
         """Log the present progress if it is new and a line is due. None means that no snapshot is needed."""
+        if progress is None:
+            self._has_warned = False
+        elif progress.obstacle and not self._has_warned:
+            self._has_warned, self._logged, self._logged_at = True, progress, now
+            logger.warning("this replica is %s", printable(str(progress), 300))
         if progress == self._logged or (progress and self._logged and now - self._logged_at < PAUSE_SECONDS):
             return
         self._logged, self._logged_at = progress, now

@@ -2,7 +2,7 @@
 
 The journal may come from a side of a partition that has removed the cluster to which it now returns. Its fences do not
 say which side made them. So all of them are *in doubt*: they keep their replicas out here, but this replica tells them
-only to peers that have them too.
+only to peers that have them too. It takes the entries of these replicas that any member holds.
 
 The doubt ends at the first peer that shows that it is the cluster to return to:
 

@@ -17,6 +17,7 @@ class SnapshotProgress:
         received_bytes: how many bytes of it have arrived since this node started.
         key: the large key that is arriving, or else the last key that has arrived; empty in other phases than "keys".
         percent: how much of the large key has arrived, or how much of the snapshot is applied; otherwise None.
+        obstacle: why this replica keeps dropping what arrives; normally empty.
     """
 
     phase: Literal["waiting", "keys", "entries", "applying"]
@@ -24,8 +25,11 @@ class SnapshotProgress:
     received_bytes: int
     key: str = ""
     percent: int | None = None
+    obstacle: str = ""
 
     def __str__(self) -> str:
+        if self.obstacle:
+            return f"dropping a snapshot again and again: {self.obstacle}"
         received = f"{self.received_bytes:,} bytes received"
         if self.phase == "applying":
             return f"applying a snapshot: {self.percent}%"

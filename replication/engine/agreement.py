@@ -76,13 +76,15 @@ class CoreAgreement:
         finally:
             self._core.give_up(token)
 
-    async def caught_up(self, replicas: Replicas, timeout: float) -> None:
+    async def caught_up(self, replicas: Replicas, timeout: float, *, or_hub: bool = False) -> None:
         """Return when this journal holds everything that this many replicas held at the call; see `Agreement`."""
         self._follow()
         token = object()
         answered = {self._core.replica_id}
         try:
-            agreed = await self._until_agreed(token, timeout, lambda now: self._core.ask(now, token, replicas))
+            agreed = await self._until_agreed(
+                token, timeout, lambda now: self._core.ask(now, token, replicas, or_hub=or_hub)
+            )
         finally:
             answered |= self._core.give_up(token)
         if not agreed:

@@ -85,12 +85,15 @@ class Conversations:
         """Greet, and exchange messages. Return whether the peer begins again on this connection."""
         is_guest, witnesses = getattr(connection, "is_guest", False), self._core.witnesses  # a guest reads at a hub
         told = witnesses.encoded() if witnesses.is_kept and not is_guest else b""
-        ours = greeting_of(self.twins.run, told, inflates=self._core.settings.compress)
+        is_hub = self._core.hub == self._core.replica_id
+        ours = greeting_of(self.twins.run, told, inflates=self._core.settings.compress, hub=is_hub)
         ours = self.lines.offered(ours, line := line_of(connection))
         peer, splits = connection.replica_id, None if is_guest else self.splits
         greeter = Greeter(connection, self._core.settings, ours, clocks, splits, self.lines.presumptions_on(line))
         if (theirs := await self._greeted(connection, greeter)) is None:
             return False
+        if theirs.is_of_hub:
+            self._core.meet_hub(peer)
         outbox = Outbox()
         self.outboxes[peer] = outbox
         address, is_quiet = connection.peer_address, self.lines.add(peer, line, greeter, ours, theirs)

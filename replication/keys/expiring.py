@@ -51,13 +51,13 @@ RETRY_SECONDS = 10.0
 """How often to check whether the keys that wait for other replicas can be deleted."""
 
 PREPARING_SECONDS = 1.0
-"""How often to check whether a member has restarted or reconnected, while keys have times."""
+"""How often to check whether the first member has joined, while keys have times."""
 
 ALONE_SECONDS = 600.0
 """How long the only member waits for forgotten members before it deletes keys whose time an earlier log has set."""
 
 ALONE_FOR_UPDATES_SECONDS = 60.0
-"""The same for an update of such a key, which is refused meanwhile. A member dials again within 10 seconds."""
+"""The same after a known restore for an update, which is refused meanwhile. A member dials again within 10 seconds."""
 
 LOOKING_SECONDS = 60.0
 """How long to wait at most before reading the clock again, because it may be set in the meantime."""
@@ -201,11 +201,11 @@ class Expiring:
 
     async def _doubt(self, key: str, timeout: float) -> str:
         """Catch up with other replicas; return why one of them may still have another time for a key, or ""."""
-        if await self._is_trusted(key, ALONE_FOR_UPDATES_SECONDS):
+        if await self._is_trusted(key, ALONE_FOR_UPDATES_SECONDS if self._newest.was_restored else 0.0):
             return ""
         if self._newest.is_alone:
             return (
-                "this replica has begun a new log, so it waits for members that its journal may have forgotten, until "
+                "this replica was restored, so it waits for members that its journal may have forgotten, until "
                 f"{ALONE_FOR_UPDATES_SECONDS:g} seconds after its start"
             )
         try:
@@ -222,8 +222,8 @@ class Expiring:
     async def _prepare(self) -> None:
         while True:
             await self._has_times.wait()
-            if not self._newest.is_alone:
-                await self._tries(self._newest.prepare())
+            if await self._tries(self._newest.outdate_backups()):
+                return
             await self._clock.sleep(PREPARING_SECONDS)
             if not (self._due or self._overdue):
                 self._has_times = anyio.Event()

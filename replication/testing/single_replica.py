@@ -27,7 +27,7 @@ class SingleReplica:
         """Return if one replica is enough; see `Agreement.acknowledged`."""
         self._check(replicas)
 
-    async def caught_up(self, replicas: Replicas, timeout: float) -> None:
+    async def caught_up(self, replicas: Replicas, timeout: float, *, or_hub: bool = False) -> None:
         """Return if one replica is enough; see `Agreement.caught_up`."""
         self._check(replicas)
 

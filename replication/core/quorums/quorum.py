@@ -67,6 +67,7 @@ class Inquiry:
         asked_at: when the question was last asked.
         number: the number under which it was last asked.
         repetitions: how often it was asked again.
+        or_hub: whether the answer of the hub is enough.
     """
 
     token: Hashable
@@ -76,6 +77,7 @@ class Inquiry:
     asked_at: float = 0.0
     number: int = 0
     repetitions: int = 0
+    or_hub: bool = False
 
     def is_short(self, members: int, asker: str = "", uncounted: Collection[str] = ()) -> bool:
         """Return whether too few replicas have answered. Some are no part of a majority, unless all have answered."""

@@ -1,11 +1,8 @@
 """`NewestTimes`: makes sure that this replica knows the newest expiry times before it deletes a key.
 
-Another replica may have renewed or cancelled a time, and a deletion cannot be taken back. So there is one rule: after
-the time has passed, this replica must catch up with all members.
-
-An update cannot wait for that. For it, a majority stands for all while no member has joined, restarted or reconnected
-since this replica last caught up with all. Only then has none of them been restored, so one of them holds each time
-that a majority of these members has stored. Beyond a partition, newcomers can form another majority.
+Another replica may have renewed or cancelled a time, and a deletion cannot be taken back. So after the time
+has passed, this replica must catch up: with all members before a deletion in the background, and with a majority before
+an update. One of these holds each time that a majority has stored. In a space, the hub holds it.
 
 Members need not be connected at the same time. If too few are, this replica writes a *roll call* to its log. Once that
 entry is stable, every member has answered it, and this replica holds what they had written by then.
@@ -14,8 +11,7 @@ The only member cannot ask, but its journal may be a backup from before the othe
 log it gives them time to connect.
 """
 
-import logging
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from math import inf
 from typing import Protocol
 
@@ -24,7 +20,6 @@ import anyio
 from calliope.flow.clock import Clock
 from calliope.stores.versioned import replica_of
 from crdts import LWWMap
-from replication.complaints import printable
 from replication.core.agreement import Agreement, Replicas
 from replication.core.quorums.quorum import required
 from replication.errors import QuorumTimeoutError
@@ -40,15 +35,18 @@ in this map are bytes, so that they are not taken for keys that expire."""
 CATCHING_UP_SECONDS = 5.0
 """How long to wait for the times that other replicas have set, if no caller has given a timeout."""
 
-_log = logging.getLogger("calliope.replication")
-
 
 class Members(Protocol):
-    """What the protocol core knows of the past of the members."""
+    """What the protocol core knows of the members."""
 
     @property
-    def meetings(self) -> Hashable:
-        """A value that changes when a member joins, restarts, is removed, or connects to this replica."""
+    def hub(self) -> str:
+        """The hub of this replica's space, which may be this replica; empty if none is known."""
+        ...
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether this replica is known to have lost entries."""
         ...
 
     @property
@@ -66,7 +64,7 @@ class NewestTimes:
         agreement: catches up with other replicas, and knows the stable version.
         clock: measures how long this replica has run.
         cluster: knows the members. Without it, this replica is the only one.
-        members: knows their past. Without it, a majority never stands for all.
+        members: knows the hub, and whether this replica is behind. Without it, an update asks all members.
         is_sought: whether replicas that the journal does not know may connect to this one.
     """
 
@@ -89,9 +87,6 @@ class NewestTimes:
         self._members = members
         self._is_sought = is_sought
         self._started_at = clock.now()
-        self._complete_at: Hashable = None  # the meetings at which this replica last caught up with all members
-        self._warned_at: Hashable = None
-        self._has_warned = self._has_called = False
         self._asked = self._answered = 0  # the numbers of the last question, and of the last one that was answered
         self._asking: anyio.Event | None = None  # is set when the question that others wait for has ended
 
@@ -101,9 +96,17 @@ class NewestTimes:
         return self._cluster is None or self._cluster.member_count == 1
 
     @property
+    def was_restored(self) -> bool:
+        """Whether the journal is known to be a backup that has not caught up."""
+        return self._members is not None and self._members.is_recovering
+
+    @property
     def can_catch_up(self) -> bool:
         """Whether enough members for an update seem to be alive."""
-        return self._are_alive(self._quorum())
+        if self._members is None or self._cluster is None:
+            return self._are_alive("all")
+        hub = self._members.hub
+        return hub == replica_of(self._keys.log_id) or self._cluster.is_alive(hub) or self._are_alive("majority")
 
     def _are_alive(self, replicas: Replicas) -> bool:
         cluster = self._cluster
@@ -116,16 +119,7 @@ class NewestTimes:
         """Return whether the only member can rely on a time that a log has set, after some patience with members."""
         if not self._is_sought or log_id == self._keys.log_id:
             return True
-        if self._clock.now() - self._started_at < patience_seconds:
-            return False
-        if not self._has_warned:
-            self._has_warned = True
-            _log.warning(
-                "this replica knows no other member, and now deletes expired keys from before its new log. If its "
-                "journal is a backup from before other replicas joined, they may have kept these keys: do not let it "
-                "connect, and restore the backup again with a member in `peers`"
-            )
-        return True
+        return self._clock.now() - self._started_at >= patience_seconds
 
     async def catch_up(self, timeout: float) -> None:
         """Fetch the times that other replicas have set by now. Calls during one question share the next one.
@@ -143,45 +137,28 @@ class NewestTimes:
         ended = anyio.Event()
         self._asking = self._asking or ended
         try:
-            await self._ask(until)
+            await self._ask(max(0.0, until - self._clock.now()))
             self._answered = max(self._answered, number)
         finally:
             ended.set()
             if self._asking is ended:
                 self._asking = None
 
-    async def _ask(self, until: float) -> None:
-        if self._quorum() == "majority":
-            await self._agreement.caught_up("majority", max(0.0, until - self._clock.now()))
-            if self._quorum() == "majority":  # else one of the answers may be from a restored replica
-                self._warn_of_absent()
-                return
-        await self._ask_all(max(0.0, until - self._clock.now()))
+    async def _ask(self, timeout: float) -> None:
+        if self._members is None:
+            await self._agreement.caught_up("all", timeout)
+        else:
+            await self._agreement.caught_up("majority", timeout, or_hub=True)
 
-    def _warn_of_absent(self) -> None:
-        cluster, me = self._cluster, replica_of(self._keys.log_id)
-        absent = [] if cluster is None else [each for each in cluster.member_logs() if not cluster.is_alive(each)]
-        if (absent := sorted({*absent} - {me})) and self._warned_at != self._complete_at:
-            self._warned_at = self._complete_at
-            _log.warning(
-                "updates replace expired keys without asking %s. If these members run beyond a partition, add no "
-                "replica there: with it they could be a majority too, and a key whose time they renew would be erased",
-                printable(", ".join(absent[:5])),
-            )
+    async def outdate_backups(self) -> bool:
+        """Write an entry, so that a backup from before the first member cannot continue this log and trust its times.
 
-    async def _ask_all(self, timeout: float) -> None:
-        meetings = None if self._members is None else self._members.meetings
-        await self._agreement.caught_up("all", timeout)
-        self._complete_at = meetings
-
-    async def prepare(self) -> None:
-        """Catch up with all members while they are there, so that a majority is enough when one of them is away."""
-        if not self._has_called and self._keys.store.vector[self._keys.log_id]:
-            # With one more entry, a backup from before the first member cannot continue this log and trust its times.
-            await self._call(lambda calls: None if self._name in calls else calls.assign(self._name, None))
-            self._has_called = True
-        if self._quorum() == "all" and self._members is not None and self.can_catch_up:
-            await self._has_caught_up()
+        Return False if there is no such member or log yet.
+        """
+        if self.is_alone or not self._keys.store.vector[self._keys.log_id]:
+            return False
+        await self._call(lambda calls: None if self._name in calls else calls.assign(self._name, None))
+        return True
 
     async def known_through(self, time: float) -> float:
         """Return up to which time this replica knows every renewal; at most `time`, which must have passed."""
@@ -211,12 +188,9 @@ class NewestTimes:
     def _name(self) -> bytes:
         return replica_of(self._keys.log_id).encode()
 
-    def _quorum(self) -> Replicas:
-        return "majority" if self._members is not None and self._members.meetings == self._complete_at else "all"
-
     async def _has_caught_up(self) -> bool:
         try:
-            await self._ask_all(CATCHING_UP_SECONDS)
+            await self._agreement.caught_up("all", CATCHING_UP_SECONDS)
         except QuorumTimeoutError:
             return False
         return True

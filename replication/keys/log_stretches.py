@@ -1,4 +1,4 @@
-"""`LogStretches`: knows which entries each part of the log contains, to delete operations that all replicas hold.
+"""`LogStretches`: knows which entries each part of the log contains, to delete old operations.
 
 The stretches are stored as a fact, so that the operations of earlier runs count towards the bytes that stay. The fact
 can be old or missing. Operations are then deleted later, and never before stored states contain them.
@@ -58,6 +58,11 @@ class LogStretches:
         self.is_recalled = False
 
     @property
+    def byte_count(self) -> int:
+        """The size of the operations in the log."""
+        return self._byte_count
+
+    @property
     def is_unsaved(self) -> bool:
         """Whether the fact lacks a whole stretch, or half of the bytes of this run. So it is rarely written."""
         return self._added_bytes - self._saved_bytes > min(self._saved_bytes, STRETCH_BYTES)
@@ -108,10 +113,10 @@ class LogStretches:
             self._stretches[-1].through = through
 
     def forgettable(self, stable: VersionVector, through: int, kept_bytes: int) -> int:
-        """Return the position up to which all operations are stable.
+        """Return the position up to which all operations are within a version.
 
         Args:
-            stable: the version that all replicas hold.
+            stable: the entries that no peer needs from the log.
             through: an upper limit for the result.
             kept_bytes: how many bytes of operations to keep in any case.
         """

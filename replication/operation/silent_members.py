@@ -29,7 +29,7 @@ def held_back(member: MemberReport, settings: Settings) -> str:
     if member.state != "dead" or member.age_seconds < settings.report_silent_after_seconds:
         return ""
     return (
-        f"{member.lag:,} log entries cannot be compacted or archived, deleted keys and erasures stay unfinished, "
+        f"{member.lag:,} log entries cannot be archived, deleted keys and erasures stay unfinished, "
         'and replicas="all" fails'
     )
 

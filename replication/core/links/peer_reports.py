@@ -1,6 +1,7 @@
 """`PeerReports`: what connected members say of themselves, for the shell to read."""
 
 from collections.abc import Mapping
+from functools import reduce
 from typing import NamedTuple
 
 import msgspec
@@ -67,6 +68,11 @@ class PeerReports:
         """Return what a connected member or guest says that it holds; None if it has not spoken."""
         link = self._neighbours.get(peer)
         return link.holdings.vector if link is not None and link.holdings.is_known else None
+
+    def held_by_all(self) -> VersionVector:
+        """Return the entries that this journal and every connected member hold."""
+        vectors = {link.holdings.vector for link in self._neighbours.links if not link.is_guest}
+        return reduce(VersionVector.meet, vectors, self._holdings.vector)
 
     def _held(self, link: Link) -> VersionVector:
         # The link also takes the vector of a question, which has no checksums. The members also take rumours.

@@ -139,7 +139,7 @@ async def test_the_status_says_what_a_silent_member_holds_back(network):
         with anyio.fail_after(30):
             while "holds_back" not in (await opened.get("/members"))["members"][1]:  # noqa: ASYNC110
                 await anyio.sleep(0.05)
-        assert "log entries cannot be compacted" in (await status_of(opened)).stdout.partition("silent  b  ")[2]
+        assert "log entries cannot be archived" in (await status_of(opened)).stdout.partition("silent  b  ")[2]
 
 
 @pytest.mark.slow

@@ -92,7 +92,10 @@ class Introduction(MessagePart, frozen=True):
 
 
 class Claim(MessagePart, frozen=True):
-    """Members that hold at least what is in a vector, by their own reports, as bits of the sender's roster."""
+    """Members that hold at least what is in a vector, by their own reports, as bits of the sender's roster.
+
+    Without members, the vector is the sender's stable version (`stability.py`).
+    """
 
     vector: VersionVector
     members: Members

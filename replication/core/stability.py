@@ -1,12 +1,20 @@
-"""The stable version: every future operation will have seen it."""
+"""The stable version: every future operation will have seen it.
+
+Peers compute it from claims about what members hold. What a member held before this start is no such claim, because
+quorums would count it. So a replica that relies on that offers its result instead, as a claim about no member.
+Releases before 0.5.0 ignore such a claim.
+"""
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from crdts import VersionVector
+from crdts.causality.version_vector import NOTHING_SEEN
 from replication.core.effects import Effects, Remember, Stable
 from replication.core.holdings import Holdings
 from replication.core.members.members import Members
 from replication.core.members.recalled import decode_held, encode_held
+from replication.core.messages import Digest
 from replication.core.quorums.tally import Tally
 
 COMPARED_A_ROUND = 5_000
@@ -18,6 +26,14 @@ HELD = "held"
 
 STORING_ROUNDS_MAX = 128
 """The longest pause between two changes of this fact. The pauses begin short, for replicas that run only briefly."""
+
+
+class _Offer(NamedTuple):
+    """A version that is stable for each replica that has this roster and holds these entries."""
+
+    stable: VersionVector = NOTHING_SEEN
+    roster: int = 0
+    held: VersionVector = NOTHING_SEEN
 
 
 class Stability:
@@ -41,6 +57,8 @@ class Stability:
         self._tally = tally
         self._looked_at: tuple[VersionVector, int] | None = None
         self._rounds_to_rest = 0
+        self._offered = _Offer()
+        self._heard: _Offer | None = None
         self._stored = held
         self._is_stored = True
         self._storing_rounds = 1
@@ -53,6 +71,22 @@ class Stability:
         """Whether this run has caught up with a member, or has no members. Otherwise the journal may be a backup."""
         return self._has_caught_up or not len(self._members)
 
+    @property
+    def offer(self) -> VersionVector:
+        """The stable version to tell peers with our roster; nothing if they can compute it."""
+        return self._offered.stable if self._offered.roster == self._members.fingerprint else NOTHING_SEEN
+
+    def hear(self, digest: Digest, effects: Effects) -> None:
+        """Take the stable version that a member offers."""
+        for claim in digest.claims:
+            if not claim.members and not self.vector.descends(claim.vector):
+                self._heard = _Offer(claim.vector.meet(digest.own.vector), digest.roster, digest.own.vector)
+        self._adopt(effects)
+
+    def store_soon(self) -> None:
+        """End the pause before the next change of the fact."""
+        self._rounds_to_store = 0
+
     def compare(self, told: Callable[[], list[VersionVector]]) -> None:
         """Note whether we hold all that a connected member says it holds, unless that member lacks stable entries."""
         if not self._has_caught_up:
@@ -61,11 +95,13 @@ class Stability:
 
     def finish(self) -> None:
         """Compute the stable version a last time, without announcing it. A short run may have had no gossip round."""
+        self._adopt(Effects())
         if not self._tally.is_somebody_unknown:
             self.vector = self.vector.merge(self._members.stable(self._holdings.vector))
 
     def advance(self, effects: Effects) -> None:
         """Compute the stable version again, and announce it if it has grown. Called once in each gossip round."""
+        self._adopt(effects)
         self._rounds_to_store -= 1
         if self._rounds_to_rest:
             self._rounds_to_rest -= 1
@@ -76,14 +112,26 @@ class Stability:
             return  # a replica that is expected but unknown may hold nothing, so nothing more is stable
         self._looked_at = ours, changes
         self._rounds_to_rest = self._members.variety * len(ours) // COMPARED_A_ROUND
-        vector = self.vector.merge(self._members.stable(ours))
-        if vector != self.vector:
-            self.vector = vector
-            effects.announce.append(Stable(vector))
+        stable = self._members.stable(ours)
+        self._offered = _Offer(stable, self._members.fingerprint, ours) if self._members.has_recalled else _Offer()
+        self._raise_to(stable, effects)
         # While entries wait to be stored, another commit would delay their acknowledgement.
         self._is_stored = self._rounds_to_store <= 0 and not self._holdings.waiting_bytes
         if self._is_stored:
             self._store(effects)
+
+    def _adopt(self, effects: Effects) -> None:
+        """Take an offer once we hold what its sender held: that includes all operations concurrent with it."""
+        offer = self._heard
+        if offer is not None and self._holdings.vector.descends(offer.held) and not self._tally.is_somebody_unknown:
+            self._heard = None
+            if offer.roster == self._members.fingerprint:
+                self._raise_to(offer.stable, effects)
+
+    def _raise_to(self, stable: VersionVector, effects: Effects) -> None:
+        if not self.vector.descends(stable):
+            self.vector = self.vector.merge(stable)
+            effects.announce.append(Stable(self.vector))
 
     def _store(self, effects: Effects) -> None:
         """Store what the members hold if it has changed. If that fails, the earlier fact is still true."""

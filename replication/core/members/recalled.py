@@ -3,8 +3,8 @@
 Without it, nothing would become stable until every member was heard in the same run of this replica. Where devices
 connect on different days and this replica restarts in between, that never happens.
 
-It counts only for the stable version, and is not passed on. A quorum needs a new report, because the member's disk may
-have been restored since. The stored form names each log once, and each vector once:
+It counts only for the stable version, and only that is passed on. A quorum needs a new report, because the member's
+disk may have been restored since. The stored form names each log once, and each vector once:
 
     [[log id, …], [[[number of each log, …], {replica id: incarnation, …}], …]]
 """

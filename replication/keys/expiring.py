@@ -57,7 +57,7 @@ ALONE_SECONDS = 600.0
 """How long the only member waits for forgotten members before it deletes keys whose time an earlier log has set."""
 
 ALONE_FOR_UPDATES_SECONDS = 60.0
-"""The same after a known restore for an update, which is refused meanwhile. A member dials again within 10 seconds."""
+"""The same for an update after a restore, which is refused meanwhile. A member dials again within 10 seconds."""
 
 LOOKING_SECONDS = 60.0
 """How long to wait at most before reading the clock again, because it may be set in the meantime."""
@@ -201,12 +201,12 @@ class Expiring:
 
     async def _doubt(self, key: str, timeout: float) -> str:
         """Catch up with other replicas; return why one of them may still have another time for a key, or ""."""
-        if await self._is_trusted(key, ALONE_FOR_UPDATES_SECONDS if self._newest.was_restored else 0.0):
+        if await self._is_trusted(key, ALONE_FOR_UPDATES_SECONDS if self._newest.is_restored else 0.0):
             return ""
         if self._newest.is_alone:
             return (
-                "this replica was restored, so it waits for members that its journal may have forgotten, until "
-                f"{ALONE_FOR_UPDATES_SECONDS:g} seconds after its start"
+                "this replica was restored or copied, so it waits for members that its journal may have forgotten, "
+                f"until {ALONE_FOR_UPDATES_SECONDS:g} seconds after its start"
             )
         try:
             await self._newest.catch_up(timeout)

@@ -45,8 +45,8 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
         await _remember(store, facts, KNOWN_RESTORE, name)
 
 
-async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> None:
-    """Doubt this replica if its journal may be an older copy.
+async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> bool:
+    """Doubt this replica if its journal may be an older copy, and return whether it may.
 
     Args:
         store: the journal's store. This node holds its lock.
@@ -61,6 +61,7 @@ async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str
         doubts.doubted.add(replica_id)
         await _remember(store, facts, DOUBTS, doubts.encoded())
     await _outdate_copies(store, facts)
+    return is_copy or has_missed_mark
 
 
 def fits_lock(fact: bytes, lock: Path) -> bool:

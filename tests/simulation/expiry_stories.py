@@ -17,7 +17,7 @@ from replication import node as node_module
 from replication.core.agreement import Replicas
 from tests.simulation.acknowledged import Promise, majority_of
 from tests.simulation.loss_stories import LossStory, Step, holds
-from tests.simulation.node_stories import KEYS, NAMES, Machine, VirtualLoop
+from tests.simulation.node_stories import KEYS, NAMES, Machine, VirtualLoop, restored
 
 START = 1_800_000_000
 DAY = 24 * 3600
@@ -55,7 +55,15 @@ class ExpiryStory(LossStory):
 
     EXPECTED = (
         *LossStory.EXPECTED,
-        *("renewed", "cancelled", "late update", "restored alone", "outlived its first time", "deleted"),
+        *(
+            "renewed",
+            "cancelled",
+            "late update",
+            "restored alone",
+            "outlived its first time",
+            "deleted",
+            "write_without",
+        ),
     )
 
     episodes = 2
@@ -71,7 +79,8 @@ class ExpiryStory(LossStory):
         patch.setattr(node_module, "Replicator", replicator)
 
     def weights(self) -> dict[Step, float]:
-        return super().weights() | {self.lease: 3, self.renew: 3, self.touch: 3, self.miss_a_renewal: 4, self.wipe: 0.5}
+        times = {self.lease: 3, self.renew: 3, self.touch: 3, self.miss_a_renewal: 4, self.write_without: 2}
+        return super().weights() | times | {self.wipe: 0.5}
 
     async def found(self) -> None:
         """Begin with three replicas, or with one that is restored to the time when it was alone."""
@@ -92,6 +101,24 @@ class ExpiryStory(LossStory):
         for step in (self.restore, self.wait, self.touch):
             await self.take(step, first)
         self.note("restored alone", first)
+
+    async def restore(self, machine: Machine, key: str) -> None:
+        """Restore a backup, not a disk image: after that, a majority can miss a renewal like any other write."""
+        await super().restore(machine, key)
+        if machine.backups:
+            machine.store = await restored(machine.store)
+
+    async def write_without(self, machine: Machine, _key: str) -> None:
+        """Update an expired key while a member is off, and another one has restarted."""
+        await self.recover()
+        lease = await self.lease(self.random.choice(self.machines), "")
+        await machine.stop()
+        await anyio.sleep(lease.times[0].end - anyio.current_time() + 1)
+        await self.take(self.random.choice([self.stop, self.reboot]), restarted := self.others(machine)[0])
+        await restarted.start()
+        await anyio.sleep(1)
+        lease.afterwards.append(await self.add(self.others(machine)[0], lease.key, 1))
+        assert lease.afterwards[-1].is_safe(), "a majority refuses to write an expired key"
 
     async def lease(self, machine: Machine, _key: str) -> Lease:
         key = f"lease {next(self.tokens)}"

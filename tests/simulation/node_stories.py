@@ -31,6 +31,7 @@ from crdts import Crdt, GCounter, LWWMap, ORMap, ORSet, PNCounter, RWSet, Text
 from replication import Node, Replicator, Settings, VersionToken
 from replication import node as node_module
 from replication.connections.links import Links
+from replication.core.quorums.recovery import RECOVERING
 from replication.core.replica import ReplicaCore
 from replication.engine.engine import Engine
 from replication.transports.memory import MemoryNetwork, MemoryTransport
@@ -108,6 +109,13 @@ def copy_of(store: MemoryStore) -> MemoryStore:
     return copied
 
 
+async def restored(backup: MemoryStore) -> MemoryStore:
+    """Return a backup that knows of its restore, as after `calliope restore`. A plain copy is like a disk image."""
+    store = copy_of(backup)
+    await store.remember(RECOVERING, b"1")
+    return store
+
+
 class Machine:
     """A replica, its journal, its mark and its backups. The name is its address."""
 
@@ -118,6 +126,7 @@ class Machine:
         self.backups = [copy_of(store)]
         self.mark: tuple[str, int] | None = None
         self.node: Node | None = None
+        self.is_hub = False
 
     async def start(self) -> None:
         if self.node is None:
@@ -137,6 +146,7 @@ class Machine:
         journal = Journal(opened, keyring=self.key_store and keyring_of(self.key_store, read_only=False))
         transport = story.transport_of(self)
         node = Node(journal, transport, replica_id=self.replica_id, peers=self.peers, settings=story.settings)
+        node._is_hub = self.is_hub
         with anyio.CancelScope() as self._scope:
             async with node as self.node:
                 task_status.started()

@@ -2,7 +2,7 @@
 
 import logging
 from contextlib import suppress
-from itertools import product
+from itertools import combinations, product
 from unittest.mock import patch
 
 import anyio
@@ -12,9 +12,9 @@ from calliope.stores.memory import MemoryStore
 from crdts import ORSet
 from replication import UnconfirmedExpiryError
 from replication.core.replica import ReplicaCore
-from replication.keys.expiring import ALONE_FOR_UPDATES_SECONDS, ALONE_SECONDS, RETRY_SECONDS
+from replication.keys.expiring import ALONE_SECONDS, RETRY_SECONDS
 from replication.transports.memory import MemoryNetwork
-from tests.simulation.node_stories import NAMES, Machine, Story, copy_of, run
+from tests.simulation.node_stories import NAMES, Machine, Story, copy_of, restored, run
 
 PERIOD = 30
 LONG = 200
@@ -123,7 +123,7 @@ def test_a_restored_replica_makes_no_majority_with_one_that_was_cut_off(has_rest
         await keep(anna)
         for machine in (anna, ben):
             await machine.stop()
-        ben.store = ben.backups[-1]
+        ben.store = await restored(ben.backups[-1])
         await ben.start()
         story.network.heal()
         await anyio.sleep(LONG)
@@ -175,7 +175,8 @@ def test_devices_that_visit_in_turn_delete_a_key_once_all_were_there(is_kept):
 
 
 @pytest.mark.parametrize("keeper", [0, 1])
-def test_a_backup_from_before_the_first_member_waits_for_it(keeper):
+@pytest.mark.parametrize("is_image", [True, False])
+def test_a_backup_from_before_the_first_member_waits_for_it(keeper, is_image):
     @play(2)
     async def _(story, server, second):
         await story.expiring_cart(server)
@@ -186,29 +187,29 @@ def test_a_backup_from_before_the_first_member_waits_for_it(keeper):
         await keep((server, second)[keeper])
         await server.stop()  # its mark stays
         await anyio.sleep(LONG)
-        server.store = copy_of(server.backups[-1])
+        server.store = copy_of(server.backups[-1]) if is_image else await restored(server.backups[-1])
         await story.cut(server, "")
         await server.start()
-        with pytest.raises(UnconfirmedExpiryError, match="waits for members that its journal may have forgotten"):
-            await add(server, "bread")
+        if not is_image:
+            with pytest.raises(UnconfirmedExpiryError, match="waits for members that its journal may have forgotten"):
+                await add(server, "bread")
         await anyio.sleep(ALONE_SECONDS - 2 * RETRY_SECONDS)
         await story.assert_kept()
 
 
 @pytest.mark.parametrize("is_updated", [True, False])
-def test_the_only_member_goes_on_after_a_reboot_and_warns_once(is_updated, caplog):
+def test_the_only_member_goes_on_after_a_reboot(is_updated, caplog):
     @play(1)
     async def _(story, server):
         await story.expiring_cart(server)
         await story.reboot(server, "")
         await server.start()
-        await anyio.sleep(ALONE_FOR_UPDATES_SECONDS if is_updated else ALONE_SECONDS + 2 * RETRY_SECONDS)
+        await anyio.sleep(PERIOD if is_updated else ALONE_SECONDS + 2 * RETRY_SECONDS)
         assert await is_stored(server) == is_updated
         await add(server, "bread")
         assert await cart(server) == {"bread"}
 
-    [warning] = [record.message for record in caplog.records if record.levelno >= logging.WARNING]
-    assert "restore the backup again with a member in `peers`" in warning
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
 
 
 def test_the_only_member_does_not_wait_if_it_has_kept_its_log():
@@ -287,14 +288,70 @@ def test_a_new_time_brings_no_expired_session_back_but_a_cancellation_does():
         assert await cart(carla) == {"milk"}
 
 
-def test_a_majority_warns_once_that_it_has_not_asked_a_member(caplog):
+def test_a_majority_updates_expired_keys_after_restarts_without_a_warning(caplog):
     @play(3)
     async def _(story, anna, ben, carla):
         await story.expiring_cart(anna, ben, carla)
         await carla.stop()
-        for _ in range(2):
+        for restarted in (anna, ben):
+            await restarted.stop()
+            await restarted.start()
             await anyio.sleep(PERIOD + 1)
-            await add(ben, "bread")
+            await add(ben, restarted.name)
+            assert await cart(ben) == {restarted.name}
             await ben.node.replicator.expire("cart", PERIOD)
 
-    assert caplog.text.count("updates replace expired keys without asking carla") == 1
+    assert "expired" not in caplog.text
+
+
+async def space_with_cart(story, hub, *devices):
+    """Let a cart expire in a space whose devices are all switched off."""
+    hub.is_hub = True
+    for device in devices:
+        device.peers = (hub.name,)
+    for one, other in combinations(devices, 2):
+        story.network.cut(one.name, other.name)
+    await story.expiring_cart(hub, *devices)
+    for device in devices:
+        await device.stop()
+
+
+async def keep_at_hub(device):
+    await device.start()
+    await device.node.replicator.expire("cart", None)
+    await device.node.sync()
+    await device.stop()
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+@pytest.mark.parametrize("is_at_hub", [True, False])
+def test_the_hub_stands_for_its_devices(is_kept, is_at_hub):
+    @play(5)
+    async def _(story, hub, till, van, *others):
+        await space_with_cart(story, hub, till, van, *others)
+        if is_kept:
+            await keep_at_hub(van)
+        await anyio.sleep(PERIOD)
+        await (writer := hub if is_at_hub else till).start()
+        await add(writer, "bread")
+        assert await cart(writer) == ({"milk", "bread"} if is_kept else {"bread"})
+
+
+@pytest.mark.parametrize("is_restored", [True, False])
+def test_a_device_refuses_the_update_if_its_hub_is_off_or_has_lost_writes(is_restored):
+    @play(3)
+    async def _(story, hub, till, van):
+        await space_with_cart(story, hub, till, van)
+        await story.back_up(hub, "")
+        await hub.start()
+        await keep_at_hub(van)
+        await hub.stop()
+        if is_restored:
+            hub.store = await restored(hub.backups[-1])
+            await hub.start()
+        await till.start()
+        await anyio.sleep(PERIOD)
+        for writer in (till, hub) if is_restored else (till,):
+            with pytest.raises(UnconfirmedExpiryError, match="another replica may have set a new time"):
+                await add(writer, "bread")
+        await story.assert_kept()

@@ -1,4 +1,4 @@
-"""No acknowledged write disappears when replicas leave, are removed, lose disks or lack types, or when keys expire."""
+"""No acknowledged write disappears when replicas are absent or removed, lose disks or lack types, or keys expire."""
 
 import secrets
 from collections import Counter
@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 from tests.scale import FULL, scaled
+from tests.simulation.absence_stories import AbsenceStory, SitesStory, SpaceStory
 from tests.simulation.expiry_stories import ExpiryStory
 from tests.simulation.loss_stories import DiskStory, LossStory
 from tests.simulation.member_stories import LeavingStory, RemovalStory
@@ -19,9 +20,12 @@ KINDS = {
     "expiry": ExpiryStory,
     "disks": DiskStory,
     "types": TypeStory,
+    "absence": AbsenceStory,
+    "space": SpaceStory,
+    "sites": SitesStory,
 }
 
-QUICK_SEEDS = {"leaving": 3, "removal": 6, "expiry": 3, "disks": 3, "types": 6}
+QUICK_SEEDS = {"leaving": 3, "removal": 6, "expiry": 3, "disks": 3, "types": 6, "absence": 3, "space": 3, "sites": 3}
 SOAK_SEEDS = 130
 
 

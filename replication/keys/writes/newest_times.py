@@ -8,7 +8,7 @@ Members need not be connected at the same time. If too few are, this replica wri
 entry is stable, every member has answered it, and this replica holds what they had written by then.
 
 The only member cannot ask, but its journal may be a backup from before the others joined. So after the start of a new
-log it gives them time to connect.
+log it gives them time to connect. An update waits for that only after signs of a restore.
 """
 
 from collections.abc import Callable
@@ -45,11 +45,6 @@ class Members(Protocol):
         ...
 
     @property
-    def is_recovering(self) -> bool:
-        """Whether this replica is known to have lost entries."""
-        ...
-
-    @property
     def is_behind(self) -> bool:
         """Whether a member is known to hold entries that this journal lacks."""
         ...
@@ -66,6 +61,7 @@ class NewestTimes:
         cluster: knows the members. Without it, this replica is the only one.
         members: knows the hub, and whether this replica is behind. Without it, an update asks all members.
         is_sought: whether replicas that the journal does not know may connect to this one.
+        is_restored: whether the journal shows signs of a restore.
     """
 
     def __init__(
@@ -78,7 +74,9 @@ class NewestTimes:
         members: Members | None,
         *,
         is_sought: bool,
+        is_restored: bool,
     ) -> None:
+        self.is_restored = is_restored
         self._keys = keys
         self._updating = updating
         self._agreement = agreement
@@ -94,11 +92,6 @@ class NewestTimes:
     def is_alone(self) -> bool:
         """Whether this replica is the only member, as far as it knows."""
         return self._cluster is None or self._cluster.member_count == 1
-
-    @property
-    def was_restored(self) -> bool:
-        """Whether the journal is known to be a backup that has not caught up."""
-        return self._members is not None and self._members.is_recovering
 
     @property
     def can_catch_up(self) -> bool:

@@ -100,7 +100,7 @@ async def test_an_erasure_is_confirmed_in_a_full_space(tmp_path, is_at_hub):
             await eraser.wait_until_forgotten("17", timeout=PATIENCE)
 
 
-async def test_a_deletion_over_http_frees_room_once_the_absent_device_is_revoked(tmp_path):
+async def test_a_deletion_over_http_frees_room_while_a_device_is_absent(tmp_path):
     async with hub_in(tmp_path, space_bytes_max=LIMIT) as hub:
         [secret] = await admitted(hub, "acme", "ana")
         token, url = await hub.registry.new_token("acme"), f"http://{hub.address}/spaces/acme/keys"
@@ -110,9 +110,6 @@ async def test_a_deletion_over_http_frees_room_once_the_absent_device_is_revoked
             await fill(acme.node, 1)
         async with aiohttp.request("DELETE", f"{url}/photo", headers=bearer(token)) as response:
             assert response.status == 200
-        status, text = await asked(f"{url}/items", token, ADD)
-        assert (status, "connect or revoke ana" in text) == (507, True)
-        await hub.registry.revoke("acme", "ana")
         await until_room(hub)
 
 

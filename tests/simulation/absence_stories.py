@@ -87,6 +87,10 @@ class CompactingStory(LossStory):
                 assert (await node.replicator.get(key, GCounter)).value == 1, "a repetition has counted"
             assert not node.forks
             assert not await node.unsynced()
+
+    async def recover(self) -> None:
+        await super().recover()  # it writes; a run without a new operation compacts nothing
+        await anyio.sleep(4)
         await self.check_logs(self.machines)
 
     async def check_logs(self, machines: list[Machine]) -> None:
@@ -192,6 +196,6 @@ class SitesStory(CompactingStory):
     async def converge(self) -> None:
         await super().converge()
         for machine in self.machines:
-            for gone in sorted(await self.members_at(machine) - {each.replica_id for each in self.machines}):
-                await self.at(machine).remove(gone)
+            while gone := await self.members_at(machine) - {each.replica_id for each in self.machines}:
+                await self.at(machine).remove(min(gone))
         await anyio.sleep(3)

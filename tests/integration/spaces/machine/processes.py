@@ -7,11 +7,13 @@ import os
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from crdts import GCounter
-from replication import Node
+from crdts import GCounter, LWWRegister, VersionVector
+from replication import Node, Replicator
+from replication import node as node_module
 from replication.spaces import Hub, Registry, open_spaces
 from tests.integration.forkserver import FORKING
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, hub_in, items, until
@@ -19,6 +21,11 @@ from tests.integration.spaces.hubs import PATIENCE, QUICK, add, hub_in, items, u
 SETTINGS = replace(QUICK, suspect_after_seconds=0.9)
 
 KILLED = 9
+
+KEPT_BYTES = 2**19
+"""How much of its log a replica keeps in any case."""
+
+SHORT_LOG_REPLICATOR = partial(Replicator, log_kept_bytes=KEPT_BYTES)
 
 
 @dataclass(frozen=True)
@@ -35,6 +42,19 @@ async def write(node: Node, item: str) -> None:
     await _notes(node).persist(Noted(item))
     await node.replicator.update("count", GCounter, lambda count: count.increment())
     await add(node, item)
+
+
+async def edit_much(node: Node) -> None:
+    """Overwrite one value with three times as many bytes as a log keeps."""
+    for _ in range(24):
+        await node.replicator.update("plan", LWWRegister, lambda plan: plan.assign(bytes(KEPT_BYTES // 8)))
+
+
+async def log_bytes(node: Node) -> int:
+    """Return the size of the log after a checkpoint."""
+    await node.replicator.checkpoint()
+    page = await node.journal.store.read_log(have=VersionVector(), after=0, bytes_max=2**30)
+    return sum(len(entry.body) for entry in page.entries)
 
 
 async def content(node: Node) -> tuple[set[str], int, list[str]]:
@@ -106,6 +126,7 @@ def _serve(folder: Path, options: dict, pipe: Connection) -> None:
 
     logging.basicConfig(filename=folder / "hub.log", format="%(asctime)s %(levelname)s %(message)s")
     open_spaces.AWAKE_MAX, open_spaces.LOOK_SECONDS = 0, 0.05
+    node_module.Replicator = SHORT_LOG_REPLICATOR
     asyncio.run(serve())
 
 
@@ -115,7 +136,7 @@ async def _answer_to(hub: Hub, what: str, space: str, *arguments):
     async with hub.space(space) as opened:
         if what == "held":
             return opened.node.held
-        return await {"write": write, "content": content}[what](opened.node, *arguments)
+        return await {"write": write, "content": content, "log bytes": log_bytes}[what](opened.node, *arguments)
 
 
 def _command(folder: Path, rename_count: int, command) -> None:

@@ -20,7 +20,7 @@ from replication.spaces import back_up_hub, move_in, move_out, restore_hub, rest
 from replication.spaces.backups.manifest import backups_in
 from tests.integration.spaces.hubs import PATIENCE, until
 from tests.integration.spaces.machine.model import Customer, Device
-from tests.integration.spaces.machine.processes import HubProcess, Route, content, write
+from tests.integration.spaces.machine.processes import KEPT_BYTES, HubProcess, Route, content, edit_much, log_bytes, write
 
 WEIGHTS = {
     "write": 5,
@@ -28,6 +28,7 @@ WEIGHTS = {
     "write_on_hub": 2,
     "write_personal": 1,
     "switch": 4,
+    "stay_away": 1,
     "admit": 2,
     "revoke": 2,
     "leave": 1,
@@ -118,6 +119,24 @@ class Story:
     async def switch(self, customer: Customer) -> None:
         device = self._one_of(customer.good)
         await (device.start() if device.node is None else device.stop())
+
+    async def stay_away(self, customer: Customer) -> None:
+        """Let the logs be compacted without a device that has an unsent write. Sometimes restore the hub then."""
+        absent = await self._spared(customer.writers)
+        busy = self._one_of([each for each in customer.writers if each is not absent])
+        await self._sync(absent)
+        await customer.hub.stop()
+        await self._write(absent)
+        await absent.stop()
+        await self._sync(busy)
+        await edit_much(busy.node)
+        await self._sync(busy)
+        with anyio.fail_after(PATIENCE):
+            while max(await log_bytes(busy.node), await customer.hub.ask("log bytes", customer.name)) > 2 * KEPT_BYTES:
+                await self._write(busy)
+                await anyio.sleep(0.1)
+        if self.random.random() < 0.5:
+            await self.restore(customer)
 
     async def leave(self, customer: Customer) -> None:
         device = await self._spared(customer.writers)

@@ -9,6 +9,7 @@ import pytest
 
 from calliope.flow.operators.retrying import Backoff
 from replication.connections.links import Links
+from tests.integration.spaces.machine.processes import SHORT_LOG_REPLICATOR
 from tests.integration.spaces.machine.story import Story
 from tests.scale import scaled
 
@@ -21,6 +22,7 @@ SEEDS = range(*map(int, os.environ.get("CALLIOPE_TEST_HUB_SEEDS", str(scaled(30)
 async def test_good_devices_end_connected_and_equal_with_all_writes(tmp_path, monkeypatch, caplog, seed):
     for pauses in ("dialling", "refused"):
         monkeypatch.setitem(Links.__init__.__kwdefaults__, pauses, Backoff(first_seconds=0.05, longest_seconds=0.3))
+    monkeypatch.setattr("replication.node.Replicator", SHORT_LOG_REPLICATOR)
     await Story(tmp_path, seed).run()
     accusations = "may only read", "only the hub may do", "has late writes", "has failed"
     assert not [text for text in caplog.messages if any(each in text for each in accusations)]

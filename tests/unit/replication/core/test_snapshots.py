@@ -18,6 +18,7 @@ from replication.core.messages import (
     SnapshotRequest,
 )
 from replication.core.settings import Settings
+from replication.engine.progress_log import ProgressLog
 from tests.unit.replication.core.replicas import Replica, connect, converse, digest, disconnect, entry, vector
 
 STATES = {key: StoredState(key, "gcounter", key.encode()) for key in ("a", "b", "c", "d", "e")}
@@ -449,3 +450,16 @@ def test_states_that_were_read_slowly_do_not_claim_the_cut_of_a_later_request():
     anna.write().core.receive(anna.now, "zoe", SnapshotRequest(Cursor()))
     [answer] = anna.core.states_loaded(anna.now, first, states, "e", anna.held, complete=True).send
     assert answer.message.cut == before
+
+
+def test_a_replica_that_keeps_dropping_a_snapshot_says_why_once(caplog):
+    zoe, log, held = new(), ProgressLog(), vector(ben=2)
+    zoe.do(zoe.core.remove(0, "ben", is_known=True))
+    zoe.meet("anna", held, floor=held)
+    counts = []
+    for _ in range(5):
+        zoe.hear("anna", SnapshotChunk(Cursor(), held, (), (), Cursor(None, 0), held)).wait(6)
+        log.note(zoe.core.snapshot_progress, zoe.now)
+        counts.append(sum(record.levelname == "WARNING" for record in caplog.records))
+    assert counts == [0, 0, 1, 1, 1]
+    assert "anna sends late writes of ben, which is removed here" in caplog.text

@@ -1,0 +1,47 @@
+"""A device that is switched off harms no other, also if it or its hub runs an earlier release."""
+
+import pytest
+
+from tests.integration.releases.driver import checked_out, eventually
+
+pytestmark = pytest.mark.soak
+
+
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+def test_an_old_device_returns_to_a_hub_that_has_compacted_without_it(release, new, site, ledger, tmp_path):
+    old = checked_out(release, tmp_path / "release")
+    hub = site.hub().start(new)
+    hub.do("add_space")
+    till, van = site.device("till", hub).start(new), site.device("van", hub).start(old)
+    ledger.write(till, van)
+    ledger.add(van, "cart", "milk")
+    ledger.settle(hub, till, van)
+
+    van.go_offline(old)
+    ledger.delete(till, "cart")
+    ledger.write(till, van, hub)
+    ledger.add(van, "cart", "tea")
+    ledger.contest("window", till, van)
+    ledger.fill_log(till)
+    till.do("wait_until_held", 2)
+    hub.compact()
+    van.restart(old)
+    ledger.settle(hub, till, van)
+    assert van.do("compact"), "only a snapshot can have left a gap in this short log"
+
+
+def test_a_hub_of_0_4_0_confirms_that_a_key_has_expired(new, site, tmp_path):
+    site.expected_warnings.append("reads at a majority rely on replica hub")  # a guess of that release
+    hub = site.hub().start(checked_out("0.4.0", tmp_path / "release"))
+    hub.do("add_space")
+    for name in ("van", "spare", "till"):
+        (device := site.device(name, hub)).start(new).do("update", "cart", "ORSet", "add", name, replicas=2)
+        device.stop()
+    device.start(new).do("expire", "cart", 0.01)
+
+    def has_expired():
+        assert device.do("get", "cart", "ORSet") == []
+
+    eventually(has_expired)
+    device.do("update", "cart", "ORSet", "add", "tea")
+    assert device.do("get", "cart", "ORSet") == ["tea"]

@@ -16,7 +16,7 @@ import anyio
 
 from calliope.errors import CalliopeError, JournalClosedError
 from replication.complaints import printable
-from replication.connections.hubs import is_device
+from replication.connections.hubs import hub_of
 from replication.core.agreement import Agreement
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.core.settings import Settings
@@ -30,7 +30,7 @@ def held_back(member: MemberReport, settings: Settings) -> str:
     if member.state != "dead" or member.age_seconds < settings.report_silent_after_seconds:
         return ""
     return (
-        f"{member.lag:,} log entries cannot be compacted or archived, deleted keys and erasures stay unfinished, "
+        f"{member.lag:,} log entries cannot be archived, deleted keys and erasures stay unfinished, "
         'and replicas="all" fails'
     )
 
@@ -40,14 +40,13 @@ class SilentMembers:
 
     Args:
         settings: when to report a member, and when to remove it.
-        reports: whether to log silent members. A device never does; its hub reports after days (`spaces/sightings.py`).
     """
 
-    def __init__(self, settings: Settings, *, reports: bool = True) -> None:
-        self._reports = reports
+    def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._pause_seconds = settings.dead_after_seconds / 4
         self._checked_at: float | None = None
+        self._is_in_space = False
         self._counted: dict[str, float] = {}
         self._reported: dict[str, float] = {}
 
@@ -62,6 +61,7 @@ class SilentMembers:
             # A member with a forked log is not gone. The operator chooses which side to keep.
             members = [member for member in core.members(now) if member.replica_id not in core.forks]
             is_alone = not any(member.state == "alive" for member in members[1:])
+            self._is_in_space = bool(hub_of(core, now))
             due = self.check(members, core.member_count, now, core.witnesses.have_majority)
             for replica_id in due[:1]:  # the others may change meanwhile
                 if not await self._is_confirmed(replica_id, core, agreement):
@@ -104,7 +104,7 @@ class SilentMembers:
         if members[0].state == "removed":
             return []
         silent = [member for member in members if member.state in ("suspect", "dead")]
-        if self._reports and not is_device(members):
+        if not self._is_in_space:  # devices are made to be offline; `spaces/sightings.py` reports them after days
             self._report(silent)
         passed = 0.0 if self._checked_at is None else min(max(0.0, now - self._checked_at), 2 * self._pause_seconds)
         self._checked_at = now

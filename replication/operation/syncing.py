@@ -166,8 +166,9 @@ class Syncing:
 
         The connection ends if the hub stops sending signs of life.
         """
-        is_refused = HUB_ID in self._engine.agreement.refusals
-        return HUB_ID in self._links.connections and HUB_ID not in self._engine.connected and not is_refused
+        hub = self._links.connections.get(HUB_ID)
+        has_greeted = HUB_ID in self._engine.connected or HUB_ID in self._engine.agreement.refusals
+        return hub is not None and not hub.peer_address and not has_greeted
 
     def _has_failed_everywhere(self, call: _Call) -> bool:
         """Return whether dialling has failed at every address, also at those of members that are not sought yet."""

@@ -3,7 +3,7 @@
 A journal records a restore by `calliope restore` or by SQLite. A plain copy of its files shows in the node's lock file:
 each start and each stop changes that file, and the journal remembers the time of this change, which no program can set
 or copy. A journal that was only moved to another disk, or given another owner or mode, looks the same. So it is only
-doubted (`core/quorums/recovery.py`). A hub has further signs in its registry, so it ignores a new owner or mode.
+doubted (`core/quorums/recovery.py`).
 """
 
 import os
@@ -19,7 +19,6 @@ from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from replication.core.quorums.recovery import DOUBTS, RECOVERING, doubts_in
-from replication.restarts.file_times import written_ns
 from replication.restarts.node_lock import file_of, lock_file_of
 
 KNOWN_RESTORE = "known_restore"
@@ -47,31 +46,32 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
 
 
 async def doubt_copy(
-    store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool, is_hub: bool = False
-) -> None:
-    """Doubt this replica if its journal may be an older copy.
+    store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool, chowned_ns: int = 0
+) -> bool:
+    """Doubt this replica if its journal may be an older copy, and return whether it may.
 
     Args:
         store: the journal's store. This node holds its lock.
         facts: what the journal remembers. This call keeps it current.
         replica_id: this replica.
         has_missed_mark: whether a mark file names another entry than the journal's last.
-        is_hub: whether this replica is the hub of a space.
+        chowned_ns: until when a changed status of the lock file is known to be only a new owner or mode.
     """
     lock = None if (file := file_of(store)) is None else lock_file_of(file)
-    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock, is_hub=is_hub)
+    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock, chowned_ns)
     if (is_copy or has_missed_mark) and "members" in facts:
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)
         await _remember(store, facts, DOUBTS, doubts.encoded())
     await _outdate_copies(store, facts)
+    return is_copy or has_missed_mark
 
 
-def fits_lock(fact: bytes, lock: Path, *, is_hub: bool = False) -> bool:
+def fits_lock(fact: bytes, lock: Path, chowned_ns: int = 0) -> bool:
     """Return whether the last change of a lock file is one that the fact `LOCK_CHANGED` names."""
     changed, (known, _, attempt) = _changed(lock), fact.partition(b"@")
-    if is_hub and changed != known:
-        changed = b"%d" % written_ns(lock)
+    if changed != known and chowned_ns and int(changed) <= chowned_ns:
+        changed = b"%d" % lock.stat().st_mtime_ns
     return changed == known or (attempt.isdigit() and abs(int(changed) - int(attempt)) < STOP_SECONDS * 1e9)
 
 

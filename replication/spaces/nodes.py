@@ -66,10 +66,8 @@ class SpaceNode(Node):
     Attributes:
         on_restore: called if the journal was restored or copied, before the start overwrites the signs of that.
         was_touched: whether the file may be a copy. It decides for an empty file, and for a journal of release 0.3.0.
-        has_gone_back: whether the file is older than the one that the hub closed last.
     """
 
-    has_gone_back = False
     on_restore: Callable[[], Awaitable[None]]
     was_touched = False
     _is_hub = True
@@ -78,10 +76,14 @@ class SpaceNode(Node):
         store = self.journal.store
         facts, is_copy = await cast(ReplicaStore, store).remembered(), self.was_touched
         if LOCK_CHANGED in facts and (file := file_of(store)) is not None:
-            is_copy = self.has_gone_back or not fits_lock(facts[LOCK_CHANGED], lock_file_of(file), is_hub=True)
+            is_copy = not fits_lock(facts[LOCK_CHANGED], lock_file_of(file), self._chowned_ns)
         if is_copy or (await last_restore(store)).name.encode() != facts.get(KNOWN_RESTORE, b""):
             await self.on_restore()
         await super()._start(stack, mark, watch)
+
+    def ignore_chown(self, until_ns: int) -> None:
+        """Do not take a status change of the files until that time for the sign of a copy. Call it before the start."""
+        self._chowned_ns = until_ns
 
     async def why_not_ready(self) -> str:
         """Return why the space cannot be served; empty if it can. Devices that are off or ahead are no reason."""

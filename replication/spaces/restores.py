@@ -28,9 +28,6 @@ REGISTRY_REMEDY = (
     " `calliope hub revoke`, `secret`, `token`, `move-out` and `delete-space` since its backup"
 )
 
-UNSETTLED = "SELECT 1 FROM restores WHERE space = ?1 EXCEPT SELECT 1 FROM settled WHERE space = ?1 AND name = ?2"
-"""Selects a row if a device (the second value) is unsettled in a space (the first)."""
-
 
 def unsettle_members(connection: sqlite3.Connection, space_id: str) -> None:
     """Note a restore before the space opens. The fences that the registry has by then are as exact as they were."""
@@ -47,26 +44,44 @@ def unsettle_all(connection: sqlite3.Connection, space_id: str) -> None:
     connection.execute("REPLACE INTO restores VALUES (?, ?)", (space_id, time.time()))
 
 
+def note_chown(connection: sqlite3.Connection, folder: Folder) -> int:
+    """Accept new status times if the files are the same ones. Return when that last happened, in nanoseconds, or 0."""
+    known = connection.execute("SELECT lock_changed, files, chowned FROM folder, identity").fetchone()
+    if known is None or known[0] == folder.lock_changed():
+        return 0 if known is None else int(known[2])
+    if known[1] != folder.identity():
+        connection.execute("UPDATE identity SET chowned = 0")
+        return 0
+    connection.execute("UPDATE folder SET lock_changed = ?", (folder.lock_changed(),))
+    connection.execute("UPDATE last_change SET written = ?", (folder.last_change_written(),))
+    connection.execute("UPDATE identity SET chowned = ?", (now := time.time_ns(),))
+    return now
+
+
+def _note_identity(connection: sqlite3.Connection, folder: Folder) -> None:
+    connection.execute("INSERT OR IGNORE INTO identity (rowid, files, chowned) VALUES (1, '', 0)")
+    connection.execute("UPDATE identity SET files = :files WHERE files != :files", {"files": folder.identity()})
+
+
 def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
     """Note a restore of all spaces if the folder is a copy. Some of them may have no journal that could show it.
 
     Return whether the folder, or the registry alone, was restored since a hub last started.
     """
+    note_chown(connection, folder)
     lock_changed = folder.lock_changed()
     known = connection.execute("SELECT lock_changed FROM folder").fetchone()
-    [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
-    last, written = folder.last_change(), connection.execute("SELECT written FROM last_change").fetchone()
-    is_same_file = written is not None and folder.has_kept_time("last-change", written[0])
-    # A backup that is copied over the whole folder keeps the lock file, and brings a number that fits its registry.
-    is_overwritten = written is not None and not is_same_file and number == last
     if known is None:
         connection.execute("INSERT INTO folder VALUES (?, NULL, 0)", (lock_changed,))
-    elif is_overwritten or not folder.has_kept_time("hub.lock", known[0]):
+    elif known[0] != lock_changed:
         connection.execute(
             "UPDATE folder SET lock_changed = ?, noted_at = ?, must_warn = 1", (lock_changed, time.time())
         )
         for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
             unsettle_members(connection, space_id)
+    [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
+    last, written = folder.last_change(), connection.execute("SELECT written FROM last_change").fetchone()
+    is_same_file = written == (folder.last_change_written(),)
     if number < last or (written and not is_same_file):
         connection.execute("UPDATE folder SET noted_at = ?, must_warn = 1", (time.time(),))
     if number < last:
@@ -74,6 +89,7 @@ def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
         connection.execute("INSERT INTO sqlite_sequence VALUES ('changes', ?)", (last,))
     if number > last or not is_same_file:  # release 0.3.0 does not write the file
         note_change(connection, folder, number)
+    _note_identity(connection, folder)
     return bool(connection.execute("SELECT must_warn FROM folder").fetchone()[0])
 
 
@@ -84,6 +100,7 @@ def note_change(connection: sqlite3.Connection, folder: Folder, number: int) -> 
     """
     folder.note_change(number)
     connection.execute("REPLACE INTO last_change (rowid, written) VALUES (1, ?)", (folder.last_change_written(),))
+    _note_identity(connection, folder)
 
 
 def unsettle_if_lost(connection: sqlite3.Connection, space_id: str) -> None:
@@ -142,4 +159,6 @@ class Homecoming:
         await self._tables.rows(query, self._space_id, self._device)
 
     async def _is_unsettled(self, device: str) -> bool:
-        return bool(await self._tables.rows(UNSETTLED, self._space_id, device))
+        settled = "SELECT 1 FROM settled s WHERE s.space = r.space AND name = ?"
+        query = f"SELECT 1 FROM restores r WHERE space = ? AND NOT EXISTS ({settled})"
+        return bool(await self._tables.rows(query, self._space_id, device))

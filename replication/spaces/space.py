@@ -31,7 +31,7 @@ from replication.spaces.due import next_expiry, next_work
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID, Doorway, SpaceNode
 from replication.spaces.registry import Registry
-from replication.spaces.restores import REGISTRY_REMEDY, unsettle_members
+from replication.spaces.restores import REGISTRY_REMEDY, note_chown, unsettle_members
 from replication.spaces.sleep import Lobby, Visit
 from replication.spaces.tables import PLACED, DeviceRow, SpaceRow
 from replication.transports.protocol import Connection
@@ -268,11 +268,15 @@ class OpenSpace:
         """Whether its journal or its keys were deleted or replaced while it is open."""
         return any(file.loss_of_database("") for file in self._files)
 
-    async def _run(self) -> float:
+    def _note_opening(self, connection: sqlite3.Connection) -> tuple[bool, int]:
         query = "UPDATE spaces SET due = 0 WHERE id = ? AND NOT is_deleted"
-        if not await self._tables.transaction(lambda connection: connection.execute(query, (self.row.id,)).rowcount):
+        return bool(connection.execute(query, (self.row.id,)).rowcount), note_chown(connection, self._folder)
+
+    async def _run(self) -> float:
+        may_open, chowned_ns = await self._tables.transaction(self._note_opening)
+        if not may_open:
             return inf
-        node = await anyio.to_thread.run_sync(self._made_node)
+        node = await anyio.to_thread.run_sync(self._made_node, chowned_ns)
         if self._rules.keys:
             await check_keys(self._folder, self.row)
         async with node as self.node:
@@ -313,7 +317,7 @@ class OpenSpace:
                     tasks.start_soon(connection.aclose, "the space closes")
         return has_settled
 
-    def _made_node(self) -> SpaceNode:
+    def _made_node(self, chowned_ns: int) -> SpaceNode:
         folder, rules, space_id = self._folder, self._rules, self.row.id
         if self.row.stamp and not folder.stamp(space_id):
             advice = "restore it, or create an empty file there, which writing devices then fill"
@@ -333,7 +337,8 @@ class OpenSpace:
             mark_file=None if rules.marks is None else rules.marks / space_id,
         )
         node.was_touched = bool(self.row.stamp) and not folder.is_untouched(space_id, self.row.stamp)
-        node.has_gone_back = folder.is_older(space_id, self.row.stamp)
+        if not folder.is_older(space_id, self.row.stamp):
+            node.ignore_chown(chowned_ns)
         node.on_restore = self._note_restore
         return node
 

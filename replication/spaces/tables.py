@@ -73,6 +73,7 @@ _ADDED = (
         space TEXT, path BLOB, noted_at REAL NOT NULL, PRIMARY KEY (space, path)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS told_erasures (space TEXT PRIMARY KEY, erasure TEXT NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS identity (files TEXT NOT NULL, chowned INTEGER NOT NULL)",
     """CREATE TABLE IF NOT EXISTS digests (
         space TEXT PRIMARY KEY,
         files TEXT NOT NULL,                      -- sizes and time of the closed journal

@@ -26,7 +26,6 @@ from replication.engine.greeting import SLEEPS, greeting_of, is_greeting
 from replication.errors import MalformedMessageError
 from replication.spaces.nodes import HUB_ID
 from replication.spaces.registry import Registry
-from replication.spaces.restores import UNSETTLED
 from replication.spaces.sleep import Lobby, Visit
 from replication.spaces.space import files_of
 from replication.spaces.tables import DeviceRow
@@ -34,12 +33,14 @@ from replication.spaces.tables import DeviceRow
 TELLING_SECONDS = 1.0
 """The least pause between two reports to a sleeping device of who else is connected."""
 
-# A space is due now while it is open, and so after a kill.
-_KNOWN = f"""SELECT (SELECT held FROM sightings WHERE space = ?1 AND name = '{HUB_ID}'), (
-    SELECT digest FROM digests JOIN spaces ON id = space JOIN devices d USING (space) LEFT JOIN details USING (space)
-    WHERE id = ?1 AND files = ?4 AND due IS NOT 0 AND coalesce(pause, '') = ''
-    AND d.name = ?2 AND secret = ?3 AND NOT is_revoked AND fence IS NULL
-    AND (is_reader OR ?2 IN (SELECT value FROM json_each(up_to_date)) AND NOT EXISTS ({UNSETTLED})))"""
+# A space is due now while it is open, and so after a kill. After a restore, only the open space settles a writer.
+_KNOWN = f"""SELECT (SELECT held FROM sightings WHERE space = d.space AND name = '{HUB_ID}'), (
+        SELECT digest FROM digests JOIN spaces ON id = space LEFT JOIN details USING (space)
+        WHERE id = d.space AND files = ? AND due IS NOT 0 AND coalesce(pause, '') = '' AND (
+            is_reader OR d.name IN (SELECT value FROM json_each(up_to_date)) AND NOT EXISTS (
+                SELECT 1 FROM restores WHERE space = id
+                EXCEPT SELECT 1 FROM settled WHERE space = id AND name = d.name)))
+    FROM devices d WHERE space = ? AND name = ? AND secret = ? AND NOT is_revoked AND fence IS NULL"""
 
 
 class _Known(NamedTuple):
@@ -76,14 +77,15 @@ class Triage:
 
     async def _greet(self) -> None:
         line = self._connection.line
-        ours = replace(greeting_of(0, b""), time=time.time(), allows_quiet=True, wants_quiet=True, allows_window=True)
-        await self._connection.send(replace(ours, wants_window=line.wants_window).encoded())
+        ours = replace(greeting_of(0, b"", hub=True), time=time.time(), allows_quiet=True, wants_quiet=True)
+        await self._connection.send(replace(ours, allows_window=True, wants_window=line.wants_window).encoded())
         line.is_quiet, line.has_window = True, line.wants_window
 
     async def _known(self) -> _Known:
         device, registry = self._device, self._registry
         files = files_of(registry.folder, device.space)
-        [(held, stored)] = await registry.tables.rows(_KNOWN, device.space, device.name, device.secret, files)
+        found = await registry.tables.rows(_KNOWN, files, device.space, device.name, device.secret)
+        held, stored = found[0] if found else (None, None)
         # Devices that have fallen asleep in the open space hear of this one only from that space.
         digest = None if stored is None or self._lobby.has_opened else _digest_in(stored)
         if digest is None:

@@ -12,7 +12,7 @@ import pytest
 from crdts import VersionVector
 from replication import Node, QuorumTimeoutError, wire
 from replication.operation import syncing
-from replication.spaces import Reader, Registry, open_spaces, reception, triage
+from replication.spaces import Reader, Registry, open_spaces, reception, restores, triage
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items_at, told, until
 from tests.integration.spaces.test_sleep import asleep, shows
 
@@ -168,7 +168,8 @@ async def test_a_stored_digest_is_read_and_is_deleted_with_its_space(tmp_path):
     async with Registry.open(tmp_path) as registry:
         secret, space = await registry.add_device("acme", "sample"), await registry.tables.space("acme")
         await registry.tables.rows("UPDATE spaces SET due = NULL")
-        [(_, digest)] = await registry.tables.rows(triage._KNOWN, space.id, "sample", secret, "4096 17 4096")
+        [(_, digest)] = await registry.tables.rows(triage._KNOWN, "4096 17 4096", space.id, "sample", secret)
         assert wire.decode(digest).own.vector == VersionVector({"sample~01": 3})
+        assert await registry.tables.transaction(lambda each: restores.note_chown(each, registry.folder)) == 17
         await registry.delete_space("acme")
         assert not await registry.tables.rows("SELECT * FROM digests")

@@ -15,7 +15,6 @@ from replication import QuorumTimeoutError
 from replication.commands.hub import hub as hub_command
 from replication.operation.silent_members import SilentMembers
 from replication.records import Records
-from replication.restarts import file_times
 from replication.spaces import back_up_hub, reception, sightings
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items_at, told, until
 from tests.integration.spaces.test_full import LIMIT, fill
@@ -46,24 +45,29 @@ async def site(tmp_path) -> Site:
     return site
 
 
-async def test_a_new_owner_or_mode_is_no_restore(site, caplog):
-    if not file_times._born_ns(site.folder):
-        pytest.skip("this file system has no birth times")
+def chown(site: Site) -> None:
     for path in (site.folder / "hub").rglob("*"):
         os.chown(path, os.getuid(), os.getgid())
         path.chmod(path.stat().st_mode | 0o060)
+
+
+@pytest.mark.parametrize("while_running", [False, True])
+async def test_a_new_owner_or_mode_is_no_restore(site, caplog, while_running):
+    chown(site)
     async with site.hub() as hub:
+        if while_running:
+            chown(site)
         await site.visit(hub, "till")
         assert not await hub.registry.tables.rows("SELECT * FROM restores")
     assert not caplog.text
 
 
-@pytest.mark.parametrize("has_birth_times", [True, False])
+@pytest.mark.parametrize("is_chowned", [False, True])
 @pytest.mark.parametrize("part", ["", "spaces"])
-async def test_a_backup_that_is_copied_over_the_files_is_noticed(site, caplog, monkeypatch, part, has_birth_times):
-    if not has_birth_times:
-        monkeypatch.setattr(file_times, "_statx", None)
+async def test_a_backup_that_is_copied_over_the_files_is_noticed(site, caplog, part, is_chowned):
     shutil.copytree(site.folder / "backup" / part, site.folder / "hub" / part, dirs_exist_ok=True)
+    if is_chowned:
+        chown(site)
     async with site.hub() as hub:
         await items_at(hub, "acme")
         assert await hub.registry.tables.rows("SELECT * FROM restores")
@@ -117,7 +121,7 @@ async def test_a_device_that_loses_its_power_before_a_write_causes_no_warning(tm
 async def test_a_stopping_hub_causes_no_warning_and_a_failed_sync_names_only_it(tmp_path, caplog):
     async with hub_in(tmp_path) as hub:
         first, second = await admitted(hub, "acme", "ana", "ben")
-        async with device(hub, "acme", "ana", first) as ana:
+        async with device(hub, "acme", "ana", first, tmp_path / "ana.db") as ana:
             async with device(hub, "acme", "ben", second):
                 await add(ana, "milk", replicas=3)
             await add(ana, "tea", replicas=2)
@@ -128,7 +132,10 @@ async def test_a_stopping_hub_causes_no_warning_and_a_failed_sync_names_only_it(
             await until(lambda: "the hub stops (says the other side)" in caplog.text)
             with pytest.raises(QuorumTimeoutError, match="hub is not connected") as raised:
                 await ana.sync(0)
-    assert "ben" not in str(raised.value)
+    async with device(hub, "acme", "ana", first, tmp_path / "ana.db") as restarted:
+        with pytest.raises(QuorumTimeoutError, match="hub is not connected") as again:
+            await restarted.sync(0)
+    assert "ben" not in f"{raised.value} {again.value}"
     assert max(record.levelno for record in caplog.records) == logging.INFO
 
 

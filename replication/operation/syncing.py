@@ -167,8 +167,9 @@ class Syncing:
         The connection ends if the hub stops sending signs of life.
         """
         hub = self._links.connections.get(HUB_ID)
-        has_greeted = HUB_ID in self._engine.connected or HUB_ID in self._engine.agreement.refusals
-        return hub is not None and not hub.peer_address and not has_greeted
+        is_refused = HUB_ID in self._engine.agreement.refusals or HUB_ID in self._core.forks | self._core.fences
+        has_spoken = self._core.peer_reports.of(HUB_ID) is not None
+        return hub is not None and not (hub.peer_address or has_spoken or is_refused)
 
     def _has_failed_everywhere(self, call: _Call) -> bool:
         """Return whether dialling has failed at every address, also at those of members that are not sought yet."""

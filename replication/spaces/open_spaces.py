@@ -42,7 +42,7 @@ LOOK_SECONDS = 0.2
 """How often the hub looks at the registry for changes by other processes, and for spaces that are due."""
 
 WAKING_MAX = 8
-"""How many spaces that are due begin to open at each look."""
+"""How many spaces that are due open at the same time. After a kill, more would delay the devices with work."""
 
 FAILED_SECONDS = 5.0
 """How long a space that has failed is refused without another attempt."""
@@ -108,9 +108,10 @@ class OpenSpaces:
         """Return whether a space is opening or open."""
         return space_id in self._open and not self._open[space_id].closing.is_set()
 
-    def are_many_open(self) -> bool:
-        """Return whether so many spaces are open that idle devices keep none open."""
-        return sum(not space.closing.is_set() for space in self._open.values()) > AWAKE_MAX
+    @property
+    def serves_many(self) -> bool:
+        """Whether so many spaces are open or have a connected device that an idle device should open none."""
+        return len(self._lobbies) > AWAKE_MAX
 
     def lobby(self, space_id: str) -> Lobby:
         """Return the lobby of a space. It exists while a connection or the open space refers to it."""
@@ -231,6 +232,9 @@ class OpenSpaces:
         self._waiting += 1
         await self._one_closed.wait()
 
+    def _are_many_open(self) -> bool:
+        return sum(not space.closing.is_set() for space in self._open.values()) > AWAKE_MAX
+
     def _has_just_failed(self, row: SpaceRow) -> bool:
         return anyio.current_time() - self._failed_at.get(row.id, float("-inf")) < FAILED_SECONDS
 
@@ -238,7 +242,7 @@ class OpenSpaces:
         lobby, self._full_since = self.lobby(row.id), inf
         lobby.let_in()
         space = self._open[row.id] = OpenSpace(
-            row, self._registry, self._rules, lobby, lambda: self._is_crowded, self.are_many_open
+            row, self._registry, self._rules, lobby, lambda: self._is_crowded, self._are_many_open
         )
         # In the caller's context, all events of the application would get the metadata and the trace of one request.
         self._context.run(lambda: self._tasks.start_soon(self._run, space, name=f"space {row.name}"))
@@ -277,7 +281,8 @@ class OpenSpaces:
                 self._tasks.start_soon(self._apply, number, row)
         room = 0 if self._is_stopping or self._waiting else self.open_max - len(self._open)
         self._is_crowded = len(waking) > room
-        for row in waking[: min(room, WAKING_MAX)]:
+        opening = sum(not (each.users or each.is_up or each.closing.is_set()) for each in self._open.values())
+        for row in waking[: max(0, min(room, WAKING_MAX - opening))]:
             self._start(row)
 
     async def _apply(self, number: int, row: SpaceRow) -> None:

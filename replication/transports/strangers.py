@@ -107,10 +107,12 @@ class Strangers:
                 )
                 await known.wait()
         except TimeoutError:
-            self._complaints.add(host, f"did not greet within {self._greeting_seconds} s")
+            if transport is None or not transport.is_closing():  # a TCP health check connects and hangs up
+                self._complaints.add(host, f"did not greet within {self._greeting_seconds} s")
             _drop(transport, accepted)
         except OSError as error:
-            self._complaints.add(host, f"did not greet: {error}")
+            if not isinstance(error, ConnectionResetError):  # the same before TLS
+                self._complaints.add(host, f"did not greet: {error}")
             _drop(transport, accepted)
         except asyncio.CancelledError:
             _drop(transport, accepted)

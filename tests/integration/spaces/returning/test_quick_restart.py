@@ -152,6 +152,24 @@ async def test_a_queued_sync_keeps_waiting_and_a_timeout_names_the_queue(nodes, 
         await items_at(hub, "acme")
 
 
+async def test_a_sync_keeps_waiting_while_its_space_opens_slowly(nodes, busy_hub, monkeypatch):
+    may_open, opened = anyio.Event(), reception.Reception._opened
+
+    async def slowly(*arguments):
+        await may_open.wait()
+        return await opened(*arguments)
+
+    monkeypatch.setattr(reception.Reception, "_opened", slowly)
+    await add(ana := nodes[0], "tea")
+    async with busy_hub as hub:
+        ana.add_peer(hub.address)
+        await asleep(hub, ana)
+        with pytest.raises(QuorumTimeoutError, match="waits in its queue"):
+            await ana.sync(0)
+        may_open.set()
+        await ana.sync(PATIENCE)
+
+
 async def test_a_busy_hub_tells_a_device_why_its_space_does_not_open(nodes, busy_hub, caplog):
     await add(ana := nodes[0], "tea")
     async with busy_hub as hub:

@@ -1,9 +1,12 @@
 """A healthy hub is quiet, and what it reports is true."""
 
+import asyncio
 import logging
 import os
 import re
 import shutil
+import socket
+import ssl
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,9 +16,11 @@ from click.testing import CliRunner
 
 from replication import QuorumTimeoutError
 from replication.commands.hub import hub as hub_command
+from replication.complaints import Complaints
 from replication.operation.silent_members import SilentMembers
 from replication.records import Records
 from replication.spaces import back_up_hub, reception, sightings
+from replication.transports.strangers import Strangers
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items_at, told, until
 from tests.integration.spaces.test_full import LIMIT, fill
 from tests.integration.spaces.test_restores import Site
@@ -115,6 +120,16 @@ async def test_a_device_that_loses_its_power_before_a_write_causes_no_warning(tm
             connection._patience = replace(connection._patience, silence=0.05)
             await add(acme.node, "milk")
             await until(lambda: "was silent" in connection._lost)
+    assert not caplog.text
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+async def test_a_tcp_health_check_causes_no_warning(caplog, has_tls):
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) if has_tls else None
+    strangers = Strangers(asyncio.Protocol, tls, 2.0, Complaints(logging.getLogger(), anyio.current_time))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        socket.create_connection(listener.getsockname()).close()
+        await strangers._welcome(*listener.accept())
     assert not caplog.text
 
 

@@ -60,6 +60,7 @@ def test_a_hub_serves_devices_of_both_releases(releases, site, ledger):
 @pytest.mark.parametrize("revokes_first", [False, True])
 def test_old_devices_return_to_the_restored_backup_of_an_old_hub(old, new, site, ledger, tmp_path, revokes_first):
     site.expected_warnings += ["the hub stops", "revoked", "removed", "after a restore"]
+    site.expected_warnings += ["looks restored", "hub has lost its disk", "shows writes"]  # 0.4.0 leaves more signs
     hub = site.hub().start(old)
     hub.do("add_space")
     till, van = site.device("till", hub).start(old), site.device("van", hub).start(old)

@@ -45,27 +45,33 @@ async def begin_recovery(store: EventStore, facts: dict[str, bytes]) -> None:
         await _remember(store, facts, KNOWN_RESTORE, name)
 
 
-async def doubt_copy(store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool) -> None:
-    """Doubt this replica if its journal may be an older copy.
+async def doubt_copy(
+    store: EventStore, facts: dict[str, bytes], replica_id: str, *, has_missed_mark: bool, chowned_ns: int = 0
+) -> bool:
+    """Doubt this replica if its journal may be an older copy, and return whether it may.
 
     Args:
         store: the journal's store. This node holds its lock.
         facts: what the journal remembers. This call keeps it current.
         replica_id: this replica.
         has_missed_mark: whether a mark file names another entry than the journal's last.
+        chowned_ns: until when a changed status of the lock file is known to be only a new owner or mode.
     """
     lock = None if (file := file_of(store)) is None else lock_file_of(file)
-    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock)
+    is_copy = lock is not None and LOCK_CHANGED in facts and not fits_lock(facts[LOCK_CHANGED], lock, chowned_ns)
     if (is_copy or has_missed_mark) and "members" in facts:
         doubts = doubts_in(facts)
         doubts.doubted.add(replica_id)
         await _remember(store, facts, DOUBTS, doubts.encoded())
     await _outdate_copies(store, facts)
+    return is_copy or has_missed_mark
 
 
-def fits_lock(fact: bytes, lock: Path) -> bool:
+def fits_lock(fact: bytes, lock: Path, chowned_ns: int = 0) -> bool:
     """Return whether the last change of a lock file is one that the fact `LOCK_CHANGED` names."""
     changed, (known, _, attempt) = _changed(lock), fact.partition(b"@")
+    if changed != known and chowned_ns and int(changed) <= chowned_ns:
+        changed = b"%d" % lock.stat().st_mtime_ns
     return changed == known or (attempt.isdigit() and abs(int(changed) - int(attempt)) < STOP_SECONDS * 1e9)
 
 

@@ -9,14 +9,13 @@ from calliope.errors import ReadOnlyJournalError
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
 from crdts import VersionVector
+from replication import wire
+from replication.connections.hubs import HUB_ID as HUB_ID
 from replication.node import Node
 from replication.restarts.mark import Mark
 from replication.restarts.node_lock import file_of, lock_file_of
 from replication.restarts.restores import KNOWN_RESTORE, LOCK_CHANGED, fits_lock
 from replication.transports.protocol import Accept, Connection
-
-HUB_ID = "hub"
-"""The replica id of the hub in every space."""
 
 AHEAD_REMEDY = (
     "the hub takes nothing from a reader. Unless a writing device brings them back, keep the reader's journal,"
@@ -71,15 +70,20 @@ class SpaceNode(Node):
 
     on_restore: Callable[[], Awaitable[None]]
     was_touched = False
+    _is_hub = True
 
     async def _start(self, stack: AsyncExitStack, mark: Mark, watch: Callable[[], Coroutine[Any, Any, None]]) -> None:
         store = self.journal.store
         facts, is_copy = await cast(ReplicaStore, store).remembered(), self.was_touched
         if LOCK_CHANGED in facts and (file := file_of(store)) is not None:
-            is_copy = not fits_lock(facts[LOCK_CHANGED], lock_file_of(file))
+            is_copy = not fits_lock(facts[LOCK_CHANGED], lock_file_of(file), self._chowned_ns)
         if is_copy or (await last_restore(store)).name.encode() != facts.get(KNOWN_RESTORE, b""):
             await self.on_restore()
         await super()._start(stack, mark, watch)
+
+    def ignore_chown(self, until_ns: int) -> None:
+        """Do not take a status change of the files until that time for the sign of a copy. Call it before the start."""
+        self._chowned_ns = until_ns
 
     async def why_not_ready(self) -> str:
         """Return why the space cannot be served; empty if it can. Devices that are off or ahead are no reason."""
@@ -112,6 +116,21 @@ class SpaceNode(Node):
             return False
         count = self._core.member_count
         return count / 2 < 1 + sum(map(self._core.peer_reports.is_member, self.peers)) < count
+
+    def last_digest(self) -> tuple[bytes, list[str]] | None:
+        """Return the digest of the closed node, and the members that it knows to hold the same entries.
+
+        Return None if no device may sleep on it: it is outdated, or the node has a fork or silent devices to handle.
+        """
+        digest, core = self._core.summary(), self._core
+        may_remove = self.settings.remove_silent_after_seconds is not None and core.member_count > 2
+        if digest.own.vector != self.held or core.forks or may_remove:
+            return None
+        return wire.encode(digest), [each.replica_id for each in self._engine.members()[1:] if each.vector == self.held]
+
+    def has_forked_from(self, device: str) -> bool:
+        """Return whether a device holds another branch of a log."""
+        return device in self._core.forks
 
     def hears(self, device: str) -> bool:
         """Return whether a writing device is connected, and counts as alive."""

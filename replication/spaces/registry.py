@@ -158,7 +158,7 @@ class Registry:
         await self._change(space, revoke)
 
     async def note_restore(self, space: str | None = None) -> None:
-        """Tell the hub of a restore that its files do not show, such as that of a disk image. None means all spaces.
+        """Tell the hub of restored files or a restored disk image, which it may not notice. None means all spaces.
 
         Each writing device may then bring back, once, removals and the writes of removed devices.
 
@@ -250,7 +250,7 @@ class Registry:
 
         def delete(connection: sqlite3.Connection) -> str:
             space_id = row_of(connection, space).id
-            for table in ("devices", "restores", "settled", "sightings"):
+            for table in ("devices", "restores", "settled", "sightings", "digests"):
                 connection.execute(f"DELETE FROM {table} WHERE space = ?", (space_id,))
             connection.execute("UPDATE spaces SET is_deleted = 1, token = NULL, due = NULL WHERE id = ?", (space_id,))
             return space_id

@@ -73,6 +73,13 @@ _ADDED = (
         space TEXT, path BLOB, noted_at REAL NOT NULL, PRIMARY KEY (space, path)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS told_erasures (space TEXT PRIMARY KEY, erasure TEXT NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS identity (files TEXT NOT NULL, chowned INTEGER NOT NULL)",
+    """CREATE TABLE IF NOT EXISTS digests (
+        space TEXT PRIMARY KEY,
+        files TEXT NOT NULL,                      -- sizes and time of the closed journal
+        digest BLOB NOT NULL,                     -- as on the wire
+        up_to_date TEXT NOT NULL                  -- the devices that have confirmed all of it, in JSON
+    )""",
     # A hub opens a space only after it has made it due.
     """CREATE TRIGGER IF NOT EXISTS keep_paused BEFORE UPDATE OF due ON spaces
         WHEN NOT new.is_deleted AND EXISTS (SELECT 1 FROM details WHERE space = new.id AND pause != '')
@@ -134,8 +141,9 @@ class Device:
         last_seen: when it was last connected, in UTC; None if the hub has no record of that.
         is_connected: whether it is connected now.
         is_behind: whether the space has entries that the device has not confirmed; None if that is unknown.
+        is_ahead: whether the device had writes that the space lacks, such as refused ones; None if that is unknown.
 
-    Comparisons ignore the last three.
+    Comparisons ignore the last four.
     """
 
     name: str
@@ -144,6 +152,7 @@ class Device:
     last_seen: datetime | None = field(default=None, compare=False)
     is_connected: bool = field(default=False, compare=False)
     is_behind: bool | None = field(default=None, compare=False)
+    is_ahead: bool | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

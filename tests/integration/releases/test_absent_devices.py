@@ -2,14 +2,12 @@
 
 import pytest
 
-from tests.integration.releases.driver import checked_out, eventually
+from tests.integration.releases.driver import eventually
 
 pytestmark = pytest.mark.soak
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
-def test_an_old_device_returns_to_a_hub_that_has_compacted_without_it(release, new, site, ledger, tmp_path):
-    old = checked_out(release, tmp_path / "release")
+def test_an_old_device_returns_to_a_hub_that_has_compacted_without_it(old, new, site, ledger):
     hub = site.hub().start(new)
     hub.do("add_space")
     till, van = site.device("till", hub).start(new), site.device("van", hub).start(old)
@@ -30,9 +28,10 @@ def test_an_old_device_returns_to_a_hub_that_has_compacted_without_it(release, n
     assert van.do("compact"), "only a snapshot can have left a gap in this short log"
 
 
-def test_a_hub_of_0_4_0_confirms_that_a_key_has_expired(new, site, tmp_path):
+@pytest.mark.releases("0.4.0")
+def test_a_hub_of_0_4_0_confirms_that_a_key_has_expired(old, new, site):
     site.expected_warnings.append("reads at a majority rely on replica hub")  # a guess of that release
-    hub = site.hub().start(checked_out("0.4.0", tmp_path / "release"))
+    hub = site.hub().start(old)
     hub.do("add_space")
     for name in ("van", "spare", "till"):
         (device := site.device(name, hub)).start(new).do("update", "cart", "ORSet", "add", name, replicas=2)

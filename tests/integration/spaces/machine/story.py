@@ -20,7 +20,15 @@ from replication.spaces import back_up_hub, move_in, move_out, restore_hub, rest
 from replication.spaces.backups.manifest import backups_in
 from tests.integration.spaces.hubs import PATIENCE, until
 from tests.integration.spaces.machine.model import Customer, Device
-from tests.integration.spaces.machine.processes import KEPT_BYTES, HubProcess, Route, content, edit_much, log_bytes, write
+from tests.integration.spaces.machine.processes import (
+    KEPT_BYTES,
+    HubProcess,
+    Route,
+    content,
+    edit_much,
+    log_bytes,
+    write,
+)
 
 WEIGHTS = {
     "write": 5,

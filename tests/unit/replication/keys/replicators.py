@@ -79,7 +79,7 @@ class Peers:
             await send(self.stores[0], peer)
             assert peer.vector[log_id] >= number
 
-    async def caught_up(self, replicas: Replicas, timeout: float) -> None:
+    async def caught_up(self, replicas: Replicas, timeout: float, *, or_hub: bool = False) -> None:
         for peer in self._answering(replicas)[1:]:
             await send(peer, self.stores[0])
 

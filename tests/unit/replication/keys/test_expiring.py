@@ -75,7 +75,7 @@ async def test_the_time_can_be_changed_or_taken_back():
 class Cluster:
     """The members of a cluster, one letter each."""
 
-    meetings, is_behind = 0, False
+    hub, is_behind = "", False
 
     def __init__(self, members):
         self._members, self.member_count = members, len(members)

@@ -40,10 +40,9 @@ async def write(node, numbers):
         await node.replicator.update("all", ORSet, lambda elements, n=number: elements.add(n))
 
 
-async def compact(node):
+async def compact(node, before=0):
     """Delete all operations except the newest ones from the log, so that only the states contain them."""
     log_id = node.journal.store.log_id
-    before = node.journal.store.floor[log_id]
     while node.journal.store.floor[log_id] == before:  # one round of gossip spreads the version vectors of all members
         await node.replicator.checkpoint()
         await checkpoint()
@@ -73,8 +72,9 @@ async def test_a_newcomer_is_given_states_and_everything_after_them(tmp_path):
             await b.replicator.update("all", ORSet, lambda elements: elements.add(count + 2), replicas=2, timeout=LONG)
         assert a.refusals == 0
         assert count + 2 in (await a.replicator.get("all", ORSet)).value
+        before = a.journal.store.floor[a.journal.store.log_id]  # the node can also compact during the writes
         await write(a, range(count + 2, 2 * count))
-        await compact(a)
+        await compact(a, before)
         async with node_on(network, tmp_path / "b.db", "b", "a") as b:  # it was away meanwhile
             await check(b, 2 * count)
         assert a.refusals == 0

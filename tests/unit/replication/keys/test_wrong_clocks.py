@@ -153,7 +153,8 @@ async def test_a_clock_that_jumps_ahead_does_not_delete_the_keys_of_its_own_repl
 
 @pytest.mark.parametrize("is_known_to_differ", [True, False])
 async def test_an_update_is_refused_if_only_one_clock_says_that_the_key_has_expired(is_known_to_differ):
-    async with expiring_cart() as (_, b, wall, _):
+    async with expiring_cart() as (a, b, wall, _):
+        await send(a.store, b.store)
         if is_known_to_differ:
             b.replicator.clocks.hear("a", START)
         wall.now += DAY

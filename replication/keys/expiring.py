@@ -253,6 +253,8 @@ class Expiring:
     def _may_replace(self, key: str, expiry: Expiry) -> bool:
         """Return whether the clocks allow an update to delete an expired key."""
         differences = self._differences()
+        if not differences and self._newest.is_hub and not self._newest.is_restored:
+            return True  # all devices are off, so it relies on its clock as an only member does
         agreeing = sum(map(agree, differences))
         return self._is_certain(key, expiry) or (agreeing > 0 and agreeing + 1 >= len(differences) - agreeing)
 

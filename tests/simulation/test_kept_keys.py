@@ -332,6 +332,8 @@ def test_the_hub_stands_for_its_devices(is_kept, is_at_hub):
         if is_kept:
             await keep_at_hub(van)
         await anyio.sleep(PERIOD)
+        await hub.stop(cleanly=True)
+        await hub.start()
         await (writer := hub if is_at_hub else till).start()
         await add(writer, "bread")
         assert await cart(writer) == ({"milk", "bread"} if is_kept else {"bread"})
@@ -352,6 +354,7 @@ def test_a_device_refuses_the_update_if_its_hub_is_off_or_has_lost_writes(is_res
         await till.start()
         await anyio.sleep(PERIOD)
         for writer in (till, hub) if is_restored else (till,):
-            with pytest.raises(UnconfirmedExpiryError, match="another replica may have set a new time"):
+            remedy = "revoke absent ones" if is_restored and writer is till else ""
+            with pytest.raises(UnconfirmedExpiryError, match=f"another replica may have set a new time.*{remedy}"):
                 await add(writer, "bread")
         await story.assert_kept()

@@ -94,12 +94,16 @@ class NewestTimes:
         return self._cluster is None or self._cluster.member_count == 1
 
     @property
+    def is_hub(self) -> bool:
+        """Whether this replica is the hub of a space."""
+        return self._members is not None and self._members.hub == replica_of(self._keys.log_id)
+
+    @property
     def can_catch_up(self) -> bool:
         """Whether enough members for an update seem to be alive."""
         if self._members is None or self._cluster is None:
             return self._are_alive("all")
-        hub = self._members.hub
-        return hub == replica_of(self._keys.log_id) or self._cluster.is_alive(hub) or self._are_alive("majority")
+        return self.is_hub or self._cluster.is_alive(self._members.hub) or self._are_alive("majority")
 
     def _are_alive(self, replicas: Replicas) -> bool:
         cluster = self._cluster

@@ -170,6 +170,7 @@ def test_damaged_states_are_rejected_or_usable(subject, plan):
 
 @subjects
 @pytest.mark.soak
+@pytest.mark.release_check(sample=4)
 def test_thousands_of_damaged_operations_and_states_are_rejected_or_usable(subject):
     def check(plan):
         cluster = honest(subject, plan)

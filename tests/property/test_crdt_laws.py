@@ -23,12 +23,14 @@ def test_replicas_converge_to_what_the_specification_says(subject: Subject):
 
 @every_type
 @pytest.mark.soak
+@pytest.mark.release_check(sample=9)
 def test_replicas_converge_to_what_the_specification_says_in_many_stories(subject: Subject):
     check_plans(subject, examples=scaled(1000))
 
 
 @every_type
 @pytest.mark.soak
+@pytest.mark.release_check(sample=4)
 def test_five_replicas_converge_too(subject: Subject):
     check_plans(subject, examples=scaled(300), replicas=5)
 

@@ -277,7 +277,8 @@ LONG_HUNTS = {
 
 
 def _hunted(mutant):
-    return pytest.param(mutant, id=mutant.__name__, marks=[pytest.mark.soak] if mutant in LONG_HUNTS else [])
+    marks = [pytest.mark.soak, pytest.mark.release_check(sample=2)] if mutant in LONG_HUNTS else []
+    return pytest.param(mutant, id=mutant.__name__, marks=marks)
 
 
 def subject_of(mutant):
@@ -294,6 +295,7 @@ def test_a_planted_bug_is_found_and_reported_in_a_few_lines(mutant):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("mutant", MUTANTS)
+@pytest.mark.release_check(sample=3)
 def test_stories_that_are_drawn_as_a_whole_find_a_planted_bug_too(mutant):
     with pytest.raises(Discrepancy):
         check_plans(subject_of(mutant), examples=3000, shrinks=False, seed=1)

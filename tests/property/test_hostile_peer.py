@@ -296,6 +296,7 @@ def test_a_member_that_sends_false_messages_does_no_harm() -> None:
 
 
 @pytest.mark.soak(seconds=40)
+@pytest.mark.release_check
 def test_a_member_that_sends_false_messages_for_long_does_no_harm() -> None:
     for seed in range(1_000, 1_300):
         check_play(seed)

@@ -203,6 +203,7 @@ async def test_short_stories():
 
 
 @pytest.mark.soak(seconds=30)
+@pytest.mark.release_check
 async def test_many_stories():
     for seed in range(1_000, 1_300):
         await tell(seed, 80, RelayStory)

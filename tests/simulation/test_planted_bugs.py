@@ -45,5 +45,6 @@ def test_an_obvious_bug_is_found_at_once_by_the_check_meant_for_it(name):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("bug", PLANTED, ids=[bug.name.replace(" ", "-") for bug in PLANTED])
+@pytest.mark.release_check(sample=6)
 def test_a_bug_is_found_by_a_check_meant_for_it(bug):
     assert broken_promise(bug, SEEDS_MAX) in bug.breaks

@@ -101,6 +101,7 @@ def test_no_promise_is_broken_while_keys_are_deleted_and_garbage_is_collected_at
 
 @pytest.mark.soak
 @pytest.mark.parametrize("part", range(SOAK_PARTS))
+@pytest.mark.release_check(sample=1)
 def test_no_promise_is_broken_under_many_more_seeds(part):
     for draw_plan, count in SOAK_SEEDS.items():
         run_all(range(QUICK_SEEDS + part, QUICK_SEEDS + scaled(count), SOAK_PARTS), draw_plan)

@@ -21,8 +21,10 @@ from benchmarks.table import BYTES, EVENTS_PER_SECOND, Contender, Row, Table, Un
 
 pytestmark = pytest.mark.slow
 
+LATER = [pytest.mark.soak, pytest.mark.release_check(sample=8)]
+
 BENCHMARKS = [
-    pytest.param(benchmark, id=f"{name}-{benchmark.__name__}", marks=[pytest.mark.soak] * (number > 0))
+    pytest.param(benchmark, id=f"{name}-{benchmark.__name__}", marks=LATER if number else [])
     for name, benchmarks in GROUPS.items()
     for number, benchmark in enumerate(benchmarks)
 ]

@@ -194,6 +194,7 @@ class TestImport:
         self.killed_and_run_again(shell, kills=2)
 
     @pytest.mark.soak(seconds=30)
+    @pytest.mark.release_check
     def test_killed_fifteen_times_nothing_is_lost_doubled_or_moved(self, shell: Shell) -> None:
         self.killed_and_run_again(shell, kills=15)
 

@@ -152,6 +152,7 @@ async def operate(platform: Platform, folder: Path) -> None:
     await platform.writes(5)
 
 
+@pytest.mark.release_check
 async def test_no_acknowledged_write_is_lost_while_nodes_come_and_go_and_the_secret_changes(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("the old secret")
     (tmp_path / "token").write_text(TOKEN)

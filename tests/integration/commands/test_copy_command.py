@@ -148,6 +148,7 @@ def test_the_next_copy_resumes_after_ctrl_c(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 def test_a_copy_killed_at_any_moment_resumes_without_gaps_or_duplicates(tmp_path: Path) -> None:
     source, target = tmp_path / "a.db", tmp_path / "b.db"
     fill(source, 60_000)

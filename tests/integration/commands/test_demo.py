@@ -108,6 +108,7 @@ def test_all_checks_pass_and_nothing_is_left_behind(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 def test_a_real_log_of_thousands_of_events_goes_through_all_three(tmp_path: Path) -> None:
     arguments: tuple[str, ...] = ("--input", str(REAL_LOG), *COLUMNS)
     if not REAL_LOG.exists():
@@ -138,6 +139,7 @@ def short_path() -> Iterator[Path]:
 
 @pytest.mark.soak
 @pytest.mark.parametrize(("store", "place"), [("postgres", "schema"), ("nats", "stream")])
+@pytest.mark.release_check(sample=1)
 def test_all_checks_pass_on_a_server_and_nothing_is_left_behind(short_path: Path, store: str, place: str) -> None:
     code, shown, errors = ended(started(short_path, "--store", store))
     assert (code, errors) == (0, ""), shown
@@ -348,6 +350,7 @@ def test_a_store_that_is_not_installed_is_refused_and_says_what_to_install(
     ("number", "code"),
     [(signal.SIGINT, 130), (signal.SIGTERM, 143), (signal.SIGHUP, 129), (signal.SIGKILL, -signal.SIGKILL)],
 )
+@pytest.mark.release_check(sample=1)
 def test_the_replicas_stop_however_the_demo_ends(tmp_path: Path, number: int, code: int) -> None:
     demo = started(tmp_path)
     lines: list[str] = []

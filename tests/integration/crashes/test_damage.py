@@ -62,5 +62,6 @@ async def test_damage_is_reported_or_harmless(folder_in_memory: Path) -> None:
 
 
 @pytest.mark.soak(seconds=60)
+@pytest.mark.release_check
 async def test_two_thousand_damages_are_reported_or_harmless(folder_in_memory: Path) -> None:
     await damage(folder_in_memory, 2_000)

@@ -137,6 +137,7 @@ async def test_a_failed_call_loses_and_doubles_nothing(folder_in_memory: Path, s
 @pytest.mark.soak
 @pytest.mark.parametrize("times", [1, 4])
 @pytest.mark.parametrize("strike", [fail_io, fill_disk])
+@pytest.mark.release_check(sample=1)
 async def test_each_call_of_a_long_run_may_fail(folder_in_memory: Path, strike: Strike, times: int) -> None:
     await fail_everywhere(folder_in_memory, requests=48, step=1 if FULL else 9, strike=strike, times=times, cuts=2)
 

@@ -91,5 +91,6 @@ async def test_a_process_continues_when_thirty_others_with_the_same_journal_are_
 @pytest.mark.soak(seconds=35)
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 @pytest.mark.anyio
+@pytest.mark.release_check
 async def test_acknowledged_events_survive_fifty_sigkills_of_one_journal(tmp_path: Path) -> None:
     await killed_repeatedly(tmp_path / "journal.db", 50)

@@ -22,6 +22,7 @@ def test_a_crash_at_any_call_leaves_no_lost_partial_or_duplicate_writes(folder_i
 
 @pytest.mark.soak(seconds=60)
 @pytest.mark.parametrize("tear", [False, True])
+@pytest.mark.release_check
 def test_a_process_that_dies_at_each_call_of_a_run_of_500_events_loses_nothing(
     folder_in_memory: Path, tear: bool
 ) -> None:

@@ -105,6 +105,7 @@ async def test_the_events_of_every_accepted_command_are_stored_once(tmp_path: Pa
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 async def test_five_thousand_commands_each_on_a_hundred_aggregates(tmp_path: Path) -> None:
     await both_execute(tmp_path.joinpath, 5_000)
 

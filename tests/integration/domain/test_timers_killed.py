@@ -116,6 +116,7 @@ async def test_timers_jobs_and_processes_survive_kills(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak(seconds=35)
+@pytest.mark.release_check
 async def test_timers_jobs_and_processes_survive_forty_kills(tmp_path: Path) -> None:
     with ForkServer(WORKLOAD) as program:
         await survives(program.start, tmp_path / "journal.db", orders=300, kills=40)

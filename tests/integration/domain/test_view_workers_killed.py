@@ -38,6 +38,7 @@ async def work(folder: str, url: str, schema: str, version: str, has_handler: st
 
 @pytest.mark.parametrize("has_handler", [False, True])
 @pytest.mark.parametrize("database", ["sqlite", "postgres"])
+@pytest.mark.release_check(sample=1)
 async def test_the_view_ends_as_the_events_and_erasures_say(tmp_path, request, database, has_handler):
     server = request.getfixturevalue("postgres_url") if database == "postgres" else None
     chance, workers, expected, erasures = random.Random(f"{database} {has_handler}"), [], [], 0

@@ -142,6 +142,7 @@ async def sizes_in_a_year(storage: Storage, every_days: int, readings: int) -> l
 
 
 @pytest.mark.soak
+@pytest.mark.release_check(sample=1)
 async def test_with_a_rule_of_30_days_a_journal_stops_growing(storage):
     sizes = await sizes_in_a_year(storage, every_days=10, readings=50)
     assert max(sizes) < 1.5 * sizes[0]  # without the rules it would be four times as large
@@ -171,6 +172,7 @@ async def test_a_node_that_is_killed_while_it_archives_still_gives_a_newcomer_al
 
 
 @pytest.mark.soak
+@pytest.mark.release_check(sample=1)
 async def test_with_a_rule_of_30_days_the_journals_of_replicas_stop_growing(storage):
     names, site, chance, sizes = (new_name(), new_name()), Site(), Random(1), []
 

@@ -121,6 +121,7 @@ async def kill_leaders(cluster: OwnCluster, stream: str, writers: Writers) -> li
 
 
 @pytest.mark.soak(seconds=90)
+@pytest.mark.release_check
 async def test_leaders_killed_under_load_cause_delays_but_no_lost_or_repeated_events() -> None:
     with own_cluster() as cluster:
         name, besides = new_journal(), new_journal()

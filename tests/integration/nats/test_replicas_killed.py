@@ -141,6 +141,7 @@ def test_processes_that_write_while_the_server_and_the_node_are_killed_lose_and_
     check_nothing_lost_nothing_twice(held, replicas)
 
 
+@pytest.mark.release_check
 def test_in_a_cluster_whose_leaders_are_killed_nothing_is_lost_or_doubled(tmp_path: Path) -> None:
     acknowledged = set[str]()
     with own_cluster() as cluster:

@@ -83,6 +83,7 @@ async def idle_bytes(*nodes: Node) -> int:
 
 
 @pytest.mark.soak(seconds=70)
+@pytest.mark.release_check
 async def test_a_hundred_thousand_keys(tmp_path: Path) -> None:
     async with MemoryNetwork() as network:
         async with node_on(network, tmp_path / "a.db", "a") as a:

@@ -119,6 +119,7 @@ async def test_live_readers_miss_and_double_nothing_when_their_connection_is_los
 
 
 @pytest.mark.soak(seconds=40)
+@pytest.mark.release_check
 async def test_a_server_killed_under_load_again_and_again_keeps_what_was_acknowledged() -> None:
     with own_server() as server:
         url = f"{url_of_schema(server.url, new_schema())}&timeout={PATIENCE_SECONDS:g}"

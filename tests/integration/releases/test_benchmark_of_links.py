@@ -29,6 +29,7 @@ def printed(folder, *parts: str, **environment: str) -> str:
     return ended.stdout.decode()
 
 
+@pytest.mark.release_check
 def test_it_reports_each_goal_and_skips_the_comparison_without_the_git_history(tmp_path):
     text = printed(tmp_path, GIT_DIR=str(tmp_path / "none"))
     assert text.count("goal ≤") == 7

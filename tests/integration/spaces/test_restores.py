@@ -96,7 +96,8 @@ def orders() -> list:
     """Return all orders of the steps after a restore. Two of them run with the ordinary tests."""
     quick = "revoke van screen tablet till", "screen tablet till revoke van"
     every = map(" ".join, permutations([*WRITERS, "revoke"]))
-    return [*quick, *[pytest.param(f"screen {order}", marks=pytest.mark.soak) for order in every]]
+    marks = [pytest.mark.soak, pytest.mark.release_check(sample=3)]
+    return [*quick, *[pytest.param(f"screen {order}", marks=marks) for order in every]]
 
 
 @pytest.mark.parametrize("order", orders())
@@ -120,6 +121,7 @@ async def test_devices_return_to_a_restored_hub_in_any_order(site, caplog, order
 @pytest.mark.soak
 @pytest.mark.parametrize(("end", "part"), [("left", ""), ("revoked", ""), ("stays", ""), ("stays", "spaces")])
 @pytest.mark.parametrize("order", [*map(" ".join, permutations(["till", "van", "revoke"]))])
+@pytest.mark.release_check(sample=3)
 async def test_devices_that_stay_connected_end_equal_in_any_order(site, order, end, part):
     await site.lose_tuesday(end, part)
     async with site.hub() as hub, AsyncExitStack() as stack:

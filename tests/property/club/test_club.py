@@ -32,6 +32,7 @@ def test_stories_on_postgres(postgres_url):
 
 
 @pytest.mark.soak(seconds=40)
+@pytest.mark.release_check
 def test_long_stories_on_sqlite():
     run_machine(ClubStory, examples=scaled(50), steps_max=30)
 

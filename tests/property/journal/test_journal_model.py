@@ -383,6 +383,7 @@ def test_both_journals_behave_like_the_model():
 
 @pytest.mark.soak(seconds=70)
 @pytest.mark.parametrize("machine", MACHINES)
+@pytest.mark.release_check
 def test_both_journals_behave_like_the_model_for_long(machine):
     run_machine(machine, examples=250, steps_max=60)
 
@@ -393,6 +394,7 @@ def test_a_journal_in_nats_behaves_like_the_model(nats_machine):
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 def test_a_journal_in_nats_behaves_like_the_model_for_long(nats_machine):
     run_machine(nats_machine, examples=25, steps_max=50)
 

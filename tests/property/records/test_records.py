@@ -59,6 +59,7 @@ BUGS = {
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", BUGS)
+@pytest.mark.release_check(sample=2)
 def test_a_planted_bug_is_found(name, monkeypatch, folder_in_memory):
     def tell_some():
         for seed in range(1, 60, 2):

@@ -27,6 +27,7 @@ asyncio.run(main(*sys.argv[1:]))
 
 
 @pytest.mark.parametrize("step", ["ids_of", "subjects", "destroy", "_write_again", "_empty_log"])
+@pytest.mark.release_check(sample=2)
 async def test_all_replicas_forget_or_none(cluster, step):
     async with cluster.node("a") as a, cluster.node("b", "a") as b:
         await a.journal.event_stream("local", Happened).persist(Registered("ada", ADA))

@@ -30,6 +30,8 @@ markdown_extensions:
   - toc:
       permalink: true
   - pymdownx.highlight
+  - pymdownx.snippets:
+      check_paths: true
   - pymdownx.superfences
 plugins:
   - search
@@ -99,6 +101,7 @@ nav:
       - domain/parked-events.md
       - domain/outbox.md
   - Write programs:
+      - programs/whole-service.md
       - programs/web-service.md
       - programs/shared-node.md
       - programs/documents.md
@@ -142,6 +145,7 @@ nav:
       - production/monitoring.md
       - production/web-page.md
       - production/command-line.md
+  - Changelog: changelog.md
   - Look up:
       - reference/glossary.md
       - reference/limits.md
@@ -151,7 +155,13 @@ nav:
       - reference/compatibility.md
       - calliope: reference/calliope.md
       - calliope.flow: reference/flow.md
-      - calliope.domain: reference/domain.md
+      - calliope.domain:
+          - Overview and errors: reference/domain.md
+          - Aggregates and decisions: reference/domain/aggregates.md
+          - Projections: reference/domain/views.md
+          - Processes and parked events: reference/domain/processes.md
+          - Jobs and retention: reference/domain/jobs.md
+          - Outbox: reference/domain/outbox.md
       - crdts: reference/crdts.md
       - replication: reference/replication.md
       - Test kits and tools: reference/tools.md
@@ -182,7 +192,6 @@ nav:
       - Stores:
           - reference/details/sqlite.md
           - reference/details/postgresql.md
-          - reference/details/poolers.md
           - reference/details/nats.md
       - Production:
           - reference/details/restores.md

@@ -102,3 +102,22 @@ def test_each_command_prints_what_the_page_shows(first: str, tmp_path: Path, cap
                 assert printed == ANSWER.sub(r"\1 ", shown), command
     assert count == text.count("\n$ ")
     assert not caplog.messages, "the hub has warned"
+
+
+@pytest.mark.soak
+def test_the_whole_service_migrates_and_passes_its_own_tests_without_a_warning(tmp_path: Path) -> None:
+    page = (ROOT / "docs" / "programs" / "whole-service.md").read_text()
+    tools = "".join(f'{tool}() {{ "{sys.executable}" -m {tool} "$@"; }}\n' for tool in ("alembic", "pytest"))
+    prelude = f"set -e\n{tools}export PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTEST_ADDOPTS='-W error --log-file=log'\n"
+    printed = ""
+    for name, block in re.findall(r'^```(?:python title="(\S+)"|console)\n(.*?)^```', page, re.DOTALL | re.MULTILINE):
+        if name:
+            (tmp_path / name).write_text(block)
+        else:
+            printed = typed(prelude + block.replace("$ ", ""), "", tmp_path)
+
+    (migration,) = (tmp_path / "migrations" / "versions").glob("*.py")
+    created = set(re.findall(r"create_table\('(\w+)'", migration.read_text()))
+    assert created == {"product", "calliope_outbox", "calliope_outbox_state"}
+    assert "2 passed" in printed
+    assert (tmp_path / "log").read_text() == ""

@@ -71,9 +71,8 @@ class Stability:
         """Whether this run has caught up with a member, or has no members. Otherwise the journal may be a backup."""
         return self._has_caught_up or not len(self._members)
 
-    @property
     def offer(self) -> VersionVector:
-        """The stable version to tell peers with our roster; nothing if they can compute it."""
+        """Return the stable version to tell peers with our roster; nothing if they can compute it."""
         return self._offered.stable if self._offered.roster == self._members.fingerprint else NOTHING_SEEN
 
     def hear(self, digest: Digest, effects: Effects) -> None:

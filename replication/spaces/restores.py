@@ -44,11 +44,31 @@ def unsettle_all(connection: sqlite3.Connection, space_id: str) -> None:
     connection.execute("REPLACE INTO restores VALUES (?, ?)", (space_id, time.time()))
 
 
+def note_chown(connection: sqlite3.Connection, folder: Folder) -> int:
+    """Accept new status times if the files are the same ones. Return when that last happened, in nanoseconds, or 0."""
+    known = connection.execute("SELECT lock_changed, files, chowned FROM folder, identity").fetchone()
+    if known is None or known[0] == folder.lock_changed():
+        return 0 if known is None else int(known[2])
+    if known[1] != folder.identity():
+        connection.execute("UPDATE identity SET chowned = 0")
+        return 0
+    connection.execute("UPDATE folder SET lock_changed = ?", (folder.lock_changed(),))
+    connection.execute("UPDATE last_change SET written = ?", (folder.last_change_written(),))
+    connection.execute("UPDATE identity SET chowned = ?", (now := time.time_ns(),))
+    return now
+
+
+def _note_identity(connection: sqlite3.Connection, folder: Folder) -> None:
+    connection.execute("INSERT OR IGNORE INTO identity (rowid, files, chowned) VALUES (1, '', 0)")
+    connection.execute("UPDATE identity SET files = :files WHERE files != :files", {"files": folder.identity()})
+
+
 def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
     """Note a restore of all spaces if the folder is a copy. Some of them may have no journal that could show it.
 
     Return whether the folder, or the registry alone, was restored since a hub last started.
     """
+    note_chown(connection, folder)
     lock_changed = folder.lock_changed()
     known = connection.execute("SELECT lock_changed FROM folder").fetchone()
     if known is None:
@@ -69,6 +89,7 @@ def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
         connection.execute("INSERT INTO sqlite_sequence VALUES ('changes', ?)", (last,))
     if number > last or not is_same_file:  # release 0.3.0 does not write the file
         note_change(connection, folder, number)
+    _note_identity(connection, folder)
     return bool(connection.execute("SELECT must_warn FROM folder").fetchone()[0])
 
 
@@ -79,6 +100,7 @@ def note_change(connection: sqlite3.Connection, folder: Folder, number: int) -> 
     """
     folder.note_change(number)
     connection.execute("REPLACE INTO last_change (rowid, written) VALUES (1, ?)", (folder.last_change_written(),))
+    _note_identity(connection, folder)
 
 
 def unsettle_if_lost(connection: sqlite3.Connection, space_id: str) -> None:

@@ -43,6 +43,7 @@ if typing.TYPE_CHECKING:
     from replication.keys.writes.history import KeyHistory
     from replication.keys.writes.request_id import RequestId
     from replication.node import Node
+    from replication.operation.sync_status import SyncProblem, SyncStatus
     from replication.operation.unsynced import Unsynced
 
 _offer(
@@ -68,6 +69,7 @@ _offer(
         ".keys.writes.history": "KeyHistory",
         ".keys.writes.request_id": "RequestId",
         ".node": "Node",
+        ".operation.sync_status": "SyncProblem SyncStatus",
         ".operation.unsynced": "Unsynced",
         ".http_api.keys.documents": "NodeDocuments",  # needs an extra, so it is not in `__all__`
     },
@@ -100,6 +102,8 @@ __all__ = [
     "Settings",
     "SnapshotProgress",
     "StaleValueError",
+    "SyncProblem",
+    "SyncStatus",
     "TooManyRequestsError",
     "Transfer",
     "UnconfirmedExpiryError",

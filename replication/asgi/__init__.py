@@ -8,6 +8,7 @@ forwarding.py           HTTP requests and feeds
 websockets.py           WebSockets
 shared_replicator.py    `SharedReplicator`: keys in every worker; shared_updates.py follows them
 key_calls.py            the node's side of these calls; channel.py carries them
+shared_records.py       records in every worker; record_calls.py is the node's side, and dialogues.py carries the calls
 """
 
 from replication.asgi.shared_application import SharedApplication

@@ -5,18 +5,27 @@ receiver raises it. No HTTP request can reach this socket.
 """
 
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import anyio
 import msgpack  # type: ignore[import-untyped]
 from anyio.abc import ByteStream, SocketAttribute
 from anyio.streams.buffered import BufferedByteReceiveStream
 
+from calliope.errors import JournalBusyError
 from calliope.runtime.forks import keep_from_children
-from replication.asgi.connecting import CutOffError, NotServedError
+from replication.asgi.connecting import TAKEOVER_SECONDS, CutOffError, NotServedError, when_served
+from replication.errors import ConnectionLostError
+
+T = TypeVar("T")
+
+Socket = Callable[[], Path]
+"""Returns the path at which the node's worker listens."""
+
+NOT_SERVED = f"no worker has run the node for {TAKEOVER_SECONDS:g} seconds; nothing was written"
 
 _LOST = (anyio.BrokenResourceError, anyio.IncompleteRead, ConnectionError)
 
@@ -80,6 +89,19 @@ async def calling(path: Path) -> AsyncIterator[Channel]:
         yield channel
     finally:
         await channel.aclose()
+
+
+async def when_node_runs(attempt: Callable[[], Awaitable[T]], *, is_repeatable: bool) -> T:
+    """Do what `when_served` does, and raise the errors that users know: `JournalBusyError`, `ConnectionLostError`."""
+    try:
+        return await when_served(attempt, is_repeatable=is_repeatable)
+    except NotServedError:
+        raise JournalBusyError(NOT_SERVED) from None
+    except CutOffError:
+        raise ConnectionLostError(
+            "the node's worker ended during a change, which may or may not be written; "
+            "a change with a request_id is repeated safely"
+        ) from None
 
 
 def _rebuilt(classes: tuple[tuple[str, str], ...], args: tuple[Any, ...], attributes: dict[str, Any]) -> Exception:

@@ -17,6 +17,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 import anyio
+import msgspec
 from anyio.abc import ByteStream, SocketAttribute, SocketListener
 
 from calliope.runtime.background_tasks import owned, single_error
@@ -24,6 +25,7 @@ from calliope.runtime.forks import keep_from_children
 from crdts import Crdt, Operation
 from replication.asgi.channel import Channel
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, CutOffError
+from replication.asgi.dialogues import send_each
 from replication.core.agreement import Replicas
 from replication.errors import StaleValueError, UnreadableKeyError
 from replication.http_api.server import ENDING_SECONDS
@@ -34,11 +36,14 @@ from replication.keys.states.unreadable import described
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.inheriting import Logs
 from replication.keys.writes.local_changes import changes_of
-from replication.keys.writes.request_id import RequestId
+from replication.keys.writes.request_id import RequestId, checked_request_id
 from replication.node import Node
 
 FUNCTION_SECONDS = 30.0
 """How long a worker may take to run the function of an update. Other updates of the key wait meanwhile."""
+
+SESSION = "session"
+"""The call that changes records."""
 
 PlainRequestId = tuple[str, float | None, bytes] | None
 
@@ -50,9 +55,11 @@ class _IsNewError(Exception):
 
 
 class KeyCalls:
-    """Answers the calls that arrive at a socket; with a `node`, also those about its sync state."""
+    """Answers the calls at a socket; with a `node`, also those about its sync state; and `others` by name."""
 
-    def __init__(self, replicator: Replicator, node: Node | None = None) -> None:
+    def __init__(
+        self, replicator: Replicator, node: Node | None = None, **others: Callable[..., Awaitable[None]]
+    ) -> None:
         self._replicator = replicator
         self._locks = WeakValueDictionary[str, anyio.Lock]()
         self._changing: set[Channel] = set()
@@ -64,12 +71,14 @@ class KeyCalls:
             "expire": self._expire,
             "keys": self._keys,
             "updates": self._updates,
+            **others,
         }
         if node is not None:
             self._calls |= {
                 "sync": partial(_sync, node),
                 "unsynced": partial(_unsynced, node),
                 "confirmed": partial(_confirmed_entries, node),
+                "sync_status": lambda channel: send_each(channel, node.watch_sync_status().map(msgspec.json.encode)),
             }
 
     @asynccontextmanager
@@ -101,9 +110,9 @@ class KeyCalls:
         try:
             try:
                 name, *arguments = await channel.receive()
-                if name in ("update", "delete", "expire"):
+                if name in ("update", "delete", "expire", SESSION):
                     self._changing.add(channel)
-                if not self._is_ending:
+                if not self._is_ending or name == "records":  # a block that is finishing may have to read
                     await self._calls[name](channel, *arguments)
             except CutOffError:
                 raise
@@ -117,15 +126,15 @@ class KeyCalls:
 
     async def _get(self, channel: Channel, key: str, type_name: str, replicas: Replicas, timeout: float) -> None:
         if type_name:
-            await channel.send(_plain(await self._replicator.get(key, known_type(type_name), replicas, timeout)))
+            await channel.send(plain_value(await self._replicator.get(key, known_type(type_name), replicas, timeout)))
         else:
             value = await self._replicator.find(key, replicas, timeout)
-            await channel.send(None if value is None else _plain(value))
+            await channel.send(None if value is None else plain_value(value))
 
     async def _update(
         self, channel: Channel, key: str, type_name: str, replicas: Replicas, timeout: float, request: PlainRequestId
     ) -> None:
-        crdt_type, request_id = known_type(type_name), _request_id(request)
+        crdt_type, request_id = known_type(type_name), request_id_from(request)
         async with self._locks.setdefault(key, anyio.Lock()):
             token = await self._earlier(key, crdt_type, request_id, timeout)
             if token is None:
@@ -156,7 +165,9 @@ class KeyCalls:
         value = await self._replicator.get(key, crdt_type)
         owners = self._replicator.owners
         assert isinstance(owners, Logs)
-        await channel.send("value", _plain(value), self._replicator.clocks(), owners.member_logs(), owners.is_caught_up)
+        await channel.send(
+            "value", plain_value(value), self._replicator.clocks(), owners.member_logs(), owners.is_caught_up
+        )
         with anyio.move_on_after(FUNCTION_SECONDS):
             for operation in map(Operation.from_bytes, await channel.receive()):
                 value.apply(operation)
@@ -168,7 +179,9 @@ class KeyCalls:
         self, channel: Channel, key: str, replicas: Replicas, timeout: float, request: PlainRequestId
     ) -> None:
         await _confirmed(channel)
-        token = await self._replicator.delete(key, replicas=replicas, timeout=timeout, request_id=_request_id(request))
+        token = await self._replicator.delete(
+            key, replicas=replicas, timeout=timeout, request_id=request_id_from(request)
+        )
         await channel.send(str(token))
 
     async def _expire(self, channel: Channel, key: str, seconds: float | None, request_id: str | None) -> None:
@@ -199,7 +212,7 @@ class KeyCalls:
                     elif isinstance(update, UnreadableKey):
                         await channel.send(update.key, update.error.actual, update.error.reason)
                     else:
-                        await channel.send(update.key, _plain(update.value), update.origin, update.is_deleted)
+                        await channel.send(update.key, plain_value(update.value), update.origin, update.is_deleted)
 
 
 async def _sync(node: Node, channel: Channel, timeout: float | None) -> None:
@@ -223,7 +236,8 @@ async def _confirmed(channel: Channel) -> None:
     await channel.receive()
 
 
-def _plain(value: Crdt) -> tuple[str, bytes, str]:
+def plain_value(value: Crdt) -> tuple[str, bytes, str]:
+    """Return a value as it travels; see `value_from`."""
     return value.type_name, value.to_bytes(), value.replica_id
 
 
@@ -239,7 +253,16 @@ def value_from(key: str, type_name: str, state: bytes, log_id: str) -> Any:
         raise UnreadableKeyError(key, "", type_name, described(error)) from error
 
 
-def _request_id(request: PlainRequestId) -> RequestId | None:
+def plain_request_id(request_id: str | RequestId | None) -> PlainRequestId:
+    """Return a request id as it travels."""
+    if request_id is None:
+        return None
+    checked = checked_request_id(request_id)
+    return checked.text, checked.age, checked.content
+
+
+def request_id_from(request: PlainRequestId) -> RequestId | None:
+    """Return the request id that a worker has sent."""
     return None if request is None else RequestId(request[0], age=request[1], content=request[2])
 
 

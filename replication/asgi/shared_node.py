@@ -2,20 +2,23 @@
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from aiohttp import web
 
-from calliope import JournalClosedError
+from calliope import JournalClosedError, Source
 from calliope.limits import checked_number
 from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, path_of
 from crdts.causality.log_vector import LogVector
+from replication.asgi.dialogues import watched
 from replication.asgi.key_calls import KeyCalls
 from replication.asgi.shared_application import SharedApplication
+from replication.asgi.shared_records import SharedBackend
 from replication.asgi.shared_replicator import SharedReplicator
 from replication.http_api.access import Handler
 from replication.http_api.answers import RefusedRequestError, refusal
@@ -25,7 +28,10 @@ from replication.http_api.server import application
 from replication.http_api.tokens import TOKEN, Tokens, tokens_of
 from replication.keys.arguments import checked_key, checked_timeout_or_none
 from replication.node import Node
+from replication.operation.sync_status import SyncStatus
 from replication.operation.unsynced import Unsynced
+from replication.records import Records
+from replication.records.local.backend import checked_index_path
 
 
 class SharedNode(SharedApplication):
@@ -40,10 +46,13 @@ class SharedNode(SharedApplication):
         page: what the web page shows and may change.
         feeds_max: how many feeds of the HTTP API can be open, in all workers together. The node's worker needs up to
             three file descriptors for each.
+        index: the file of the index, as for `Records.open`. Only `records` needs it.
         options: the other arguments of `Node.open`, such as `listen`, `peers` and `secret`.
 
     Attributes:
         replicator: the CRDT keys. For streams, open the same URL with `Journal.open` in each worker.
+        records: the records. Every worker declares the same collections, inside `running`. If the node's worker dies
+            during a change, the change raises `ConnectionLostError`; repeat it with its `request_id`.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
@@ -57,6 +66,7 @@ class SharedNode(SharedApplication):
         token: bytes | Tokens = b"",
         page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
         feeds_max: int = FEEDS_MAX,
+        index: str | os.PathLike[str] | None = None,
         **options: Any,
     ) -> None:
         path = path_of(url)
@@ -68,6 +78,9 @@ class SharedNode(SharedApplication):
         self._page = page
         self._feeds_max = checked_number("feeds_max", feeds_max, minimum=1)
         self.replicator = SharedReplicator(self._key_socket)
+        self._index = None if index is None else checked_index_path(index)
+        self._backend = SharedBackend(self._record_socket)
+        self.records = Records(self._backend)
         place = without_password(os.fspath(url)) if path is None else os.path.realpath(path)
         super().__init__(f"node {replica_id} {place}", self._served)
         self._tokens.freeze(
@@ -89,16 +102,41 @@ class SharedNode(SharedApplication):
         """Return the log entries that another member was last known to hold, as `Node.confirmed` does."""
         return LogVector(*await self._ask("confirmed"))
 
+    async def sync_status(self) -> SyncStatus:
+        """Return what a sync indicator shows, as `Node.sync_status` does."""
+        (status,) = await self.watch_sync_status().take(1).run_collect()
+        return status
+
+    def watch_sync_status(self) -> Source[SyncStatus]:
+        """Yield each status, as `Node.watch_sync_status` does. The source goes on when another worker takes over."""
+        return watched(self._key_socket, "sync_status").map(msgspec.json.Decoder(SyncStatus).decode)
+
+    @asynccontextmanager
+    async def _running(self) -> AsyncIterator[None]:
+        if self._socket is None:
+            self._backend.reset()
+        async with super()._running():
+            yield
+
     async def _ask(self, *call: object) -> Any:
         return await self.replicator._ask(*call)  # noqa: SLF001 - both use one socket
 
     @asynccontextmanager
     async def _served(self) -> AsyncIterator[web.Application]:
-        async with self._open() as node, KeyCalls(node.replicator, node).serving(self._key_socket()):
+        async with (
+            self._open() as node,
+            self._backend.calls.serving(node, self._index) if self._index else nullcontext({}) as record_calls,
+            KeyCalls(node.replicator, node, **record_calls).serving(self._key_socket()),
+        ):
             served = application(node, self._tokens, page=self._page)
             served[FEEDS].limit = self._feeds_max
             served.middlewares.insert(0, _only_with_token)
             yield served
+
+    def _record_socket(self) -> Path:
+        if self._index is None:
+            raise ValueError('records need a file for their index, as in SharedNode(…, index="shop.index")')
+        return self._key_socket()
 
     def _key_socket(self) -> Path:
         if self._socket is None:

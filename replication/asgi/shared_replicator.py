@@ -9,13 +9,13 @@ from typing import Any, Literal, TypeVar, overload
 from calliope import JournalBusyError, Source
 from calliope.flow.inlet import CHUNK
 from crdts import Crdt, Operation
-from replication.asgi.channel import Channel, calling
-from replication.asgi.connecting import TAKEOVER_SECONDS, CutOffError, NotServedError, when_served
-from replication.asgi.key_calls import PlainRequestId, value_from
+from replication.asgi.channel import NOT_SERVED, Channel, calling, when_node_runs
+from replication.asgi.connecting import CutOffError, NotServedError
+from replication.asgi.key_calls import plain_request_id, value_from
 from replication.asgi.shared_updates import SharedUpdatesInlet
 from replication.core.agreement import Replicas
 from replication.core.quorums.quorum import checked_replicas
-from replication.errors import ConnectionLostError, QuorumTimeoutError
+from replication.errors import QuorumTimeoutError
 from replication.keys.arguments import (
     check_change,
     checked_expiry,
@@ -34,8 +34,6 @@ from replication.keys.writes.request_id import RequestId, checked_request_id
 
 C = TypeVar("C", bound=Crdt)
 T = TypeVar("T")
-
-_NOT_SERVED = f"no worker has run the node for {TAKEOVER_SECONDS:g} seconds; nothing was written"
 
 
 class SharedReplicator:
@@ -82,7 +80,7 @@ class SharedReplicator:
         """
         check_change(crdt_type, function)
         call = ("update", checked_key(key), checked_type_name(crdt_type), *_quorum(replicas, timeout))
-        request = _plain(request_id)
+        request = plain_request_id(request_id)
         lacking: list[Exception] = []
 
         def operations_on(plain: Any, now: float | None, logs: dict[str, str], is_caught_up: bool) -> list[Operation]:  # noqa: FBT001 - a message
@@ -121,7 +119,9 @@ class SharedReplicator:
         self, key: str, *, replicas: Replicas = 1, timeout: float = 5.0, request_id: str | RequestId | None = None
     ) -> VersionToken:
         """Clear everything that this replica knows of a key, as `Replicator.delete` does."""
-        return await self._change("delete", checked_key(key), *_quorum(replicas, timeout), request=_plain(request_id))
+        return await self._change(
+            "delete", checked_key(key), *_quorum(replicas, timeout), request=plain_request_id(request_id)
+        )
 
     async def expire(self, key: str, after: float | timedelta | None, *, request_id: str | None = None) -> VersionToken:
         """Let a key be deleted after some time, as `Replicator.expire` does."""
@@ -159,7 +159,7 @@ class SharedReplicator:
                 self._socket(), key, prefix, end_of_present=end_of_present, unreadable=unreadable
             )
         )
-        return source.recover(lambda error: Source.failed(JournalBusyError(_NOT_SERVED)), NotServedError)
+        return source.recover(lambda error: Source.failed(JournalBusyError(NOT_SERVED)), NotServedError)
 
     def keys(self, prefix: str = "", after: str = "") -> Source[str]:
         """Yield the existing keys that begin with a prefix, as `Replicator.keys` does."""
@@ -188,15 +188,7 @@ class SharedReplicator:
             async with calling(self._socket()) as channel:
                 return await exchange(channel)
 
-        try:
-            return await when_served(attempt, is_repeatable=is_repeatable)
-        except NotServedError:
-            raise JournalBusyError(_NOT_SERVED) from None
-        except CutOffError:
-            raise ConnectionLostError(
-                "the node's worker ended during a change, which may or may not be written; "
-                "a change with a request_id is repeated safely"
-            ) from None
+        return await when_node_runs(attempt, is_repeatable=is_repeatable)
 
 
 async def _begun(channel: Channel, *call: object) -> Any:
@@ -222,10 +214,3 @@ async def _completed(channel: Channel, *message: object) -> Any:
 def _quorum(replicas: Replicas, timeout: float) -> tuple[Replicas, float]:
     checked_replicas(replicas)
     return replicas, float(checked_timeout(timeout))
-
-
-def _plain(request_id: str | RequestId | None) -> PlainRequestId:
-    if request_id is None:
-        return None
-    checked = checked_request_id(request_id)
-    return checked.text, checked.age, checked.content

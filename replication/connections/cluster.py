@@ -24,7 +24,10 @@ from replication.transports.protocol import DEFAULT_CLUSTER, Transport
 
 CLUSTER = "cluster"
 
-_OF_THE_OLD_CLUSTER = (HELD, CONFIRMED, "members", "fences", WITNESSES)
+LAST_SYNCED = "last_synced"
+"""The name of the fact with the time of the last sync: microseconds since 1970 UTC, in decimal digits."""
+
+_OF_THE_OLD_CLUSTER = (HELD, CONFIRMED, LAST_SYNCED, "members", "fences", WITNESSES)
 """Facts that a move deletes. Quorums would wait for the old members, and a fence would remove a namesake."""
 
 _log = logging.getLogger("calliope.replication")

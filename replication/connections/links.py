@@ -93,6 +93,10 @@ class Links:
         refused: pauses after a refusal.
         clock: measures the pauses.
         random: returns numbers from 0 to 1.
+        on_change: called when a connection begins or ends, or an attempt to connect ends.
+
+    Attributes:
+        change_count: how often a connection has begun or ended.
     """
 
     def __init__(
@@ -107,6 +111,7 @@ class Links:
         refused: Backoff = REFUSED,
         clock: Clock = LOOP_CLOCK,
         random: Callable[[], float] = random.random,
+        on_change: Callable[[], None] = lambda: None,
     ) -> None:
         self._transport = transport
         self._replica_id = replica_id
@@ -116,6 +121,8 @@ class Links:
         self._refused = refused
         self._clock = clock
         self._random = random
+        self._on_change = on_change
+        self.change_count = 0
         self._links: dict[str, _Link] = {}
         self._lives_at: dict[str, str] = {}
         self._configured = set(addresses := tuple(addresses))
@@ -346,6 +353,7 @@ class Links:
                     break
                 failures = 1 if self._clock.now() - began_at > STEADY_SECONDS else failures + 1
                 is_hurried = await self._pause(address, began_at, backoff.pause_seconds(failures, self._random()))
+        self._on_change()
         if self._dialled.get(address) is scope:
             del self._dialled[address]
             if address not in self._configured:
@@ -355,6 +363,7 @@ class Links:
     async def _pause(self, address: str, dialled_at: float, seconds: float) -> bool:
         """Wait before the next attempt, and return whether `dial_now` has cut that short. A short pause remains."""
         pause = self._pauses[address] = _Pause(dialled_at, self._failures.get(address))
+        self._on_change()
         if dialled_at < self._hurried_at:  # the network may have returned during the attempt
             pause.scope.cancel()
         try:
@@ -434,6 +443,7 @@ class Links:
                 await connection.aclose(_KEPT)
                 return
             self._links[connection.replica_id] = link
+            self._count_change()
             if connection.peer_address in self._dialled:
                 self._note_replica(connection.peer_address, connection.replica_id)
             with link.scope:
@@ -441,7 +451,12 @@ class Links:
         finally:
             if self._links.get(connection.replica_id) is link:
                 del self._links[connection.replica_id]
+                self._count_change()
             link.over.set()
+
+    def _count_change(self) -> None:
+        self.change_count += 1
+        self._on_change()
 
     async def _serve_after(self, link: _Link, older: _Link | None) -> None:
         try:

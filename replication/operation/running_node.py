@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any, cast
 from uuid import UUID
 
+from calliope.flow import Source
 from calliope.inspection import Remains
 from calliope.journal import Journal
 from calliope.retention.replicated.whole_log import WholeLog
@@ -25,7 +26,9 @@ from replication.keys.arguments import checked_key, checked_timeout, checked_tim
 from replication.keys.replicator import Replicator
 from replication.operation.confirmations import Confirmations
 from replication.operation.departure import Departure
+from replication.operation.live import Reading, live
 from replication.operation.readiness import Readiness
+from replication.operation.sync_status import SyncMonitor, SyncStatus
 from replication.operation.syncing import Syncing
 from replication.operation.unsynced import Unsynced, unsynced
 from replication.operation.waits import Waits
@@ -33,6 +36,9 @@ from replication.personal.confirming import Confirming
 from replication.personal.exchange import KeyExchange
 from replication.transports.choosing import checked_address, is_websocket
 from replication.transports.protocol import Secret, Transport
+
+_FEW_ENTRIES = 64
+"""So many unconfirmed entries are read quickly."""
 
 
 class RunningNode:
@@ -53,6 +59,7 @@ class RunningNode:
     _whole_log: WholeLog
     _confirmations: Confirmations
     _syncing: Syncing
+    _monitor: SyncMonitor
     _key_exchange: KeyExchange | None = None
     _confirming: Confirming | None = None
 
@@ -105,6 +112,25 @@ class RunningNode:
         if self._cluster.offline:
             raise QuorumTimeoutError(2, {self.replica_id}, ["this node is offline; open it with its cluster's name"])
         await self._syncing.sync(checked)
+        await self._monitor.note_sync()
+
+    async def sync_status(self) -> SyncStatus:
+        """Return what a sync indicator shows. It sends nothing, and needs no network."""
+        return (await self._read_status())[0]
+
+    def watch_sync_status(self) -> Source[SyncStatus]:
+        """Yield the status, and then each that differs, at most ten a second. A slow reader gets the newest.
+
+        The source raises `JournalClosedError` when the node closes.
+        """
+        return live(self._read_status, rest_seconds=0.1)
+
+    async def _read_status(self) -> Reading[SyncStatus]:
+        changed, status = self._monitor.next_change(), self._monitor.status()
+        # A node tidies keys by itself, also while it closes. An offline device must not show that as unsent work.
+        if not status.is_connected and 0 < status.entries_to_send <= _FEW_ENTRIES and not await self.unsynced():
+            status = replace(status, entries_to_send=0)
+        return status, changed
 
     async def unsynced(self, prefix: str = "") -> Unsynced:
         """Return the keys and replicated events with changes that no other member has confirmed. It needs no network.

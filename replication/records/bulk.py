@@ -9,8 +9,7 @@ import msgspec
 
 from calliope.errors import shortened
 from calliope.flow.operators.pace import give_way
-from crdts import ORMap
-from replication.keys.writes.joint_updates import DELETION, KeyUpdate
+from replication.records.backend import Change
 from replication.records.errors import RecordExistsError
 from replication.records.record_keys import NewRecord, RecordKeys
 
@@ -53,7 +52,7 @@ async def delete_all(keys: RecordKeys[Any], ids: Iterable[str]) -> None:
     """Check all ids, and then delete their records."""
     names = [*map(keys.key, ids)]
     for start in range(0, len(names), CHUNK_RECORDS_MAX):
-        await keys.joint.update_in_bulk(ORMap, dict.fromkeys(names[start : start + CHUNK_RECORDS_MAX], DELETION))
+        await keys.store(dict.fromkeys(names[start : start + CHUNK_RECORDS_MAX], Change("delete")), in_bulk=True)
         await give_way()
 
 
@@ -103,10 +102,10 @@ async def _each(rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncGenerator[Any,
 
 async def _insert(keys: RecordKeys[Any], chunk: bytes, *, skip_existing: bool) -> list[str]:
     """Store a chunk, all or nothing, and return the ids that were new."""
-    updates: dict[str, KeyUpdate] = {}
+    changes: dict[str, Change] = {}
     for new in _decode_chunk(chunk):
-        if (key := keys.key(new.id)) not in updates:
-            updates[key] = keys.insertion(new, "skip" if skip_existing else "raise")
+        if (key := keys.key(new.id)) not in changes:
+            changes[key] = keys.insertion(new, "insert if missing" if skip_existing else "insert")
         elif not skip_existing:
             raise RecordExistsError(keys.name, new.id)
-    return [key.partition("/")[2] for key in await keys.joint.update_in_bulk(ORMap, updates)]
+    return [key.partition("/")[2] for key in await keys.store(changes, in_bulk=True)]

@@ -1,23 +1,22 @@
-"""`RecordKeys`: reads the keys of one collection, and prepares their updates for collections and transactions."""
+"""`RecordKeys`: reads the keys of one collection, and prepares their changes for collections and transactions."""
 # ruff: noqa: A001, A002 - `id` is the word for what names a record
 
-from collections.abc import Callable
-from typing import Generic, Literal, NamedTuple, TypeVar
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import aclosing
+from typing import Generic, NamedTuple, TypeVar
 
 from calliope.errors import shortened
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from crdts import Crdt, ORMap
 from replication.errors import MalformedStateError, UnreadableKeyError
-from replication.keys.replicator import Replicator
-from replication.keys.writes.joint_updates import KeyUpdate
 from replication.records import form
-from replication.records.errors import RecordExistsError, RecordNotFoundError, UnreadableRecordError
-from replication.records.following import Following, is_absent, stored_in
+from replication.records.backend import Backend, Change, Insertion, Session
+from replication.records.errors import RecordNotFoundError, UnreadableRecordError
+from replication.records.following import is_absent, stored_in
 from replication.records.form import Plain
 from replication.records.ids import drawn_id
 from replication.records.shape import Shape, reason_of
 from replication.records.shown import Shown
-from replication.records.tables import Tables
 
 T = TypeVar("T")
 
@@ -33,30 +32,27 @@ class NewRecord(NamedTuple):
 class RecordKeys(Generic[T]):
     """The keys of a collection."""
 
-    def __init__(self, replicator: Replicator, tables: Tables, following: Following, shape: Shape[T]) -> None:
-        self.name, self.shape, self.tables = following.name, shape, tables
+    def __init__(self, backend: Backend, name: str, shape: Shape[T]) -> None:
+        self.backend, self.name, self.shape = backend, name, shape
         self.shown = Shown(shape)
-        self.joint = replicator.joint_updates
-        self._replicator = replicator
-        self._prefix = following.prefix
+        self._prefix = f"{form.PREFIX}{name}/"
 
     def key(self, id: str) -> str:
         """Return the key of a record. Raise `TypeError` or `ValueError` if no key can have the id."""
-        self.tables.check_open()
+        self.backend.check_open()
         return self._prefix if id == "" else self._prefix + self._checked_id(id)
 
-    async def found(self, id: str) -> Crdt | None:
+    async def found(self, id: str, session: Session | None = None) -> Crdt | None:
         """Return what the key of a record holds; None if the record does not exist."""
         try:
-            value = await self._replicator.find(self.key(id))
+            value = await (session.read if session else self.backend.find)(self.key(id))
         except (UnreadableKeyError, MalformedStateError) as error:
             raise UnreadableRecordError(self.name, id, reason_of(error)) from error
         return None if is_absent(value) else value
 
-    async def value(self, id: str) -> ORMap[str]:
-        """Return the CRDT of a record, after all earlier changes here. A cancelled one can still be in its commit."""
-        await self.joint.settled(self.key(id))
-        value = await self.found(id)
+    async def value(self, id: str, session: Session | None = None) -> ORMap[str]:
+        """Return the CRDT of a record that must exist."""
+        value = await self.found(id, session)
         if value is None:
             raise RecordNotFoundError(self.name, id)
         if not form.is_record(value):
@@ -79,42 +75,25 @@ class RecordKeys(Generic[T]):
         id = draw() if chosen is None else self._checked_id(chosen)
         return NewRecord(id, chosen is not None, self.shape.identified(id, plain))
 
-    def insertion(self, new: NewRecord, if_exists: Literal["raise", "skip", "clear"] = "raise") -> KeyUpdate:
-        """Return the update that inserts a record."""
+    def insertion(self, new: NewRecord, action: Insertion = "insert") -> Change:
+        """Return the change that inserts a record."""
+        return Change(action, self.shape.fields, new.plain, is_chosen=new.is_chosen)
 
-        def insert(value: ORMap[str]) -> None:
-            if len(value):
-                if if_exists == "clear" or form.is_remains(value):
-                    value.clear()
-                elif if_exists == "skip":
-                    return
-                else:
-                    raise RecordExistsError(self.name, new.id)
-            time = 0.0 if new.is_chosen else self._replicator.clocks()  # a late device's defaults must beat no edit
-            value.use_time(lambda: time)
-            form.insert(self.shape.fields, value, new.plain)
-
-        return KeyUpdate(insert)
-
-    def change(self, id: str, value: ORMap[str], old: Plain, new: Plain) -> KeyUpdate:
-        """Return the update that changes the fields of a value that was read earlier."""
-        self.shape.identified(id, new)
-
-        def write(newest: ORMap[str]) -> None:
-            if not form.is_record(newest):
-                raise RecordNotFoundError(self.name, id)
-            form.write(self.shape.fields, value, old, new, newest)
-
-        return KeyUpdate(write, value)
-
-    async def draft(self, id: str) -> "Draft[T]":
-        """Return a stored record to change. The caller has its turn."""
-        value = await self.value(id)
-        record, stored = self.read(id, value)
+    async def draft(self, id: str, session: Session) -> "Draft[T]":
+        """Return a stored record to change. The session has its turn."""
+        record, stored = self.read(id, await self.value(id, session))
         origin = self.shape.origin(record, stored)
-        return Draft(
-            self.shown, id, record, lambda new: self.change(id, value, stored, self.shape.checked(new, origin))
-        )
+
+        def edit(changed: T) -> Change:
+            new = self.shape.identified(id, self.shape.checked(changed, origin))
+            return Change("edit", self.shape.fields, new, stored)
+
+        return Draft(self.shown, id, record, edit)
+
+    async def store(self, changes: Mapping[str, Change], *, in_bulk: bool = False) -> Sequence[str]:
+        """Store changes that need no turn; see `Session.store`."""
+        async with aclosing(self.backend.session()) as session:
+            return await session.store(changes, in_bulk=in_bulk)
 
     def _checked_id(self, id: str) -> str:
         if not isinstance(id, str):
@@ -129,9 +108,9 @@ class Draft(Generic[T]):
         record: the record as it is to be stored.
     """
 
-    def __init__(self, shown: Shown[T], id: str, record: T, update: Callable[[T], KeyUpdate]) -> None:
+    def __init__(self, shown: Shown[T], id: str, record: T, change: Callable[[T], Change]) -> None:
         self.record = record
-        self._shown, self._id, self._update = shown, id, update
+        self._shown, self._id, self._change = shown, id, change
 
     def replace(self, record: T, was: T) -> None:
         """Make the changes that lead from `was` to `record`."""
@@ -141,6 +120,6 @@ class Draft(Generic[T]):
         self.record = shape.made_from(form.rebased(shape.fields, old, new, shape.checked(self.record)))
         self._shown.note(record, form.to_json(new))
 
-    def update(self) -> KeyUpdate:
-        """Check the record, and return the update that stores it."""
-        return self._update(self.record)
+    def change(self) -> Change:
+        """Check the record, and return the change that stores it."""
+        return self._change(self.record)

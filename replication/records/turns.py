@@ -1,7 +1,7 @@
 """`Turns`: the edits of one record on one node run one after another, so that each sees the result of the last."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import anyio
 
@@ -48,6 +48,30 @@ class Turns:
             queue.callers -= 1
             if not queue.callers:
                 del self._queues[key]
+
+
+class HeldTurns:
+    """The turns of one session."""
+
+    def __init__(self, turns: Turns) -> None:
+        self._turns = turns
+        self._keys: set[str] = set()
+        self._held = AsyncExitStack()
+        self._is_closed = False
+
+    async def take(self, key: str, timeout: float) -> None:
+        """Wait for a turn unless it is held already; see `Turns.taken`."""
+        if key not in self._keys:
+            await self._held.enter_async_context(self._turns.taken(key, timeout))
+            self._keys.add(key)
+        if self._is_closed:  # a call in another task has outlived its block
+            await self.aclose()
+            raise RuntimeError("this transaction has ended; use it inside its block")
+
+    async def aclose(self) -> None:
+        """Give up all turns."""
+        self._is_closed = True
+        await self._held.aclose()
 
 
 async def _acquire(queue: _Queue, key: str, timeout: float) -> None:

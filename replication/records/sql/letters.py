@@ -1,20 +1,42 @@
 """SQLite knows the case of only A to Z. Queries of records know that of all letters, as Python does."""
 
 import re
+import unicodedata
 from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any
 
 import apsw
 
+_ACCENTS = re.compile("[\u00ad\u0300-\u036f\u0591-\u05bd\u05c1\u05c2\u064b-\u065f]")
+"""The soft hyphen, accents, and the vowel points of Hebrew and Arabic. In other scripts, marks are part of a word."""
+
+_PLAIN = str.maketrans({"æ": "ae", "œ": "oe", "þ": "th"} | dict(zip("øłđðħ\u0131", "olddhi", strict=True)))
+"""Letters that Unicode does not take apart."""
+
+_SIGNS = re.compile(r"[^\w ]|_")
+
+
+def folded(text: str) -> str:
+    """Return a text without case and accents."""
+    if text.isascii():
+        return text.lower()
+    return _ACCENTS.sub("", unicodedata.normalize("NFKD", text).casefold()).translate(_PLAIN)
+
+
+def words_in(text: str) -> str:
+    """Return the folded words of a text, with spaces between them."""
+    return _SIGNS.sub(lambda sign: sign[0] if unicodedata.category(sign[0])[0] == "M" else " ", folded(text))
+
 
 def use_all_letters(connection: apsw.Connection) -> None:
-    """Replace `LIKE`, `lower`, `upper` and `NOCASE`. They stay the same for ASCII."""
+    """Replace `LIKE`, `lower`, `upper` and `NOCASE`. They stay the same for ASCII. Add `NOACCENT`."""
     connection.create_scalar_function("lower", partial(_changed, str.lower), 1, deterministic=True)
     connection.create_scalar_function("upper", partial(_changed, str.upper), 1, deterministic=True)
     for count in (2, 3):
         connection.create_scalar_function("like", _like, count, deterministic=True)
-    connection.create_collation("NOCASE", _order)
+    connection.create_collation("NOCASE", partial(_order, str.casefold))
+    connection.create_collation("NOACCENT", partial(_order, folded))
 
 
 def _text(value: Any) -> str:
@@ -25,8 +47,8 @@ def _changed(change: Callable[[str], str], /, *values: Any) -> str | None:
     return None if values[0] is None else change(_text(values[0]))
 
 
-def _order(one: str, other: str) -> int:
-    one, other = one.casefold(), other.casefold()
+def _order(fold: Callable[[str], str], one: str, other: str) -> int:
+    one, other = fold(one), fold(other)
     return (one > other) - (one < other)
 
 

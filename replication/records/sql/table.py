@@ -12,7 +12,9 @@ from replication.records.classes import types_of
 from replication.records.fields import Field
 from replication.records.sql.columns import affinity_of
 from replication.records.sql.comparisons import Path, Token
+from replication.records.sql.likes import globs_in
 from replication.records.sql.queries import Query, quoted
+from replication.records.sql.search import Search
 from replication.records.sql.times import IN_JSON, declared_kinds, rewritten_times
 
 
@@ -26,9 +28,18 @@ class Table:
         columns: the names of its fields, in lower case.
         dicts: those of them that are dicts.
         kinds: the kinds of times in each of them; None if the rows tell.
+        has_bytes: whether a column has bytes, which GLOB never matches.
+        search: its full-text index, if it has one.
     """
 
-    def __init__(self, name: str, fields: Sequence[Field], indexes: Sequence[Sequence[str]], description: str) -> None:
+    def __init__(
+        self,
+        name: str,
+        fields: Sequence[Field],
+        indexes: Sequence[Sequence[str]],
+        description: str,
+        searched: Sequence[str] = (),
+    ) -> None:
         self.name = name
         self.columns = {field.name.lower() for field in fields}
         self.dicts = {field.name.lower() for field in fields if types_of(field.hint) == {dict}}
@@ -41,6 +52,9 @@ class Table:
         self.sql = f"CREATE TABLE {quoted(name)} (id TEXT PRIMARY KEY, {columns});"
         for number, key in enumerate(keys):
             self.sql += f"CREATE INDEX {quoted(f'_{name} {number}')} ON {quoted(name)} ({key});"
+        self.has_bytes = any(bytes in types_of(field.hint) for field in fields)
+        self.search = Search(name, fields, searched) if searched else None
+        self.sql += self.search.sql if self.search else ""
         self.digest = sha256(f"{self.sql}{description}".encode(errors="backslashreplace")).digest()
 
 
@@ -66,7 +80,12 @@ def sql_for(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> t
 
     times = rewritten_times(query, kinds_at)
     texts = {token: f" :_time_{token.start} " for token in times} | dict(_keys_as_paths(query, tables))
-    return query.rewritten(texts), query.values | {f"_time_{token.start}": value for token, value in times.items()}
+    values = query.values | {f"_time_{token.start}": value for token, value in times.items()}
+    if "like" in query.names and not any(table.has_bytes for table in tables):
+        for (like, *pattern), glob in globs_in(query.sql, query.values):
+            texts |= {like: f"GLOB :_glob_{like.start} "} | dict.fromkeys(pattern, "")
+            values[f"_glob_{like.start}"] = glob
+    return query.rewritten(texts), values
 
 
 def _times_of(reader: apsw.Connection, table: Table) -> Iterator[list[str]]:

@@ -120,7 +120,7 @@ async def test_what_an_edit_has_left_of_a_deleted_record_does_not_count(both, de
     await both.meet()
     both.cut()
     await both.anna.things.delete(gone)
-    both.ben.things._following.mirror.close()  # or it would clear the remains
+    both.ben.records._backend.tables.followed["things"].mirror.close()  # or it would clear the remains
     async with both.ben.things.edit(gone) as record:
         record.score = 1
     await both.meet()

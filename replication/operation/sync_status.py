@@ -1,0 +1,186 @@
+"""`SyncStatus`: what a sync indicator shows. It is made from what a node knows anyway, so it costs no message."""
+
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Literal, TypeAlias, cast
+
+import anyio
+
+from calliope.errors import JournalClosedError, JournalError
+from calliope.journal import Journal
+from calliope.stores.replica_store import ReplicaStore
+from replication.connections.cluster import LAST_SYNCED
+from replication.connections.links import Links
+from replication.core.replica import ReplicaCore
+from replication.engine.engine import Engine
+from replication.errors import PeerRefusedError
+from replication.operation.confirmations import Confirmations
+from replication.operation.live import Wait
+
+SyncProblem: TypeAlias = Literal["offline", "unreachable", "wrong_secret", "revoked", "space_full", "refused"]
+"""Why a node does not sync."""
+
+LOOK_SECONDS = 1.0
+"""How often a busy node checks whether it is synced, if no caller asks."""
+
+STORING_SECONDS = 10.0
+"""How long the time of the last sync waits to be stored. `sync` and closing do not wait."""
+
+_REFUSALS: dict[str, SyncProblem] = {
+    "the secrets differ": "wrong_secret",
+    "only one of the two has a secret": "wrong_secret",
+    "this device was revoked": "revoked",
+    "the space is full": "space_full",
+    "the disk of the hub is full": "space_full",
+}
+"""A refusal carries only its text, so these words are part of the protocol."""
+
+_log = logging.getLogger("calliope.replication")
+
+
+@dataclass(frozen=True, slots=True)
+class SyncStatus:
+    """How far a node is in its exchange with other members.
+
+    Attributes:
+        is_connected: whether it has a connection with a peer.
+        is_synced: whether it is connected, and has nothing left to send or to receive.
+        entries_to_send: how many of its log entries no other member has confirmed. One commit is usually one entry.
+        entries_to_receive: how many entries it lacks; None until a connected peer has said that.
+        last_synced_at: when an exchange last ended with nothing left, in UTC, also before this start; None if never.
+        problem: why it does not sync; None if it does, or no attempt to connect has failed yet.
+        detail: the problem in words, for a log or an operator.
+    """
+
+    is_connected: bool
+    is_synced: bool
+    entries_to_send: int
+    entries_to_receive: int | None
+    last_synced_at: datetime | None
+    problem: SyncProblem | None = None
+    detail: str = ""
+
+
+class SyncMonitor:
+    """Makes the status of a node, and stores the time of its last sync."""
+
+    def __init__(
+        self,
+        core: ReplicaCore,
+        engine: Engine,
+        links: Links,
+        confirmations: Confirmations,
+        journal: Journal,
+        facts: Mapping[str, bytes],
+        *,
+        sends: bool,
+    ) -> None:
+        self._core, self._engine, self._links, self._confirmations = core, engine, links, confirmations
+        self._store, self._now, self._sends = cast(ReplicaStore, journal.store), journal.now, sends
+        self._synced_at = self._stored_at = int(facts.get(LAST_SYNCED, 0))
+        self._synced_state: object = None
+        self._why_full = ""
+        self._is_closed = False
+
+    def status(self) -> SyncStatus:
+        """Return the status, and note the time if an exchange has ended since the last call."""
+        peers = self._links.connections.keys() - self._engine.agreement.refusals.keys() - self._core.forks.keys()
+        is_connected = bool(peers) and not self._core.is_removed
+        to_send = self.unconfirmed_count() if self._sends else 0
+        to_receive = self._core.transfers.catch_up.entries_left if is_connected else None
+        is_synced = to_send == to_receive == 0
+        state = self._state() if is_synced else None
+        if is_synced and state != self._synced_state:
+            self._synced_at = self._now()
+        self._synced_state = state
+        problem, detail = (None, "") if is_connected else self._obstacle()
+        if problem is not None or not to_send:
+            self._why_full = detail if problem == "space_full" else ""
+        elif self._why_full:  # a full space accepts each new connection, and ends it at the first write
+            problem, detail = "space_full", self._why_full
+        at = datetime.fromtimestamp(self._synced_at / 1e6, UTC) if self._synced_at else None
+        return SyncStatus(is_connected, is_synced, to_send, to_receive, at, problem, detail)
+
+    def unconfirmed_count(self) -> int:
+        """Return how many entries no other member has confirmed."""
+        return sum(self._store.vector.values()) - sum(self._confirmations.confirmed().values())
+
+    def next_change(self) -> Wait:
+        """Return a wait that ends when the status may differ from the present one. Raise if the node is closed."""
+        if self._is_closed:
+            raise JournalClosedError("this node is closed; use it inside the block of Node.open")
+        return self._engine.activity.next().wait
+
+    def next_confirmation(self) -> Wait:
+        """Return a wait that ends when members have confirmed more of this replica's entries than now, or fewer."""
+
+        def own() -> dict[str, int]:
+            return {log: last for log, last in confirmations.confirmed().items() if confirmations.is_own(log)}
+
+        async def wait() -> None:
+            while own() == before:
+                await self.next_change()()
+
+        confirmations = self._confirmations
+        before = own()
+        return wait
+
+    async def run(self) -> None:
+        """Note and store when the node is synced, until cancelled."""
+        due_at = 0.0
+        while True:
+            changed = self._engine.activity.next()
+            if self._state() != self._synced_state:
+                self.status()
+            if self._synced_at != self._stored_at and anyio.current_time() >= due_at:
+                due_at = anyio.current_time() + STORING_SECONDS
+                await self._save()
+            await anyio.sleep(LOOK_SECONDS)
+            if self._synced_at == self._stored_at:
+                await changed.wait()
+
+    async def note_sync(self) -> None:
+        """Note that `sync` has succeeded. A loop of such calls costs one commit a second."""
+        self.status()
+        self._synced_at = self._now()
+        self._engine.activity.announce()
+        if abs(self._synced_at - self._stored_at) >= 1_000_000:
+            await self._save()
+
+    async def finish(self) -> None:
+        """Store the time before the node closes."""
+        self.status()
+        if self._synced_at != self._stored_at:
+            await self._save()
+
+    def close(self) -> None:
+        """End all waits."""
+        self._is_closed = True
+        self._engine.activity.announce()
+
+    async def _save(self) -> None:
+        time = self._synced_at
+        try:
+            await self._store.remember(LAST_SYNCED, b"%d" % time)
+            self._stored_at = time
+        except JournalError as error:  # the next start only shows an earlier time
+            _log.debug("the time of the last sync is not stored: %s", error)
+
+    def _state(self) -> object:
+        return self._store.vector, self._links.change_count
+
+    def _obstacle(self) -> tuple[SyncProblem | None, str]:
+        """Return why no peer is connected. A refusal says more than a silent address."""
+        if self._core.is_removed:
+            return "revoked", "this replica was removed from its cluster"
+        errors = [error for error in self._links.unanswered().values() if error is not None]
+        reasons = [error.reason for error in errors if isinstance(error, PeerRefusedError) and not error.is_passing]
+        if not errors:
+            reasons = [*self._engine.fork_reports(), *self._engine.agreement.refusals.values()]
+        if reasons:
+            return next((kind for words, kind in _REFUSALS.items() if words in reasons[0]), "refused"), reasons[0]
+        if errors:
+            return "unreachable", str(errors[0])
+        return (None, "") if self._links.addresses else ("offline", "this node has no address to connect to")

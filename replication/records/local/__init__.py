@@ -1,0 +1,1 @@
+"""The backend of records in the process that runs the node."""

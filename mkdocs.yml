@@ -106,6 +106,7 @@ nav:
   - Share data:
       - replicas/running-replicas.md
       - replicas/records.md
+      - replicas/live-queries.md
       - replicas/keys.md
       - replicas/replicated-events.md
       - replicas/sync-state.md

@@ -27,6 +27,8 @@ from typing import Annotated, Any, NamedTuple
 from uuid import uuid4
 
 from benchmarks.peers import installed
+from calliope import Source
+from calliope.runtime.background_tasks import OwnedTasks
 from crdts import Text
 from replication import Node
 from replication.records import Collection, Records
@@ -35,6 +37,11 @@ from replication.transports import websocket  # noqa: F401 - the first start wou
 PAGE = 50
 REPETITIONS = 200
 """How often a short task runs. Its figure is the mean."""
+
+SEARCHES = 20
+WATCHES = 20
+TYPED = "pump stat 1"
+"""Two beginnings that every record has, and one that many have: a hard case for a search."""
 
 _LORO = [*installed("loro_records")]
 _PROCESSES = multiprocessing.get_context("spawn")
@@ -169,12 +176,47 @@ async def find(site: Site, meter: Meter) -> None:
 async def edit(site: Site, meter: Meter) -> None:
     """Change one field, each time in a commit of its own."""
     async with _opened(site) as (_, inspections):
-        ids = [*await inspections.find(limit=REPETITIONS)]
-        with meter.measuring(len(ids)):
-            for each in ids:
-                async with inspections.edit(each) as record:
-                    record.score += 1
-            await _page(inspections)
+        await _edit(inspections, meter)
+
+
+async def _edit(inspections: Collection[Inspection], meter: Meter) -> None:
+    ids = [*await inspections.find(limit=REPETITIONS)]
+    with meter.measuring(len(ids)):
+        for each in ids:
+            async with inspections.edit(each) as record:
+                record.score += 1
+        await _page(inspections)
+
+
+async def edit_watched(site: Site, meter: Meter) -> None:
+    """Do the same while the totals of some days are watched."""
+    query = "SELECT count(*), sum(score) FROM inspections WHERE status = 'open' AND due = :day"
+    results = asyncio.Semaphore(0)
+
+    async def follow(totals: Source[object]) -> None:
+        async for _ in totals:
+            results.release()
+
+    async with (
+        _node(site, "office") as node,
+        Records.open(node, site.folder / "office.index") as records,
+        OwnedTasks() as tasks,
+    ):
+        inspections = await records.collection("inspections", Inspection, indexes=[("status", "due")])
+        for number in range(WATCHES):
+            tasks.start_soon(follow, records.watch(query, day=inspection(number).due))
+            await results.acquire()
+        await _edit(inspections, meter)
+
+
+async def search(site: Site, meter: Meter) -> None:
+    """Search for a page of records."""
+    async with _node(site, "office") as node, Records.open(node, site.folder / "search.index") as records:
+        inspections = await records.collection("inspections", Inspection, search=["site", "address"])
+        _check(len(await inspections.search("pump", limit=PAGE)), PAGE)
+        with meter.measuring(SEARCHES):
+            for _ in range(SEARCHES):
+                await inspections.search(TYPED, limit=PAGE)
 
 
 async def rebuild(site: Site, meter: Meter) -> None:
@@ -244,6 +286,19 @@ async def plain_find(site: Site, meter: Meter) -> None:
             _plain_page(connection)
 
 
+async def plain_search(site: Site, meter: Meter) -> None:
+    """Search for a page of rows with FTS5 and its own rank."""
+    words = " ".join(f"{word}*" for word in TYPED.split())
+    with _connected(site) as connection:
+        connection.executescript(
+            "CREATE VIRTUAL TABLE words USING fts5(site, address, prefix='1 2');"
+            " INSERT INTO words SELECT site, address FROM inspections"
+        )
+        with meter.measuring(SEARCHES):
+            for _ in range(SEARCHES):
+                connection.execute("SELECT * FROM words(?) ORDER BY rank LIMIT ?", (words, PAGE)).fetchall()
+
+
 async def plain_edit(site: Site, meter: Meter) -> None:
     """Change one column, each time in a commit of its own."""
     with _connected(site) as connection:
@@ -274,7 +329,10 @@ ALONE: dict[str, Task] = {
     "  plain SQLite: start": plain_start,
     f"find {PAGE} by an index": find,
     f"  plain SQLite: find {PAGE}": plain_find,
+    f"search for {PAGE}": search,
+    f"  plain FTS5: search for {PAGE}": plain_search,
     "edit one": edit,
+    f"edit one, with {WATCHES} watched queries": edit_watched,
     "  plain SQLite: edit one": plain_edit,
     "start without an index": rebuild,
 }
@@ -341,6 +399,7 @@ def goals(small: dict[Task, Cost], large: dict[Task, Cost], growth: float) -> li
         ("rebuilding the index, in the same", large[rebuild].cpu / large[plain_insert].cpu, 3.5),
         ("the growth of a start's CPU time", large[start].cpu / small[start].cpu, 1.2),
         (f"find {PAGE} by an index, ms", large[find].time, 2),
+        (f"search for {PAGE}, ms", large[search].time, 10),
         (
             "the growth of CPU time for each record",
             max(large[task].cpu / small[task].cpu for task in ours) / growth,

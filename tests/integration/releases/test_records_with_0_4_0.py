@@ -56,7 +56,7 @@ def test_old_members_keep_transactions_and_records_that_are_inserted_again(old, 
             Node.open(tmp_path / name, **options) as node,
             Records.open(node, tmp_path / f"{name}.index") as records,
         ):
-            things = await records.collection("things", Inspection)
+            things = await records.collection("things", Inspection, search=["site"])
             await records.sync()
             yield records, things
             await records.sync()
@@ -78,5 +78,6 @@ def test_old_members_keep_transactions_and_records_that_are_inserted_again(old, 
             async with visit(name) as (records, things), records.transaction(request_id="sale") as change:
                 assert change.is_repeated
                 assert await things.find() == expected
+                assert [*await things.search("dam")] == ["a/1"]
 
     asyncio.run(story())

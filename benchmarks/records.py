@@ -291,7 +291,7 @@ async def plain_search(site: Site, meter: Meter) -> None:
     words = " ".join(f"{word}*" for word in TYPED.split())
     with _connected(site) as connection:
         connection.executescript(
-            "CREATE VIRTUAL TABLE words USING fts5(site, address, prefix='1 2');"
+            "CREATE VIRTUAL TABLE words USING fts5(site, address, prefix='1 2 3 4');"
             " INSERT INTO words SELECT site, address FROM inspections"
         )
         with meter.measuring(SEARCHES):

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -125,7 +125,7 @@ class SharedNode(SharedApplication):
     async def _served(self) -> AsyncIterator[web.Application]:
         async with (
             self._open() as node,
-            self._backend.calls.serving(node, self._index) if self._index else nullcontext({}) as record_calls,
+            self._backend.calls.serving(node, self._index) as record_calls,
             KeyCalls(node.replicator, node, **record_calls).serving(self._key_socket()),
         ):
             served = application(node, self._tokens, page=self._page)

@@ -125,7 +125,8 @@ class _SharedSession:
         """Return an answer. A block cannot go on with the next node: other blocks may have had its turns meanwhile."""
         async with self._asking:
             if not self._has_begun or self._dialogue.is_connected:
-                ask, self._has_begun = self._dialogue.ask if self._has_begun else self._dialogue.read, True
+                ask = self._dialogue.ask if self._has_begun else self._dialogue.read
+                self._has_begun = True
                 with suppress(CutOffError):
                     answer: Sequence[Any] = await ask(*question)
                     return answer

@@ -92,6 +92,13 @@ async def test_a_full_space_is_the_problem_until_it_takes_the_writes(hub, till):
         assert (await node.sync_status()).problem is None
 
 
+async def test_an_offline_node_does_not_show_mere_bookkeeping_as_unsent():
+    async with Node.open("memory://", replica_id="till") as node:
+        await node.replicator.delete("missing", request_id="only a receipt")
+        assert node.journal.store.vector
+        assert (await node.sync_status()).entries_to_send == 0
+
+
 async def test_a_watch_ends_with_its_node():
     async def watch(node):
         with anyio.fail_after(60), pytest.raises(JournalClosedError):

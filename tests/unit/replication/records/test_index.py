@@ -9,6 +9,7 @@ from contextlib import closing
 from dataclasses import dataclass, make_dataclass
 from pathlib import Path
 
+import anyio
 import apsw
 import pytest
 

@@ -21,6 +21,9 @@ RELEASES = {
     file.stem.removeprefix("released_api_"): file for file in sorted(Path(__file__).parent.glob("released_api_*.txt"))
 }
 
+MADE_BY_CALLIOPE = {("replication.records", "Records"), ("replication.records", "Collection")}
+"""Their constructors have always needed internal objects. Programs call `Records.open` and `Records.collection`."""
+
 
 def modules_of(release: str) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
@@ -72,6 +75,8 @@ def faults_of(name: str, members: list[str]) -> Iterator[str]:
         found = getattr(place, word)
         if not listed.startswith(" "):
             owner = found
+        if (name, word) in MADE_BY_CALLIOPE:
+            continue
         if "(" in listed and callable(found) and not isinstance(found, EnumType):  # Python defines its arguments
             yield from (f"{name}: {word}: {argument}" for argument in lacking(found, listed))
 

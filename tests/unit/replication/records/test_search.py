@@ -21,12 +21,13 @@ async def things(tmp_path):
 
 
 async def test_typed_text_finds_beginnings_of_words_and_has_no_syntax(things):
-    sites = ["Crème BRÛLÉE", "Straße in Łódź", "O'Neil AND sons", "Ελλάδα", "किताब", "İzmir"]
+    sites = ["Crème BRÛLÉE", "Straße in Łódź", "O'Neil AND sons", "Ελλάδα", "किताब", "İzmir T-Shirt 4.2/b"]
     await things.insert_many({str(number): Inspection(site) for number, site in enumerate(sites)})
     await things.insert(Inspection("", tags={"a\nvalve"}, main=Part("pump"), score=4711), id="6")
     expected = {"bru CRE": "0", "cre\u0300me": "0", "strasse lodz": "1", "o'ne": "2", "AND": "2", "ΕΛΛΑΔ": "3"}
     expected |= {"कित": "4", "izm": "5", "valve pum 47": "6", " ": "0123456", '^"creme*\0(\ud800': "0"}
     expected |= dict.fromkeys(["reme", "creme OR sons", "head:creme", "*", '"', "name", "ताब"], "")
+    expected |= {"oneil": "2", "tshi": "5", "t-shi": "5", "shirt": "5", "42b": "5"}
     expected[" ".join(map(str, range(2000)))] = ""
 
     assert {text: "".join(await things.search(text)) for text in expected} == expected

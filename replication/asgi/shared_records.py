@@ -106,7 +106,7 @@ class _SharedSession:
     async def take_turn(self, key: str, timeout: float, request_id: RequestId | None = None) -> Attempt | None:
         await self._turns.take(key, timeout)  # only this worker can tell that a task would wait for itself
         attempt = await self._ask("take_turn", key, timeout, plain_request_id(request_id))
-        return None if attempt is None else Attempt(*attempt)
+        return Attempt(*attempt) if attempt else None
 
     async def read(self, key: str) -> Crdt | None:
         return _value(key, await self._ask("read", key))

@@ -29,7 +29,7 @@ LOGGING = {
 }
 
 
-def test_the_page_follows_an_offline_till_and_outlives_the_worker_of_the_node(tmp_path, caplog):
+def test_the_page_follows_an_offline_till_and_outlives_the_worker_of_the_node(tmp_path, caplog, expected_warnings):
     (tmp_path / "log.json").write_text(json.dumps(LOGGING))
     office = "examples.point_of_sale.office:app", f"--log-config={tmp_path / 'log.json'}"
     with (
@@ -64,6 +64,7 @@ def test_the_page_follows_an_offline_till_and_outlives_the_worker_of_the_node(tm
         assert not re.search("WARNING|ERROR", server.log), server.log
         assert [each.message for each in caplog.records if each.levelname in ("WARNING", "ERROR")] == []
 
+        expected_warnings.append("this device was revoked")
         loop.call(hub.registry.revoke, SPACE, "office")
         expect(page.get_by_role("status")).to_contain_text("revoked")
         page.get_by_role("button", name="Restock Café").click()

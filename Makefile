@@ -37,7 +37,7 @@ PYTEST = $(BIN)/python $(RUN_TESTS)
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools lowest older bench lock clean
+.PHONY: demo test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools lowest older desktop windows platforms bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -60,6 +60,10 @@ $(VENV)-older/.ready: pyproject.toml $(OLDER) tests/older_project.txt tests/olde
 	$(PYTHON) -m venv --clear $(VENV)-older
 	$(VENV)-older/bin/python $(INSTALL) --constraint $(OLDER) --requirement tests/older_project.txt
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.older_project
+	@touch $@
+
+$(VENV)-windows/.ready: $(LOCK) tests/windows/set_up.sh
+	bash tests/windows/set_up.sh $(VENV)-windows
 	@touch $@
 
 # Other stores need their clients, and event logs their readers.
@@ -107,6 +111,19 @@ lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions
 older: $(VENV)-older/.ready  ## the tests of views and outboxes in a project with SQLAlchemy 2.0, psycopg2 and no psycopg 3
 	$(VENV)-older/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" $(OLDER_TESTS) $(ARGS)
 
+# pip builds and installs the wheel at each run.
+desktop:  ## a window with Qt, and frozen programs; they need Qt's system libraries (.ci/run)
+	[ -d $(VENV)-desktop ] || $(PYTHON) -m venv $(VENV)-desktop
+	PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-desktop/bin/python $(INSTALL) '.[desktop-tests]'
+	$(VENV)-desktop/bin/python -m pytest --confcutdir=tests/desktop tests/desktop $(ARGS)
+
+windows: $(VENV)/.has-unit-tests $(VENV)-windows/.ready  ## a selection on CPython for Windows, under Wine; it needs PostgreSQL
+	$(BIN)/python -m tests.windows.under_wine $(VENV)-windows/python $(ARGS)
+
+platforms: $(VENV)/.has-dev  ## mypy for Windows and macOS
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+
 check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packages
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -116,8 +133,9 @@ check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packag
 docs: $(VENV)/.has-docs  ## the documentation site, in site/; a warning fails the build
 	$(BIN)/zensical build --strict --clean
 
-check-all:  ## `check` and `docs`, one after the other: both install into $(VENV)
+check-all:  ## `check`, `platforms` and `docs`, one after the other: all install into $(VENV)
 	$(MAKE) check
+	$(MAKE) platforms
 	$(MAKE) docs
 
 bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against peers and physical limits, all in one run
@@ -125,7 +143,7 @@ bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against p
 
 lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
 	$(BIN)/python $(INSTALL) uv
-	$(COMPILE) --extra dev --extra bench --extra docs --output-file $(LOCK)
+	$(COMPILE) --extra dev --extra bench --extra docs --extra desktop-tests --output-file $(LOCK)
 	$(COMPILE) --extra unit-tests --resolution lowest-direct --output-file $(LOWEST)
 	$(COMPILE) --extra sql --extra cli --extra testing tests/older_project.txt --output-file $(OLDER)
 

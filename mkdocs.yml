@@ -103,6 +103,7 @@ nav:
       - programs/documents.md
       - programs/synchronous-code.md
       - programs/django.md
+      - programs/desktop.md
       - programs/testing.md
   - Share data:
       - replicas/running-replicas.md

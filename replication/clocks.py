@@ -5,6 +5,7 @@ report a difference, and to let no single clock decide that a key of another rep
 
 Each greeting carries its sender's time. From then on the monotonic clock of this machine advances that reading, also
 after the peer has left. So setting the clock here changes no reading, and shows as a difference at once.
+Only a fresh reading is logged, because the monotonic clock stands still while a laptop sleeps.
 """
 
 import logging
@@ -60,7 +61,7 @@ class Clocks:
             oldest = next(iter(self._readings))
             del self._readings[oldest]
             self._reported.discard(oldest)
-        self.report(peer)
+        self._report(peer)
 
     def time_of(self, peer: str) -> float | None:
         """Return what the clock of a peer shows now; None if the peer has not been connected since the start."""
@@ -72,7 +73,7 @@ class Clocks:
         own = self.now() - self.monotonic()
         return {peer: reading - own for peer, reading in self._readings.items()}
 
-    def report(self, peer: str) -> None:
+    def _report(self, peer: str) -> None:
         """Log when the clock of a peer begins to differ from the clock here, and when they agree again."""
         time = self.time_of(peer)
         ahead = 0.0 if time is None else time - self.now()

@@ -25,6 +25,8 @@ QUICK_ON_TRIO = [TESTS / name for name in ("unit/flow", "unit/calliope/stores", 
 
 SERVERS = ("postgres", "nats", "pgbouncer", "pooler")
 
+collect_ignore = ["desktop", "windows"]  # `make desktop` and `make windows` have their own environments
+
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(selection)

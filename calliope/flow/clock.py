@@ -13,6 +13,9 @@ import anyio
 
 from calliope.flow.running.close_on_break import in_trio
 
+_LONGEST_TIMER_SECONDS = 24 * 86_400
+"""A timer of Qt's event loop counts its milliseconds in 31 bits."""
+
 
 @runtime_checkable
 class Clock(Protocol):
@@ -37,6 +40,9 @@ class LoopClock:
 
     async def sleep(self, seconds: float) -> None:
         """Sleep while other tasks run."""
+        while seconds > _LONGEST_TIMER_SECONDS:
+            await anyio.sleep(_LONGEST_TIMER_SECONDS)
+            seconds -= _LONGEST_TIMER_SECONDS
         await anyio.sleep(max(seconds, 0))
 
 

@@ -13,6 +13,7 @@ from anyio.abc import TaskGroup
 from calliope.flow.running import host
 from calliope.flow.running.block import entered_block
 from calliope.flow.running.close_on_break import in_trio
+from calliope.runtime.waking import wait_forever
 
 
 @contextmanager
@@ -89,7 +90,7 @@ class OwnedTasks:
             with single_error():
                 async with anyio.create_task_group() as self._group:
                     self._is_ready.set()
-                    await anyio.sleep_forever()
+                    await wait_forever()
         except anyio.get_cancelled_exc_class():
             raise
         except BaseException as error:

@@ -66,3 +66,8 @@ async def first_of(*waits: Callable[[], Awaitable[object]]) -> None:
                 tasks.start_soon(end_all, wait)
     except ExceptionGroup as errors:  # a closed journal ends all waits, and callers expect its error without a group
         raise errors.exceptions[0] from errors.exceptions[0].__cause__
+
+
+async def wait_forever() -> None:
+    """Wait until cancelled. `anyio.sleep_forever` sets an infinite timer, which Qt's event loop refuses."""
+    await anyio.Event().wait()

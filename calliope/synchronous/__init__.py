@@ -4,8 +4,9 @@
 any other call from a thread into an event loop. Read `journal.py` first.
 """
 
-from calliope.synchronous.bridge import CHUNK, Bridge, P, background_loop, bridge_to_this_loop
+from calliope.synchronous.bridge import Bridge, P, background_loop, bridge_to_this_loop
 from calliope.synchronous.handles import Attached, SyncDecisions, SyncEventStream, SyncProjection, SyncRepository
+from calliope.synchronous.iteration import CHUNK
 from calliope.synchronous.journal import SyncJournal
 
 __all__ = [

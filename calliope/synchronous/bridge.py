@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
+from itertools import takewhile
 from typing import Any, ParamSpec, TypeVar, cast
 
 import anyio.from_thread
@@ -19,12 +20,10 @@ from anyio.lowlevel import EventLoopToken, current_token
 from calliope.flow import Source
 from calliope.runtime.forks import fork_count
 from calliope.synchronous.greenlets import has_gevent_threads, start_real_thread, wait_in_greenlet, warn_of_eventlet
+from calliope.synchronous.iteration import SourceIterator, SourceRun
 
 T = TypeVar("T")
 P = ParamSpec("P")
-
-CHUNK = 512
-"""The maximum number of elements of a source to transfer at once."""
 
 SIGNAL_SECONDS = 0.5
 """The longest time for which a call of the main thread delays the handler of a signal."""
@@ -76,15 +75,13 @@ class Bridge:
         finally:
             self._calls.discard(call)
 
-    def iterate(self, source: Source[T]) -> Iterator[T]:
-        """Yield the elements of a source; wait for new ones if it is live. Closing the iterator closes the source."""
-        inlet = self.call(_result_of, source.open)
-        try:
-            while chunk := self.call(inlet.pull, CHUNK):
-                yield from chunk
-        finally:
-            if self._is_usable() and not _runs_in(self._token):  # the garbage collector closes it in any thread
-                self.call(inlet.aclose)
+    def iterate(self, source: Source[T]) -> SourceIterator[T]:
+        """Return an iterator over the elements of a source, which waits for new ones if the source is live.
+
+        Its `close()` closes the source and ends the iteration. Any thread may call it.
+        """
+        run = SourceRun(source)
+        return SourceIterator(self._elements_of(run), partial(self._close_run, run))
 
     @contextmanager
     def entered(self, manager: AbstractAsyncContextManager[T, Any]) -> Iterator[T]:
@@ -102,6 +99,23 @@ class Bridge:
             block.push(leave)
             self._blocks[block] = None
             yield value
+
+    def _elements_of(self, run: SourceRun[T]) -> Iterator[T]:
+        try:
+            while not run.is_stopped and (chunk := self.call(run.pull)):
+                yield from takewhile(lambda _: not run.is_stopped, chunk)
+        finally:  # the garbage collector runs this in any thread
+            self._close_run(run)
+
+    def _close_run(self, run: SourceRun[T]) -> None:
+        run.is_stopped = True
+        if run.is_closing or not self._is_usable():
+            return
+        if _runs_in(self._token):  # the loop cannot wait for itself, so the iterating thread closes the source
+            run.stop()
+        else:
+            run.is_closing = True
+            self.call(run.aclose)
 
     def _run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return anyio.from_thread.run(function, token=self._token)
@@ -242,10 +256,6 @@ def background_loop() -> Iterator[Bridge]:
         yield bridge
     finally:
         bridge.close()
-
-
-async def _result_of(function: Callable[[], T]) -> T:
-    return function()
 
 
 def _runs_in(token: EventLoopToken) -> bool:

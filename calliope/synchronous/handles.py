@@ -1,6 +1,6 @@
 """Synchronous handles on streams, repositories and projections. Their methods have the signatures of the originals."""
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
@@ -11,6 +11,7 @@ from calliope.domain import Decisions, Projection, Repository
 from calliope.flow import Source
 from calliope.journal import Journal
 from calliope.streams.event_stream import EventStream
+from calliope.synchronous.iteration import SourceIterator
 from calliope.synchronous.opening import Opened, Opening, with_open_view
 
 P = ParamSpec("P")
@@ -40,7 +41,7 @@ class Attached(Generic[T]):
 
     def iterate(
         self, function: Callable[Concatenate[T, P], Source[R]], /, *arguments: P.args, **named: P.kwargs
-    ) -> Iterator[R]:
+    ) -> SourceIterator[R]:
         """Call a function with the object and these arguments, and yield the elements of the source that it returns."""
         opened = self._opening.opened()
         return opened.bridge.iterate(function(self._in(opened), *arguments, **named))
@@ -65,11 +66,13 @@ def waiting(method: Callable[Concatenate[T, P], Awaitable[R]]) -> Callable[Conca
     return call
 
 
-def iterating(method: Callable[Concatenate[T, P], Source[R]]) -> Callable[Concatenate[Attached[T], P], Iterator[R]]:
+def iterating(
+    method: Callable[Concatenate[T, P], Source[R]],
+) -> Callable[Concatenate[Attached[T], P], SourceIterator[R]]:
     """Return the form of a method that returns an iterator in place of a source."""
 
     @wraps(method)
-    def iterate(handle: Attached[T], /, *arguments: P.args, **named: P.kwargs) -> Iterator[R]:
+    def iterate(handle: Attached[T], /, *arguments: P.args, **named: P.kwargs) -> SourceIterator[R]:
         return handle.iterate(method, *arguments, **named)
 
     return iterate

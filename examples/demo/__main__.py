@@ -40,6 +40,8 @@ from examples.demo.remote_replica import CommandFailedError, ReplicaGoneError
 from examples.demo.stage import Stage
 from examples.demo.stores import Journals, Store, StoreError, check_installed
 from examples.event_logs import Log, add_arguments, chosen_log
+from replication.cli import use_utf8_when_redirected
+from replication.commands.signals import received
 
 ORDERS = 150
 """The number of orders in the generated log."""
@@ -94,7 +96,7 @@ async def demonstrate(
 
 
 async def _end_when_told(*, task_status: TaskStatus[None] = anyio.TASK_STATUS_IGNORED) -> None:
-    with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGHUP) as signals:
+    with received(*(each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP"))) as signals:
         task_status.started()
         async for number in signals:
             raise TerminatedError(number)
@@ -154,4 +156,5 @@ def _performed(log: Log, acts: Sequence[Act], display: Display, store: Store, po
 
 
 if __name__ == "__main__":
+    use_utf8_when_redirected()
     sys.exit(main())

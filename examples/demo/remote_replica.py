@@ -1,7 +1,6 @@
 """`RemoteReplica`: the main process's handle on a replica process. It starts, asks, kills and restarts it."""
 
 import json
-import signal
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -149,7 +148,7 @@ class RemoteReplica:
     async def kill(self) -> None:
         """Kill the process with SIGKILL and wait until it has ended."""
         if self._process is not None:
-            self._process.send_signal(signal.SIGKILL)
+            self._process.kill()
             await self._over.wait()
             self.state = "killed"
 

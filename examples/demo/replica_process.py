@@ -12,7 +12,9 @@ import gc
 import json
 import os
 import sys
+import threading
 from collections.abc import Iterator
+from contextlib import suppress
 
 import anyio
 
@@ -31,7 +33,6 @@ STATUS_SECONDS = 0.2
 
 async def serve(options: argparse.Namespace) -> None:
     """Run a replica until standard input closes."""
-    commands = await _standard_input()
     transport = SeverableTransport(options.replica_id, cluster=options.cluster, listen=options.listen)
     node = Node(
         Journal.open(options.journal),
@@ -45,6 +46,7 @@ async def serve(options: argparse.Namespace) -> None:
         replica = Replica(node, transport, tasks, tell)
         tell("ready", node.address)
         tasks.start_soon(_tell_status, replica)
+        commands = _standard_input()
         while line := await commands.readline():
             tasks.start_soon(_carry_out, replica, json.loads(line))
         tasks.cancel_scope.cancel()
@@ -77,9 +79,17 @@ def _write(message: Json) -> None:
     sys.stdout.flush()
 
 
-async def _standard_input() -> asyncio.StreamReader:
-    reader = asyncio.StreamReader(limit=LINE_BYTES_MAX)
-    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+def _standard_input() -> asyncio.StreamReader:
+    """Return standard input as a stream. A thread reads it, because the event loop of Windows cannot."""
+    reader, loop = asyncio.StreamReader(limit=LINE_BYTES_MAX), asyncio.get_running_loop()
+
+    def read() -> None:
+        with suppress(RuntimeError):  # the loop has ended
+            while data := os.read(sys.stdin.fileno(), 65_536):
+                loop.call_soon_threadsafe(reader.feed_data, data)
+            loop.call_soon_threadsafe(reader.feed_eof)
+
+    threading.Thread(target=read, daemon=True).start()
     return reader
 
 

@@ -9,6 +9,7 @@ import msgspec
 from yarl import URL
 
 from calliope.runtime.background_tasks import single_error
+from calliope.runtime.waking import wait_forever
 from calliope.web.protocol import Message, Receive, Scope, Send
 from calliope.web.stopping import until_stopped
 from replication.asgi.connecting import OF_ONE_CONNECTION, CutOffError, NotServedError, headers_of, when_served
@@ -38,7 +39,7 @@ async def forward_request(session: aiohttp.ClientSession, url: URL, scope: Scope
                         return
                     message = await receive()
                 tasks.cancel_scope.cancel()
-                await anyio.sleep_forever()  # ending here would pass off a part of the body as the whole
+                await wait_forever()  # ending here would pass off a part of the body as the whole
 
             async def attempt() -> aiohttp.ClientResponse:
                 body = (first.get("body") or None) if is_whole else parts(first)

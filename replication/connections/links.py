@@ -28,6 +28,7 @@ from anyio.lowlevel import checkpoint
 
 from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.operators.retrying import Backoff
+from calliope.runtime.waking import wait_forever
 from replication.addresses import host_of, is_loopback
 from replication.complaints import Complaints
 from replication.connections.begun import begun, instance_of
@@ -284,7 +285,7 @@ class Links:
                     self._group.start_soon(self._dial, address, scope)
                 task_status.started()
                 try:
-                    await anyio.sleep_forever()
+                    await wait_forever()
                 finally:
                     # Under asyncio, a task that joins a cancelled group is never cancelled if all others are shielded.
                     # So a peer that connects while connections close would keep this call from returning.

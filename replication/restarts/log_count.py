@@ -11,8 +11,8 @@ from replication.core.message_fields import LOGS_MAX
 WARNING_STEP = 8_192
 """A node warns when the logs reach a multiple of this, and at each start from then on."""
 
-MANY_LOGS = 20
-"""A replica that has written this many logs warns when it begins another one."""
+MANY_LOGS = 2_000
+"""A replica that has written this many logs warns when it begins another one. Daily starts take five years."""
 
 _log = logging.getLogger("calliope.replication")
 

@@ -10,10 +10,9 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
 
-from anyio import sleep_forever
-
 from calliope import JournalBusyError
 from calliope.runtime.forks import keep_from_children
+from calliope.runtime.waking import wait_forever
 from calliope.stores.files import open_beside, open_to_read
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import SharedReplicaStore
@@ -106,4 +105,4 @@ async def held_by_server(store: EventStore) -> AsyncIterator[Callable[[], Corout
         async with store.held() as watch:
             yield watch
     else:
-        yield sleep_forever
+        yield wait_forever

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator
 import anyio
 import pytest
 
+from calliope.runtime.waking import wait_forever
 from replication.errors import ConnectionLostError, PeerRefusedError
 from replication.transports.protocol import Connection, Transport
 
@@ -38,7 +39,7 @@ class Listener:
     async def accept(self, connection: Connection) -> None:
         """Keep a connection open until it ends."""
         await self._send.send(connection)
-        await anyio.sleep_forever()
+        await wait_forever()
 
     async def accepted(self) -> Connection:
         """Return the next connection that another replica opened."""

@@ -1,12 +1,16 @@
 """Which HTTP proxy leads to a peer: the one of an argument, or the one in `HTTPS_PROXY`, unless `NO_PROXY` exempts it.
 
+Without that variable, the proxy in the settings of Windows or macOS takes its place.
+
 A proxy in the environment is only a second way. Servers often have `HTTPS_PROXY` for other purposes, with a proxy that
 cannot reach their peers. So the direct way is tried first.
 """
 
 import ipaddress
+import sys
+import urllib.request
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Literal
@@ -22,6 +26,11 @@ ProxyChoice = str | Literal[False] | None
 """The URL of a proxy; False for no proxy; None for the one in the environment."""
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
+
+# `getproxies` and `proxy_bypass` would ignore the system's settings as soon as any variable is set, even `NO_PROXY`.
+_SETTINGS = "registry" if sys.platform == "win32" else "macosx_sysconf"
+_system_proxies: Callable[[], dict[str, str]] = getattr(urllib.request, f"getproxies_{_SETTINGS}", dict)
+_system_exempts: Callable[[str], bool] = getattr(urllib.request, f"proxy_bypass_{_SETTINGS}", lambda _: False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +72,9 @@ class Proxies:
             raise TypeError(f"proxy must be a URL as str, False or None, not a value of type {type(choice).__name__}")
         self.is_required = isinstance(choice, str)
         self._name, self._url = ("proxy", choice or "") if choice is not None else _variable(environment, "https_proxy")
+        self._is_of_system = choice is None and self._name not in environment
+        if self._is_of_system:
+            self._name, self._url = "the system's proxy", _system_proxies().get("https", "")
         self._exempt = _variable(environment, "no_proxy")[1].lower().replace(",", " ").split()
         if self.is_required:
             parsed_proxy(self._name, self._url)
@@ -76,7 +88,7 @@ class Proxies:
         host = host.lower().removesuffix(".")
         if not self._url or is_loopback(host) or is_unspecified(host) or host.endswith(".localhost"):
             return None
-        if any(_exempts(entry, host, port) for entry in self._exempt):
+        if any(_exempts(entry, host, port) for entry in self._exempt) or (self._is_of_system and _system_exempts(host)):
             return None
         return parsed_proxy(self._name, self._url)
 

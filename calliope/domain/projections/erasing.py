@@ -21,7 +21,7 @@ from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import JournalClosedError, JournalError
 from calliope.personal.forgetting import Erasure, Erasures
-from calliope.runtime.waking import first_of
+from calliope.runtime.waking import first_of, wait_forever
 from calliope.stores.postgres.standby import is_on_standby
 
 View = TypeVar("View")
@@ -76,7 +76,7 @@ class Erasing(Generic[View]):
     async def renew(self) -> None:
         """Tell the journal that this worker runs the view, until cancelled."""
         if not self._can_report:
-            await anyio.sleep_forever()
+            await wait_forever()
         await self._view.report.renew(WORKER_RENEW_SECONDS, self._view.progress.needs.announce)
 
     async def keep(self, erasures: Erasures) -> None:

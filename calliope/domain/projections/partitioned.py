@@ -24,6 +24,7 @@ from calliope.domain.reacting.sharing import run_share
 from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.runtime.background_tasks import first_error
+from calliope.runtime.waking import wait_forever
 
 View = TypeVar("View")
 
@@ -173,7 +174,7 @@ async def _catch_up(runs: Sequence[ProjectionRun[Any]], until: int, stop: Stop) 
     errors: list[ProjectionParkedError] = []
 
     async def pass_stop(run: ProjectionRun[Any]) -> None:
-        await stop.unless_requested(anyio.sleep_forever)
+        await stop.unless_requested(wait_forever)
         await run.stop()
 
     async def catch_up(run: ProjectionRun[Any]) -> None:

@@ -45,6 +45,11 @@ RECENT_SECONDS = 2.0
 
 _HUB_NAME = re.compile(r"[^:/\s]+:(/|[A-Za-z]:).*")
 
+_NEEDS_PYTHON = (
+    "a frozen program cannot copy the keys and the application's files of a space, because that needs a Python"
+    " interpreter; use the command `calliope hub` of an ordinary installation"
+)
+
 _log = logging.getLogger("calliope.hub")
 
 
@@ -320,8 +325,13 @@ def _stamp(hub: Folder, space_id: str) -> str:
 
 
 async def _copy_live(pairs: list[tuple[Path, Path]]) -> None:
-    if pairs:
-        command = [sys.executable, "-I", "-S", live_files.__file__]
-        ended = await anyio.run_process(command, input=json.dumps(pairs, default=str).encode(), check=False)
-        if ended.returncode:
-            raise SpaceError(ended.stderr.decode(errors="replace").strip() or "the copying process was killed")
+    if not pairs:
+        return
+    if getattr(sys, "frozen", False):  # `sys.executable` would start the application again
+        raise SpaceError(_NEEDS_PYTHON)
+    command = [sys.executable, "-I", "-S", "-X", "utf8", live_files.__file__]
+    ended = await anyio.run_process(command, input=json.dumps(pairs, default=str).encode(), check=False)
+    if ended.returncode:
+        raise SpaceError(ended.stderr.decode(errors="replace").strip() or "the copying process was killed")
+    if live_files.DONE.encode() not in ended.stdout:  # a program that embeds Python need not call itself frozen
+        raise SpaceError(_NEEDS_PYTHON)

@@ -33,6 +33,7 @@ from calliope.domain.reacting.program import this_program
 from calliope.domain.reacting.workers import keep_renewed
 from calliope.journal import Journal
 from calliope.personal.view_list import ListedView
+from calliope.runtime.waking import wait_forever
 
 _GONE_COPY = (
     "erasures no longer wait for a copy of the view of projection %r, because it is not found (%s). If it exists"
@@ -81,7 +82,7 @@ class _ByName:
             await list_view(self.journal, ListedView(self.name), is_new=is_new)
 
     async def renew(self, seconds: float, on_setback: Callable[[], None]) -> None:
-        await anyio.sleep_forever()
+        await wait_forever()
 
 
 @dataclass

@@ -5,6 +5,7 @@ that waits for the server runs in a worker thread, while SQLAlchemy's greenlet a
 """
 
 import asyncio
+import os
 import selectors
 import threading
 import time
@@ -60,7 +61,8 @@ def postgres_engine(database: Any, *, kept: int = 5) -> AsyncEngine:
     engine = _engine(database, pool_size=kept, max_overflow=-1, pool_use_lifo=True, pool_pre_ping=True)
     if engine.dialect.driver != "asyncpg":  # it does not show its socket
         _ping_only_in_doubt(engine.sync_engine)
-    if isinstance(database, str) or engine.dialect.driver == "psycopg2":  # no pipeline may run in an abandoned thread
+    is_threaded = isinstance(engine.pool, _Pool)
+    if not is_threaded or engine.dialect.driver == "psycopg2":  # no pipeline may run in an abandoned thread
         allow_sending_together(engine)
     return engine
 
@@ -75,13 +77,21 @@ def _engine(database: Any, **options: Any) -> AsyncEngine:
             event.listen(engine.sync_engine, "begin", partial(_begin_like, database))
         return engine
     route = Route.to(database)
-    if route.driver == "psycopg2":
+    if route.driver == "psycopg2" or (route.driver == "psycopg" and not _can_await_psycopg()):
         return _threaded_engine(route.driver, route.connect, **options)
     arguments: dict[str, Any] = dict(route.settings)
     if route.driver == "asyncpg":  # a statement without a name leaves nothing in the session of a pooler
         unnamed = {"prepared_statement_cache_size": 0, "prepared_statement_name_func": str}
         arguments = {"async_creator_fn": route.connect_asyncpg, **unnamed}
     return create_async_engine(f"postgresql+{route.driver}://", connect_args=arguments, **options)
+
+
+def _can_await_psycopg() -> bool:
+    """Return whether psycopg accepts the running event loop. It refuses the default one of Windows."""
+    try:
+        return os.name != "nt" or isinstance(asyncio.get_running_loop(), asyncio.SelectorEventLoop)
+    except RuntimeError:  # a view checks its URL before any loop runs
+        return False
 
 
 def _ping_only_in_doubt(engine: Engine) -> None:

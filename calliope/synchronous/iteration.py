@@ -1,0 +1,70 @@
+"""`SourceIterator`: the elements of a source, for a thread outside the event loop."""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Generic, TypeVar
+
+import anyio
+
+from calliope.flow import Source
+from calliope.flow.inlet import Inlet
+
+T = TypeVar("T")
+
+CHUNK = 512
+"""The maximum number of elements of a source to transfer at once."""
+
+
+class SourceIterator(Iterator[T]):
+    """An iterator that any thread may close. A generator refuses that while it waits for an element."""
+
+    def __init__(self, elements: Iterator[T], close: Callable[[], None]) -> None:
+        self._elements, self._close = elements, close
+
+    def __next__(self) -> T:
+        return next(self._elements)
+
+    def close(self) -> None:
+        """Close the source. A `for` loop over this iterator ends without an error, also in another thread."""
+        self._close()
+
+
+class SourceRun(Generic[T]):
+    """One run of a source. Its methods run in the event loop.
+
+    Attributes:
+        is_stopped: whether no further element is wanted.
+        is_closing: whether a thread has undertaken to call `aclose`.
+    """
+
+    def __init__(self, source: Source[T]) -> None:
+        self.is_stopped = self.is_closing = False
+        self._source = source
+        self._inlet: Inlet[T] | None = None
+        self._last_pull: tuple[anyio.CancelScope, anyio.Event] | None = None
+
+    async def pull(self) -> Sequence[T]:
+        """Return the next elements; none at the end of the source, or after `stop`."""
+        if self.is_stopped:
+            return ()
+        if self._inlet is None:
+            self._inlet = self._source.open()
+        scope, ended = self._last_pull = anyio.CancelScope(), anyio.Event()
+        try:
+            with scope:
+                return await self._inlet.pull(CHUNK)
+        finally:
+            ended.set()
+        return ()
+
+    def stop(self) -> None:
+        """Cancel a waiting pull."""
+        self.is_stopped = True
+        if self._last_pull is not None:
+            self._last_pull[0].cancel()
+
+    async def aclose(self) -> None:
+        """Stop, and close the source."""
+        self.stop()
+        if self._inlet is not None and self._last_pull is not None:
+            await self._last_pull[1].wait()  # an inlet must not be closed during a pull
+            await self._inlet.aclose()

@@ -1,0 +1,62 @@
+"""`make desktop` runs these tests in an environment with Qt, PyInstaller and Calliope's wheel."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.manual import programs_in
+
+HERE = Path(__file__).parent
+
+
+def run(folder: Path, *command) -> subprocess.CompletedProcess[str]:
+    environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "QT_QPA_PLATFORM": "offscreen", "LC_ALL": "C.UTF-8"}
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=1200)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def test_the_window_of_the_manual_shows_what_is_typed_and_keeps_it(tmp_path):
+    (tmp_path / "window.py").write_text(programs_in("docs/programs/desktop.md")[0])
+    shutil.copy(HERE / "typist.py", tmp_path)
+    assert run(tmp_path, sys.executable, "typist.py", "tea").stdout == "tea\n"
+    assert run(tmp_path, sys.executable, "typist.py", "milk").stdout == "milk tea\n"
+    assert (tmp_path / ".local/share/Shopping/journal.db").exists()
+    assert "running" not in (tmp_path / ".cache/Shopping/mark").read_text()
+
+
+def test_the_offline_program_of_the_readme_syncs_under_qasync(tmp_path):
+    program = programs_in("README.md")[-1].replace("asyncio", "qasync")
+    done = run(tmp_path, sys.executable, "-c", program)
+    assert ("milk" in done.stdout, done.stderr) == (True, "")
+
+
+@pytest.fixture(scope="module")
+def frozen(tmp_path_factory) -> Path:
+    """The README's offline program. It then runs the files that its arguments name, which PyInstaller has not seen."""
+    folder = tmp_path_factory.mktemp("frozen")
+    ending = "import runpy, sys\nfor file in sys.argv[1:]: runpy.run_path(file)\n"
+    (folder / "app.py").write_text(programs_in("README.md")[-1] + ending)
+    run(folder, sys.executable, "-m", "PyInstaller", "app.py")
+    return folder / "dist/app/app"
+
+
+def test_the_offline_program_of_the_readme_runs_frozen(frozen, tmp_path):
+    done = run(tmp_path, frozen)
+    assert ("milk" in done.stdout, done.stderr) == (True, "")
+
+
+@pytest.mark.parametrize(("page", "expected"), [("domain/projections", "42)"), ("events/personal-data", "grace@")])
+def test_extras_work_frozen(frozen, tmp_path, page, expected):
+    (tmp_path / "more.py").write_text(programs_in(f"docs/{page}.md")[0])
+    assert expected in run(tmp_path, frozen, "more.py").stdout
+
+
+def test_a_frozen_hub_has_its_page_and_refuses_a_backup_that_would_lack_files(frozen, tmp_path):
+    printed = run(tmp_path, frozen, HERE / "office.py").stdout
+    assert "the page answers 200" in printed
+    assert "acme: a frozen program cannot copy" in printed

@@ -51,7 +51,8 @@ def private_socket(name: str) -> Path:
 def _make_private(folder: Path) -> None:
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     status = folder.lstat()
-    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
+    is_ours = status.st_uid == os.geteuid()  # type: ignore[attr-defined, unused-ignore]
+    if not stat.S_ISDIR(status.st_mode) or not is_ours or status.st_mode & 0o077:
         raise PermissionError(f"{folder} must be a folder that only this user can enter; remove it, or set TMPDIR")
 
 
@@ -127,7 +128,7 @@ async def _serving(application: web.Application, path: Path) -> AsyncIterator[No
     runner = web.AppRunner(
         application, handle_signals=False, handler_cancellation=True, shutdown_timeout=ENDING_SECONDS, access_log=None
     )
-    with socket.socket(socket.AF_UNIX) as listener:
+    with socket.socket(socket.AF_UNIX) as listener:  # type: ignore[attr-defined, unused-ignore]
         keep_from_children(listener.fileno())
         try:
             await runner.setup()

@@ -218,6 +218,7 @@ async def test_a_clock_that_is_set_is_reported_at_once(caplog):
         nodes.ahead["till"] = 3600
         await asyncio.sleep(2)
         assert "the clock of till is 3,600 seconds ahead of the clock here" in caplog.text
+        assert "the clock of hub is 3,600 seconds behind the clock here" in caplog.text
         assert len(await nodes.chunks("till", 300)) <= SIGNS_IN_300_SECONDS + 2
 
 
@@ -234,13 +235,14 @@ async def test_a_laptop_that_wakes_notices_its_dead_link_soon():
 
 
 @in_virtual_time
-async def test_a_laptop_that_wakes_with_its_connection_reads_the_clock_of_its_peer_again():
+async def test_a_laptop_that_wakes_with_its_connection_reads_the_clock_of_its_peer_again(caplog):
     async with cluster() as nodes:
         await nodes.star("laptop")
         clocks = nodes["laptop"].replicator.clocks
-        clocks.monotonic = lambda: now() - 40  # it has stood still
+        clocks.monotonic = lambda: now() - 3600  # it has stood still
         await asyncio.sleep(2)
         assert clocks.differences()["hub"] == pytest.approx(0, abs=0.1)
+        assert "the clock of" not in caplog.text
 
 
 @in_virtual_time

@@ -62,6 +62,19 @@ async def filled(hub, *spaces: str) -> None:
         await write(hub, space, "old")
 
 
+@pytest.mark.parametrize(("name", "value"), [("frozen", True), ("executable", shutil.which("true"))])
+async def test_without_an_interpreter_no_space_is_saved_without_its_files(tmp_path, monkeypatch, name, value):
+    async with hub_in(tmp_path) as hub:
+        await admitted(hub, "acme")
+        (await write(hub, "acme", "old") / "photo.jpg").write_text("a photo")
+        monkeypatch.setattr(sys, name, value, raising=False)
+        with pytest.raises(SpaceError, match="acme: a frozen program cannot copy"):
+            await back_up_hub(hub.registry, tmp_path / "backups")
+        with pytest.raises(SpaceError, match="a frozen program cannot copy"):
+            await move_out(hub.registry, "acme", tmp_path / "moved")
+        await write(hub, "acme", "still served")
+
+
 async def test_a_backup_shares_unchanged_spaces_unless_their_copy_is_damaged(tmp_path, monkeypatch):
     async with hub_in(tmp_path) as hub:
         await filled(hub, "acme", "beta", "rot", "zeta")

@@ -1,11 +1,13 @@
 """Synchronous code can use a journal through a bridge, from any thread."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import anyio.to_thread
 import pytest
 
 from calliope import ExpectedVersionError, Journal
+from calliope.flow import Source
 from calliope.synchronous import background_loop, bridge_to_this_loop
 from tests.unit.calliope.orders import Paid
 
@@ -65,3 +67,48 @@ async def test_a_thread_calls_the_loop_of_an_asynchronous_program(journal: Journ
     with pytest.raises(RuntimeError, match="in its own event loop, use `await`"):
         bridge.call(payments.persist, Paid(2))
     assert await payments.version() == 1
+
+
+def one_and_then_silence(waits: threading.Event, closed: threading.Event) -> Source[int]:
+    async def elements():
+        try:
+            yield 1
+            waits.set()
+            await anyio.sleep_forever()
+        finally:
+            closed.set()
+
+    return Source.from_async(elements())
+
+
+@pytest.mark.parametrize("in_the_loop", [False, True])
+def test_another_thread_ends_an_iteration_that_waits(in_the_loop):
+    waits, closed = threading.Event(), threading.Event()
+
+    async def close():
+        elements.close()
+
+    with ThreadPoolExecutor(1) as thread, background_loop() as bridge:
+        elements = bridge.iterate(one_and_then_silence(waits, closed))
+        seen = thread.submit(list, elements)
+        assert waits.wait(60)
+        bridge.call(close) if in_the_loop else elements.close()
+        assert seen.result(60) == [1]
+        assert closed.is_set()
+
+
+def test_leaving_a_for_loop_closes_its_source():
+    with background_loop() as bridge:
+        for _ in bridge.iterate(one_and_then_silence(threading.Event(), closed := threading.Event())):
+            break
+        assert closed.is_set()
+
+
+@pytest.mark.parametrize("taken", [0, 1])
+def test_a_closed_iterator_has_no_further_elements(taken):
+    with background_loop() as bridge:
+        elements = bridge.iterate(Source.from_iterable(range(5)))
+        for _ in range(taken):
+            next(elements)
+        elements.close()
+        assert list(elements) == []

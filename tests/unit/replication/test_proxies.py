@@ -90,3 +90,23 @@ def test_no_proxy_exempts_domains_addresses_and_networks(choice, entries, exempt
     proxies = Proxies(choice, {"HTTPS_PROXY": "proxy:3128", "NO_PROXY": entries})
     found = {host: proxies.to(host, 443) for host in exempt + proxied}
     assert found == dict.fromkeys(exempt) | dict.fromkeys(proxied, PROXY)
+
+
+@pytest.mark.parametrize(
+    ("choice", "variables", "host", "expected"),
+    [
+        (None, {}, "hub.test", Proxy("system", 1)),
+        (None, {"NO_PROXY": "other.test"}, "hub.test", Proxy("system", 1)),
+        (None, {"NO_PROXY": "hub.test"}, "hub.test", None),
+        (None, {}, "office", None),
+        (None, {}, "127.0.0.1", None),
+        (None, {"HTTPS_PROXY": ""}, "hub.test", None),
+        (None, {"https_proxy": "proxy:3128"}, "office", PROXY),
+        ("proxy:3128", {}, "office", PROXY),
+        (False, {}, "hub.test", None),
+    ],
+)
+def test_the_proxy_of_the_system_stands_in_for_the_variable(monkeypatch, choice, variables, host, expected):
+    monkeypatch.setattr("replication.transports.proxies._system_proxies", lambda: {"https": "http://system:1"})
+    monkeypatch.setattr("replication.transports.proxies._system_exempts", lambda host: host == "office")
+    assert Proxies(choice, variables).to(host, 443) == expected

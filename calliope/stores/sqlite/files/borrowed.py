@@ -82,7 +82,7 @@ class Borrowed:
 
     def _read(self, descriptor: int, count: int, offset: int = 0) -> tuple[bytes, int] | None:
         try:
-            data = os.pread(descriptor, count, offset)
+            data = os.pread(descriptor, count, offset)  # type: ignore[attr-defined, unused-ignore]
         except OSError:
             return None
         size = self._size(descriptor)  # afterwards, because another file may have got the number

@@ -90,7 +90,7 @@ class _Watcher:
                     del self._expecting[number]
                     _libc.inotify_rm_watch(self._descriptors[0], number)
             if not self._users:
-                os.eventfd_write(self._descriptors[1], 1)
+                os.eventfd_write(self._descriptors[1], 1)  # type: ignore[attr-defined, unused-ignore]
                 self._descriptors = ()
 
     def leave_to_parent(self) -> None:
@@ -100,11 +100,11 @@ class _Watcher:
         self._lock, self._descriptors, self._users, self._expecting = threading.Lock(), (), {}, {}
 
     def _start(self) -> bool:
-        descriptors = [_libc.inotify_init1(os.O_CLOEXEC)]
+        descriptors = [_libc.inotify_init1(os.O_CLOEXEC)]  # type: ignore[attr-defined, unused-ignore]
         if descriptors[0] < 0:
             return False
         try:
-            descriptors.append(os.eventfd(0))
+            descriptors.append(os.eventfd(0))  # type: ignore[attr-defined, unused-ignore]
             threading.Thread(target=self._work, args=descriptors, name="calliope-file-watch", daemon=True).start()
         except (OSError, RuntimeError):  # the process has no descriptor or no thread to spare
             for descriptor in descriptors:
@@ -114,9 +114,9 @@ class _Watcher:
         return True
 
     def _work(self, events: int, stop: int) -> None:
-        ready = select.poll()
-        ready.register(events, select.POLLIN)
-        ready.register(stop, select.POLLIN)
+        ready = select.poll()  # type: ignore[attr-defined, unused-ignore]
+        ready.register(events, select.POLLIN)  # type: ignore[attr-defined, unused-ignore]
+        ready.register(stop, select.POLLIN)  # type: ignore[attr-defined, unused-ignore]
         while stop not in dict(ready.poll()):
             data = os.read(events, _EVENTS_AT_ONCE * _EVENT.size)
             with self._lock:

@@ -56,7 +56,7 @@ class Emptying:
         """Change the byte; return whether that worked."""
         with suppress(OSError), _pipe() as (reading, writing):
             os.write(writing, _SIGN)
-            return os.readv(reading, [self._byte]) == 1
+            return sys.platform == "linux" and os.readv(reading, [self._byte]) == 1
         return False
 
 

@@ -17,7 +17,7 @@ from crdts import GCounter
 from replication import Node
 from replication.cli import use_utf8_when_redirected
 from tests.architecture.imports import MODULES, ROOT
-from tests.unit.replication.nodes.operation.clusters import in_virtual_time
+from tests.integration.lines.virtual_sockets import in_virtual_time
 
 
 class LoopLikeQt(asyncio.SelectorEventLoop):

@@ -330,7 +330,10 @@ async def _copy_live(pairs: list[tuple[Path, Path]]) -> None:
     if getattr(sys, "frozen", False):  # `sys.executable` would start the application again
         raise SpaceError(_NEEDS_PYTHON)
     command = [sys.executable, "-I", "-S", "-X", "utf8", live_files.__file__]
-    ended = await anyio.run_process(command, input=json.dumps(pairs, default=str).encode(), check=False)
+    try:
+        ended = await anyio.run_process(command, input=json.dumps(pairs, default=str).encode(), check=False)
+    except anyio.BrokenResourceError:  # it has ended without reading
+        raise SpaceError(_NEEDS_PYTHON) from None
     if ended.returncode:
         raise SpaceError(ended.stderr.decode(errors="replace").strip() or "the copying process was killed")
     if live_files.DONE.encode() not in ended.stdout:  # a program that embeds Python need not call itself frozen

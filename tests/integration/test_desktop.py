@@ -10,6 +10,8 @@ from pkgutil import resolve_name
 
 import anyio
 import pytest
+import trio
+from trio.testing import MockClock
 
 from calliope.flow.clock import LoopClock
 from calliope.stores.files import sqlite_uri
@@ -17,7 +19,6 @@ from crdts import GCounter
 from replication import Node
 from replication.cli import use_utf8_when_redirected
 from tests.architecture.imports import MODULES, ROOT
-from tests.integration.lines.virtual_sockets import in_virtual_time
 
 
 class LoopLikeQt(asyncio.SelectorEventLoop):
@@ -43,12 +44,10 @@ def test_nodes_and_long_pauses_need_only_the_timers_of_qt(tmp_path):
         assert runner.run(main()).value == 2
 
 
-@in_virtual_time
-async def test_a_pause_of_several_timers_has_its_full_length():
-    clock = LoopClock()
-    began = clock.now()
-    await clock.sleep(60 * 86_400)
-    assert clock.now() - began == pytest.approx(60 * 86_400)
+def test_a_pause_of_several_timers_has_its_full_length():
+    time = MockClock(autojump_threshold=0)
+    trio.run(LoopClock().sleep, 60 * 86_400, clock=time)
+    assert time.current_time() == 60 * 86_400
 
 
 @pytest.mark.slow

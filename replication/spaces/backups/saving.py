@@ -332,7 +332,7 @@ async def _copy_live(pairs: list[tuple[Path, Path]]) -> None:
     command = [sys.executable, "-I", "-S", "-X", "utf8", live_files.__file__]
     try:
         ended = await anyio.run_process(command, input=json.dumps(pairs, default=str).encode(), check=False)
-    except anyio.BrokenResourceError:  # it has ended without reading
+    except* anyio.BrokenResourceError:  # it has ended without reading
         raise SpaceError(_NEEDS_PYTHON) from None
     if ended.returncode:
         raise SpaceError(ended.stderr.decode(errors="replace").strip() or "the copying process was killed")

@@ -14,7 +14,7 @@ from calliope.flow.clock import Clock
 from crdts import Crdt, MalformedOperationError
 from replication.errors import MalformedStateError
 from replication.keys.key_space import KeySpace
-from replication.keys.states.key_state import known_type
+from replication.keys.states.key_state import EMPTY_BYTES, known_type
 from replication.keys.states.record import DELETED
 from replication.keys.writes.tidying import ROUND_SECONDS, Tidying
 
@@ -77,7 +77,12 @@ class Sweeping:
         while not self._tidying.has_room:
             await self._clock.sleep(DELAY_SECONDS)
         try:
-            state = await self._keys.look(key)
+            with self._keys.loads.begun() as replaced:
+                stored = await self._keys.store.load_state(key)
+                if stored is not None and self._tidying.is_too_small(stored):  # if it grows, a checkpoint notes it
+                    return EMPTY_BYTES + len(stored.body)
+                built = None if stored is None else await self._keys.look_at(stored, replaced)
+            state = built or await self._keys.look(key)
         except MalformedStateError as error:
             _log.debug("key %r was not tidied: %s", key, error)
             return 0

@@ -4,7 +4,7 @@ import secrets
 
 import pytest
 
-from replication.keys.following import key_changes
+from replication.keys.following import key_changes, mirror
 from replication.keys.watching import Watches
 from replication.operation import unsynced
 from replication.operation.confirmations import Confirmations
@@ -23,7 +23,7 @@ def test_the_first_stories_end_well(seed, folder_in_memory):
     tell(seed, folder_in_memory)
 
 
-@pytest.mark.soak(seconds=25)
+@pytest.mark.soak(seconds=40)
 def test_many_more_stories_end_well(folder_in_memory):
     new_seeds = [secrets.randbelow(10**9) for _ in range(20 if FULL else 0)]
     for seed in (*range(QUICK_SEEDS.stop, QUICK_SEEDS.stop + scaled(SOAK_SEEDS)), *new_seeds):
@@ -47,6 +47,7 @@ async def no_keys(*_):
 
 
 BUGS = {
+    "a bookmark hides later changes": (mirror, "changed_since", no_keys),
     "an edit brings a deleted record back": (form, "_write_part", write_with_the_mark),
     "an old class drops unknown fields": (Origin, "kept", lambda _self, _value, plain: plain),
     "a start trusts every row of the index": (key_changes, "_stamp_of", lambda _: b"same"),
@@ -58,6 +59,7 @@ BUGS = {
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", BUGS)
+@pytest.mark.release_check(sample=2)
 def test_a_planted_bug_is_found(name, monkeypatch, folder_in_memory):
     def tell_some():
         for seed in range(1, 60, 2):

@@ -104,6 +104,7 @@ nav:
       - programs/documents.md
       - programs/synchronous-code.md
       - programs/django.md
+      - programs/desktop.md
       - programs/testing.md
   - Share data:
       - replicas/running-replicas.md

@@ -107,10 +107,12 @@ nav:
       - programs/documents.md
       - programs/synchronous-code.md
       - programs/django.md
+      - programs/desktop.md
       - programs/testing.md
   - Share data:
       - replicas/running-replicas.md
       - replicas/records.md
+      - replicas/live-queries.md
       - replicas/keys.md
       - replicas/replicated-events.md
       - replicas/sync-state.md
